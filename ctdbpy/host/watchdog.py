@@ -52,8 +52,8 @@ def arm(path: str, timeout_s: int) -> Watchdog:
         reason = error.strerror
         if error.errno == errno.EBUSY:
             reason = (
-                "another program uses it, such as systemd (RuntimeWatchdogSec in /etc/systemd/system.conf) "
-                "or the service watchdog"
+                "another program uses it, such as systemd (RuntimeWatchdogSec in /etc/systemd/system.conf), "
+                "the service watchdog, or Proxmox's watchdog-mux"
             )
         raise HostError(f"cannot use the watchdog '{path}': {reason}") from None
     if not stat.S_ISCHR(os.fstat(fd).st_mode):

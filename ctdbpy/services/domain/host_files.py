@@ -9,12 +9,12 @@ from __future__ import annotations
 
 import errno
 import re
-import stat
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.host.files.atomic import replace_file
+from ctdbpy.errors import ServiceError
+from ctdbpy.host.files.atomic import replace_file, rewrite_file
 from ctdbpy.services.runtime import commands
 
 _ETC: Final = Path("/etc")
@@ -48,9 +48,10 @@ def set_default_realm(realm: str, etc: Path = _ETC) -> None:
 
 
 def add_winbind(etc: Path = _ETC) -> None:
-    """Have the C library ask winbindd for users and groups."""
+    """Have the C library ask winbindd for users and groups. Raises ServiceError."""
     path = etc / "nsswitch.conf"
-    text = _read(path)
+    # SLES has its defaults in /usr/etc, and ignores them as soon as /etc has the file.
+    text = before = _read(path) or _read(etc.parent / "usr/etc/nsswitch.conf")
     for database in ("passwd", "group"):
         line = re.search(rf"^[ \t]*{database}[ \t]*:([ \t]*[^#\s])*", text, re.MULTILINE)
         note = f"{_NSS_NOTE} {database}\n"
@@ -58,6 +59,13 @@ def add_winbind(etc: Path = _ETC) -> None:
             text = f"{_with_newline(text)}{note}{database}: files winbind\n"
         elif not re.search(r"\bwinbind\b", line[0]):
             text = f"{text[: line.start()]}{note}{line[0]} winbind{text[line.end() :]}"
+    if text == before:
+        return
+    if "authselect" in path.resolve().parts:
+        # It would undo the change, and its profiles also decide how administrators log in.
+        raise ServiceError(
+            f"'{path}' belongs to authselect: run 'authselect select winbind' on all nodes first"
+        )
     _write(path, text)
 
 
@@ -94,7 +102,8 @@ def _write(path: Path, text: str, *, keep_empty: bool = False) -> bool:
         path.parent.mkdir(parents=True)
         path.parent.chmod(0o755)  # systemd-resolved does not run as root.
     try:
-        replace_file(path, data, stat.S_IMODE(path.stat().st_mode) if path.exists() else 0o644)
+        # `rewrite_file` keeps the SELinux label, without which programs could not read the file.
+        rewrite_file(path, data) if path.exists() else replace_file(path, data, 0o644)
     except OSError as error:
         if error.errno != errno.EBUSY:
             raise

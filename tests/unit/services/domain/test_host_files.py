@@ -3,8 +3,11 @@
 
 from __future__ import annotations
 
+import os
+
 import pytest
 
+from ctdbpy.errors import ServiceError
 from ctdbpy.services.domain import host_files
 
 
@@ -50,3 +53,29 @@ def test_a_default_realm_is_set_only_if_there_is_none(tmp_path):
     path.write_text("[libdefaults]\n default_realm = OWN.TEST\n")
     host_files.set_default_realm("LAB.TEST", tmp_path)
     assert "LAB" not in path.read_text()
+
+
+def test_the_defaults_in_usr_etc_are_not_hidden(tmp_path):
+    (tmp_path / "usr/etc").mkdir(parents=True)
+    (tmp_path / "usr/etc/nsswitch.conf").write_text("passwd: compat\ngroup: compat\nhosts: files dns\n")
+    host_files.add_winbind(tmp_path / "etc")
+    lines = (tmp_path / "etc/nsswitch.conf").read_text().splitlines()
+    assert {"passwd: compat winbind", "hosts: files dns"} <= set(lines)
+
+
+def test_a_file_of_authselect_is_left_alone(tmp_path):
+    (target := tmp_path / "authselect/nsswitch.conf").parent.mkdir()
+    (tmp_path / "nsswitch.conf").symlink_to(target)
+    target.write_text("passwd: files sss\ngroup: files sss\n")
+    with pytest.raises(ServiceError, match="authselect select winbind"):
+        host_files.add_winbind(tmp_path)
+    assert "winbind" not in target.read_text()
+    target.write_text("passwd: files winbind\ngroup: files winbind\n")
+    host_files.add_winbind(tmp_path)
+
+
+def test_a_changed_file_keeps_its_extended_attributes(tmp_path):
+    (path := tmp_path / "nsswitch.conf").write_text("passwd: files\n")
+    os.setxattr(path, "user.label", b"etc_t")
+    host_files.add_winbind(tmp_path)
+    assert os.getxattr(path, "user.label") == b"etc_t"
