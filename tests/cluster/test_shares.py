@@ -104,6 +104,30 @@ def nas() -> Iterator[Nas]:
         yield Nas(lab, "50.samba")
 
 
+def check_share_test(nas: Nas) -> None:
+    def probe(share, password=PASSWORD):
+        argv = ["ctdbctl", "share", "test", share, "--user", "anna", "--password-file", "-"]
+        done = nas.lab.run("n1", argv, input=f"{password}\r\n", timeout_s=LIMIT_S, check=False)
+        print(done.stdout, done.stderr)
+        assert done.returncode == ("OK: " not in done.stdout)
+        return done.stdout
+
+    wait_until(
+        "each node has an address", lambda: set(nas.hosts_of_addresses()) == {"0", "1"}, timeout_s=LIMIT_S
+    )
+    assert "OK: " in probe("docs")
+    assert not list(nas.lab.path("n0", "/cluster/new/docs").glob("ctdbctl-test-*"))
+    assert probe("docs", "wrong").count("LOGON_FAILURE") == 1
+    assert probe("none").count("BAD_NETWORK_NAME") == 2
+    for option, wrong, right, error in (
+        ("locking", "no", "yes", "lock: it grants a range"),
+        ("'read only'", "yes", "no", "write: STATUS_ACCESS_DENIED"),
+    ):
+        nas.lab.shell("n0", f"net conf setparm docs {option} {wrong}")
+        assert error in probe("docs")
+        nas.lab.shell("n0", f"net conf setparm docs {option} {right}")
+
+
 def test_one_command_shares_a_directory_on_a_new_cluster(nas: Nas) -> None:
     assert "group 'users'" in nas.ctl("share add docs /cluster/new/docs")
     nas.add_users("anna", "bert")
@@ -115,6 +139,7 @@ def test_one_command_shares_a_directory_on_a_new_cluster(nas: Nas) -> None:
     assert "ACCESS_DENIED" in nas.put("n1", "docs", "bert")
     stream = nas.run("c0", *nas.smbclient("n1", "docs", "anna"), "-c", "put /etc/passwd file:Zone.Identifier")
     assert stream.returncode == 0
+    check_share_test(nas)
     docs = nas.shares()["docs"]
     assert docs["is_managed"] and 0 < docs["free_bytes"] <= docs["size_bytes"] and not docs["problem"]
     assert nas.lab.path("n1", f"{SMB_CONF}.before-ctdbpy").read_bytes() == STOCK.read_bytes()

@@ -9,8 +9,6 @@ import tomllib
 from collections.abc import Iterator
 from pathlib import Path
 
-import pytest
-
 from tests.tidy import tree
 
 # A pure package gets only bytes and `now_s`. Only the simulator may use `random` (one seeded Random).
@@ -36,12 +34,13 @@ IMPURE = {
 PURE_PACKAGES = {"wire": IMPURE, "core": IMPURE, "sim": IMPURE - {"random"}}
 
 # Packages of the core that only `core.node` may connect.
-CORE_SIBLINGS = {"records", "membership", "failover", "events", "configuration", "fencing"}
+CORE_SIBLINGS = {"records", "membership", "failover", "events", "configuration", "fencing", "arbitration"}
 
 THIRD_PARTIES = {
     "grpc": {"api", "admin"},
     "pyroute2": {"host"},
     "click": {"cli"},
+    "impacket": {"admin", "lab"},
     "prometheus_client": {"api", "cache"},
 }
 
@@ -117,18 +116,19 @@ def test_every_folder_of_modules_is_a_package() -> None:
     assert not missing, f"no __init__.py in {[str(folder) for folder in missing]}"
 
 
-@pytest.mark.parametrize("path", _code(), ids=str)
-def test_imports_follow_the_layers(path: Path) -> None:
-    """The same rules as import-linter's, but also for compiled modules and for imports inside functions."""
+def test_imports_follow_the_layers() -> None:
+    """The same rules as import-linter's, but also for compiled modules."""
+    found = [f"{path}: {name}" for path in _code() for name in _imports(path) if not _may_import(path, name)]
+    assert not found
+
+
+def _may_import(path: Path, imported: str) -> bool:
     own = _package(path)
-    for imported in _imports(path):
-        top, _, rest = imported.partition(".")
-        other = rest.split(".")[0]
-        if top in THIRD_PARTIES:
-            assert own in THIRD_PARTIES[top], f"{imported} is for {sorted(THIRD_PARTIES[top])}"
-        if top != "ctdbpy" or own == "__init__" or other not in LEVEL or other == own:
-            continue
-        assert LEVEL[own] > LEVEL[other], f"{own} must not import {imported}"
+    top, _, rest = imported.partition(".")
+    other = rest.split(".")[0]
+    if top != "ctdbpy":
+        return own in THIRD_PARTIES.get(top, {own})
+    return own in ("__init__", other) or other not in LEVEL or LEVEL[own] > LEVEL[other]
 
 
 def _is_pure(path: Path) -> bool:
@@ -136,10 +136,14 @@ def _is_pure(path: Path) -> bool:
     return _package(path) in PURE_PACKAGES and path.name != "__main__.py"
 
 
-@pytest.mark.parametrize("path", [path for path in _code() if _is_pure(path)], ids=str)
-def test_pure_packages_do_no_input_or_output(path: Path) -> None:
-    impure = {name for name in _imports(path) if name.split(".")[0] in PURE_PACKAGES[_package(path)]}
-    assert not impure, f"{_package(path)} is pure and must not import {sorted(impure)}"
+def test_pure_packages_do_no_input_or_output() -> None:
+    found = [
+        f"{path}: {name}"
+        for path in filter(_is_pure, _code())
+        for name in _imports(path)
+        if name.split(".")[0] in PURE_PACKAGES[_package(path)]
+    ]
+    assert not found
 
 
 def test_core_packages_do_not_import_each_other() -> None:

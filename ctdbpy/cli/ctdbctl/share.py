@@ -5,10 +5,12 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
+from typing import BinaryIO
 
 import click
 
-from ctdbpy.admin.commands import exports, shares
+from ctdbpy.admin.commands import addresses, exports, shares
+from ctdbpy.cli.ctdbctl.domain import password_option, read_password
 from ctdbpy.cli.ctdbctl.framework.commands import Answer, group, yes_option
 from ctdbpy.cli.ctdbctl.framework.derived import derive
 from ctdbpy.cli.ctdbctl.framework.remote import supports_api
@@ -104,3 +106,47 @@ def continuous(session: Session, name: str, off: bool, step: str | None) -> None
             "for the first such share, which ends all SMB connections"
         )
     session.show_result(session.run(shares.continuous, share=name, off=off))
+
+
+@share.command("test")
+@supports_api
+@click.argument("name", metavar="SHARE")
+@click.option("--user", required=True, help="A user who may write there: NAME, or DOMAIN\\NAME.")
+@password_option
+@click.pass_obj
+def test(session: Session, name: str, user: str, password_file: BinaryIO | None) -> int:
+    """Use a share at every public address, as clients do: log in, write, read and lock.
+
+    Each address has to return what was written at the others, and to refuse the locks that are held there.
+    The test makes one file in the share, and deletes it. The exit code is 1 if a step fails.
+    """
+    try:
+        from ctdbpy.admin.nas import smb_probe
+    except ModuleNotFoundError as error:
+        raise ClientError(f"cannot test a share without {error.name}: install python3-impacket") from None
+    if not (public := session.run(addresses.list_).addresses):
+        raise ClientError("cannot test a share: the cluster has no public address")
+    password = read_password(user, password_file)
+    served = [each.address for each in public if each.node is not None]
+    results = {each.address: each for each in smb_probe.run(served, name, user, password, session.timeout_s)}
+    rows = []
+    for each in public:
+        untested = (
+            "no node serves it" if each.node is None else "not tried, so that the account is not locked"
+        )
+        result = results.get(each.address, smb_probe.AddressResult(each.address, error=untested))
+        rows.append(
+            {"address": each.address, "node": each.node, "passed": result.passed, "error": result.error}
+        )
+    session.show({"share": name, "addresses": rows}, _format_test)
+    return int(any(row["error"] for row in rows))
+
+
+def _format_test(answer: Answer) -> str:
+    rows = answer["addresses"]
+    table = format_table([{**row, "error": printable(row["error"])} for row in rows])
+    if failed := sum(bool(row["error"]) for row in rows):
+        return f"{table}FAILED at {failed} of {len(rows)} addresses\n"
+    if len({row["node"] for row in rows}) == 1:
+        return f"{table}OK, but one node has all addresses, so locks between nodes were not tested\n"
+    return f"{table}OK: data and locks are the same at all addresses\n"

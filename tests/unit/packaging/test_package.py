@@ -51,14 +51,16 @@ def test_it_replaces_the_other_daemons_package(package: Path) -> None:
 
 def test_it_depends_on_the_libraries_that_the_project_needs(package: Path) -> None:
     wanted = tomllib.loads(tree.text(Path("pyproject.toml")))["project"]["dependencies"]
+    depends, recommends = (_control(package)[field] for field in ("Depends", "Recommends"))
+    assert "impacket" not in depends, "only 'ctdbctl share test' needs it"
     asked = {
-        name.replace("-", "_").lower() for name in re.findall(r"python3-(\S+)", _control(package)["Depends"])
+        name.replace("-", "_").lower() for name in re.findall(r"python3-(\S+)", f"{depends} {recommends}")
     }
     in_debian = {"pyyaml": "yaml", "pyopenssl": "openssl", "cffi": "cffi_backend"}
     assert {in_debian.get(name, name) for name in _names(wanted)} == asked
     # Debian counts protobuf's releases for Python as those for C++.
     minima = {{"4.21": "3.21"}.get(least, least) for least in re.findall(r">=([\d.]+)", " ".join(wanted))}
-    assert minima == set(re.findall(r"python3-\S+ \(>= ([\d.]+)\)", _control(package)["Depends"]))
+    assert minima == set(re.findall(r"python3-\S+ \(>= ([\d.]+)\)", f"{depends} {recommends}"))
     assert {"libtdb1", "libc6", "iproute2"} <= set(re.findall(r"[\w.+-]+", _control(package)["Depends"]))
 
 
