@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Rules for every test run: it has one of two tiers, ends when told to, and leaves no process behind."""
+"""Rules for every test run: it has one of three tiers, ends when told to, and leaves no process behind."""
 
 from __future__ import annotations
 
@@ -24,6 +24,8 @@ CLEANUP_LIMIT_S = 90
 GRACE_S = 5.0
 
 _PRIVILEGED = {"cluster", "interop"}
+#: Markers, and the options of the same names.
+_TIERS = {"release": 1, "long": 2}
 
 # Hypothesis's profile "ci" has a fixed seed, no database of earlier examples, and no deadline.
 hypothesis.settings.register_profile("seeded", hypothesis.settings.get_profile("ci"), max_examples=25)
@@ -72,19 +74,20 @@ def _still_stopping(_signum: int, _frame: FrameType | None) -> None:
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--release", action="store_true", help="also every feature once, and the promises")
     parser.addoption(
         "--long", action="store_true", help="also slow tests, all seeds, random examples, live ctdbd"
     )
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Leave out long tests, unless they are asked for.
+    """Leave out the tests of higher tiers than the one that is asked for.
 
     Tests that need root are skipped without it. On a build server that is an error.
     """
-    if not config.getoption("--long"):
-        config.hook.pytest_deselected(items=[item for item in items if item.get_closest_marker("long")])
-        items[:] = [item for item in items if not item.get_closest_marker("long")]
+    wanted = max((tier for name, tier in _TIERS.items() if config.getoption(name)), default=0)
+    config.hook.pytest_deselected(items=[item for item in items if _tier(item) > wanted])
+    items[:] = [item for item in items if _tier(item) <= wanted]
     here = Path(__file__).parent
     for item in items:
         section = item.path.relative_to(here).parts[0] if item.path.is_relative_to(here) else ""
@@ -97,6 +100,12 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         raise pytest.UsageError(f"cannot run {len(needing_root)} tests with CI=true: they need root")
     for item in needing_root:
         item.add_marker(pytest.mark.skip(reason="needs root"))
+
+
+def _tier(item: pytest.Item) -> int:
+    """A case's marker counts before its function's, and that before its file's. The gate has none."""
+    case = item.callspec.marks if hasattr(item, "callspec") else []
+    return next((_TIERS[mark.name] for mark in (*case, *item.iter_markers()) if mark.name in _TIERS), 0)
 
 
 def pytest_collection_finish() -> None:

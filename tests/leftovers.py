@@ -2,7 +2,7 @@
 """Find and end the processes that a test run has left behind.
 
 A run marks its environment (`CTDBPY_TEST_RUN`). All its descendants inherit the mark, in any session, process
-group or namespace. `./dev` calls `python -m tests.leftovers end MARK` if pytest itself could not clean up.
+group or namespace. `./dev test` ends them if pytest itself could not clean up.
 """
 
 from __future__ import annotations
@@ -10,7 +10,6 @@ from __future__ import annotations
 import os
 import select
 import signal
-import sys
 import time
 from dataclasses import dataclass
 from pathlib import Path
@@ -100,10 +99,3 @@ def _ourselves_and_parents() -> set[int]:
             break
         pid = int(status.rpartition(")")[2].split()[1])
     return pids
-
-
-if __name__ == "__main__":
-    if len(sys.argv) != 3 or sys.argv[1] != "end":
-        sys.exit("usage: python -m tests.leftovers end MARK")
-    for line in end(sys.argv[2]):
-        print(f"ended a leftover {line}")

@@ -13,7 +13,7 @@ from ctdbpy.errors import LabError
 from ctdbpy.lab import Lab
 from tests.cluster.cache_stage import LIMIT_S, OFFICE, PLACE, SERVER, SHARE, Stage
 from tests.cluster.nfs_stage import ROOT
-from tests.cluster.test_upgrade import build_release
+from tests.releases import build_release
 
 pytestmark = pytest.mark.long
 

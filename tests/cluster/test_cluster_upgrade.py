@@ -18,7 +18,7 @@ from ctdbpy.lab import wait_until
 from ctdbpy.lab.services import PASSWORD, PATIENT, USER
 from ctdbpy.lab.stack import booted
 from tests.cluster.test_domain import init_cluster
-from tests.cluster.test_upgrade import _RELEASE_WITHOUT_TERMS, build_release
+from tests.releases import RELEASE_WITHOUT_TERMS, build_release
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(3600)]
 
@@ -140,7 +140,7 @@ def upgrade(node, program, options, code):
 
 
 def test_an_upgrade_stops_at_a_failure_goes_on_and_loses_no_acknowledged_write(tmp_path):
-    old, new = build(build_release(_RELEASE_WITHOUT_TERMS), tmp_path), build(ROOT, tmp_path)
+    old, new = build(build_release(RELEASE_WITHOUT_TERMS), tmp_path), build(ROOT, tmp_path)
     image = booted.image("4.17" if "debian12" in new else "4.22")
     with booted.BootedLab(image, nodes=3) as lab, ExitStack() as stack:
         n0, n1, n2 = lab.nodes

@@ -19,7 +19,7 @@ from ctdbpy.services.smb.smb_conf import SambaConfiguration
 from tests.cluster.test_exports import prepare_ganesha
 from tests.cluster.test_iscsi_service import INITIATOR, Initiator, target_of
 from tests.cluster.test_shares import ADDRESSES, LIMIT_S, SMB_CONF, Nas
-from tests.cluster.test_upgrade import build_release
+from tests.releases import RELEASE_WITHOUT_DESIRED_STATE, build_release
 
 pytestmark = pytest.mark.timeout(900)
 
@@ -41,8 +41,6 @@ targets:
     initiators: [{INITIATOR}]
     luns: [{{number: 1, file: /cluster/disks/one, size: 4MiB}}]
 """
-#: The last release whose commands changed the nodes one by one.
-RELEASE_WITHOUT_DOCUMENT = "f8a0479a"
 #: The event scripts that differ in that release.
 SCRIPT_FILES = (
     "events/legacy/00.ctdb.script",
@@ -314,7 +312,7 @@ def test_all_nodes_agree_with_the_dump_after_commands_that_overlap_and_die(seed)
 
 @pytest.mark.long
 def test_shares_and_exports_of_the_last_release_are_taken_over_and_going_back_works():
-    old = build_release(RELEASE_WITHOUT_DOCUMENT)
+    old = build_release(RELEASE_WITHOUT_DESIRED_STATE)
     with Lab(nodes=2, clients=1) as lab:
         nas = all_services(lab)
         scripts = {name: lab.path("n0", f"/etc/ctdb/{name}").read_bytes() for name in SCRIPT_FILES}

@@ -4,10 +4,8 @@
 from __future__ import annotations
 
 import json
-import os
 import shlex
 import shutil
-import subprocess
 import sys
 from collections.abc import Callable
 from functools import partial
@@ -20,12 +18,8 @@ from ctdbpy.lab.services import Cluster
 from tests.cluster.committer import Committers
 from tests.cluster.history import problems
 from tests.cluster.run import Run
+from tests.releases import FIRST_RELEASE, RELEASE_WITHOUT_TERMS, ROOT, build_release
 
-_ROOT = Path(__file__).resolve().parents[2]
-#: The commit of release 0.1.0.
-_FIRST_RELEASE = "4e77a80ecfe08a02e0b6924a5ba271b64508e7ca"
-#: A release whose nodes have no terms, and whose persistent databases have no history.
-_RELEASE_WITHOUT_TERMS = "2f96ca836264275a06cdae771e29f60b1dc5e2ef"
 _ADDRESSES = [f"10.78.0.{number}" for number in range(200, 203)]
 _SCRIPT = '#!/bin/sh\necho "$1" >>/tmp/events\n'
 #: Helpers that always run. The daemon starts others when there is work for them.
@@ -87,7 +81,7 @@ def test_daemons_keep_running_when_their_package_is_replaced() -> None:
         site = Site(lab)
         cluster = site.cluster
         installed = lab.path("n0", "/cluster/installed")
-        _install(_ROOT, installed)
+        _install(ROOT, installed)
         # As on Debian, /run is mounted noexec: compiled modules cannot be loaded from there.
         lab.run("n1", ["mount", "-o", "remount,bind,noexec", "/run"], timeout_s=30)
         for host in lab.nodes:
@@ -137,26 +131,7 @@ def test_daemons_keep_running_when_their_package_is_replaced() -> None:
 
 @pytest.fixture(scope="module")
 def first_release() -> Path:
-    return build_release(_FIRST_RELEASE)
-
-
-def build_release(commit: str) -> Path:
-    """The tree of a release, compiled once and kept."""
-    kept = _ROOT / ".dev" / f"release-{commit[:7]}"
-    if kept.exists():
-        return kept
-    draft = kept.with_suffix(f".{os.getpid()}")
-    draft.mkdir(parents=True)
-    archive = subprocess.run(["git", "archive", commit], cwd=_ROOT, stdout=subprocess.PIPE, check=False)
-    if archive.returncode:
-        draft.rmdir()
-        pytest.skip(f"this clone does not have commit {commit}")
-    subprocess.run(["tar", "x"], cwd=draft, input=archive.stdout, check=True)
-    with (draft / "build.log").open("wb") as log:
-        build = [sys.executable, "setup.py", "build_ext", "--inplace"]
-        subprocess.run(build, cwd=draft, stdout=log, stderr=log, check=True)
-    draft.rename(kept)
-    return kept
+    return build_release(FIRST_RELEASE)
 
 
 class Rolling:
@@ -225,7 +200,7 @@ class Rolling:
 def test_an_upgrade_node_by_node_and_back_loses_nothing(first_release: Path) -> None:
     with Lab(nodes=3, clients=0) as lab:
         _install(first_release, lab.path("n0", "/cluster/first"))
-        _install(_ROOT, lab.path("n0", "/cluster/new"))
+        _install(ROOT, lab.path("n0", "/cluster/new"))
         rolling = Rolling(lab, "/cluster/first")
         rolling.change_to("/cluster/new")
         rolling.change_to("/cluster/first")
@@ -244,7 +219,7 @@ def test_the_first_release_is_upgraded_to_secure_links_while_clients_write(first
     key_file = "/etc/ctdbpy/cluster.key"
     with Lab(nodes=3, clients=0) as lab:
         _install(first_release, lab.path("n0", "/cluster/first"))
-        _install(_ROOT, lab.path("n0", "/cluster/new"))
+        _install(ROOT, lab.path("n0", "/cluster/new"))
         rolling = Rolling(lab, "/cluster/first")
 
         def give_key(host: str) -> None:
@@ -377,16 +352,16 @@ class Mixed:
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("nodes", [2, 3], ids=["lock", "majority"])
 def test_no_commit_is_lost_in_an_upgrade_and_back_while_leaders_of_both_releases_die(nodes: int) -> None:
-    old = build_release(_RELEASE_WITHOUT_TERMS)
+    old = build_release(RELEASE_WITHOUT_TERMS)
     with Lab(nodes=nodes, clients=0, cluster="fuse") as lab:
         mixed = Mixed(lab, old)
-        for release in (_ROOT, old):
+        for release in (ROOT, old):
             first, *rest = lab.nodes
             mixed.change(first, release)
             mixed.kill_a_leader_of_each_release()
             for host in rest:
                 mixed.change(host, release)
-        for release in (_ROOT, old, _ROOT):
+        for release in (ROOT, old, ROOT):
             mixed.change_all_at_once(release)
         for host in lab.nodes:
             log = mixed.cluster.log_end(host, lines=100_000)

@@ -1,0 +1,75 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""`./dev check`: the formatter, the linters and the type checker. It imports only the standard library."""
+
+from __future__ import annotations
+
+import re
+import subprocess
+import sys
+from concurrent.futures import ThreadPoolExecutor
+
+from tests.tidy import tree
+
+ROOT = tree.ROOT
+PYTHON = str(ROOT / ".venv/bin/python")
+_LINT_IMPORTS = "from importlinter.cli import lint_imports_command as run; run()"
+
+
+def say(line: str) -> None:
+    print(f"dev: {line}", flush=True)
+
+
+def complain(line: str) -> None:
+    print(f"dev: {line}", file=sys.stderr, flush=True)
+
+
+def shell_scripts() -> list[str]:
+    """Every shell script of the tree, told by its first line or its name."""
+    return [
+        str(path)
+        for path in tree.files()
+        if path.suffix == ".sh"
+        or str(path) == "eventscripts/functions"
+        or re.match(r"#!.*[/ ](ba|da)?sh\b", tree.text(path))
+    ]
+
+
+def run() -> list[str]:
+    """Run all checks, so that one run shows all there is to fix. Returns the names of those that failed."""
+    ruff = [PYTHON, "-m", "ruff"]
+    steps = {
+        "ruff format": ([*ruff, "format", "--check", "--quiet", "--diff", "."], ".venv/bin/ruff format"),
+        "ruff": ([*ruff, "check", "--quiet", "."], "see above; .venv/bin/ruff check --fix fixes some"),
+        "mypy": ([PYTHON, "-m", "mypy", "--no-error-summary", "ctdbpy"], "see above"),
+        "import-linter": (
+            [PYTHON, "-c", _LINT_IMPORTS, "--no-cache"],
+            "see above; docs/internals/architecture.md says which package may import which",
+        ),
+        "shellcheck": (["shellcheck", *shell_scripts()], "see above"),
+    }
+    failed = []
+    with ThreadPoolExecutor() as pool:
+        results = pool.map(_execute, [command for command, _ in steps.values()])
+        for (name, (_, fix)), (code, output) in zip(steps.items(), results, strict=True):
+            if code == 0:
+                say(f"check: {name} ok")
+                continue
+            print(output, flush=True)
+            complain(f"check: {name} failed")
+            complain(f"to fix: {fix}")
+            failed.append(name)
+    return failed
+
+
+def _execute(command: list[str]) -> tuple[int, str]:
+    try:
+        done = subprocess.run(
+            command, cwd=ROOT, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, check=False
+        )
+    except OSError as error:
+        return 1, f"cannot run {command[0]}: {error.strerror}"
+    return done.returncode, done.stdout.decode(errors="replace")
+
+
+if __name__ == "__main__":
+    sys.exit(bool(run()))

@@ -1,0 +1,40 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Earlier releases, built from this clone's history."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+ROOT = Path(__file__).resolve().parents[1]
+#: Release 0.1.0.
+FIRST_RELEASE = "4e77a80ecfe08a02e0b6924a5ba271b64508e7ca"
+#: Its nodes have no terms, and its persistent databases have no history.
+RELEASE_WITHOUT_TERMS = "2f96ca836264275a06cdae771e29f60b1dc5e2ef"
+#: Its commands for shares and exports change the nodes one by one.
+RELEASE_WITHOUT_DESIRED_STATE = "f8a0479a"
+#: The promises are tested against this one.
+LAST_RELEASE = RELEASE_WITHOUT_DESIRED_STATE
+
+
+def build_release(commit: str) -> Path:
+    """The tree of a release, compiled once and kept."""
+    kept = ROOT / ".dev" / f"release-{commit[:7]}"
+    if kept.exists():
+        return kept
+    draft = kept.with_suffix(f".{os.getpid()}")
+    draft.mkdir(parents=True)
+    archive = subprocess.run(["git", "archive", commit], cwd=ROOT, stdout=subprocess.PIPE, check=False)
+    if archive.returncode:
+        draft.rmdir()
+        pytest.skip(f"this clone does not have commit {commit}")
+    subprocess.run(["tar", "x"], cwd=draft, input=archive.stdout, check=True)
+    with (draft / "build.log").open("wb") as log:
+        build = [sys.executable, "setup.py", "build_ext", "--inplace"]
+        subprocess.run(build, cwd=draft, stdout=log, stderr=log, check=True)
+    draft.rename(kept)
+    return kept

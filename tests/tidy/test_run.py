@@ -1,0 +1,87 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""`./dev test` runs what its command line names, and each test belongs to one tier."""
+
+from __future__ import annotations
+
+import os
+import re
+import subprocess
+import sys
+
+import pytest
+
+from tests import checks, leftovers, run
+
+
+def stages(line):
+    return [(each.name, each.paths, each.options) for each in run.plan(run.parse(line.split()), cores=2)]
+
+
+def test_sections_subjects_and_paths_go_to_their_stages():
+    assert stages("tidy cluster/test_ocfs2 ./tests/interop/test_tool.py::test_x") == [
+        ("unit", ["tests/tidy"], ()),
+        ("labs", ["tests/cluster/test_ocfs2.py", "tests/interop/test_tool.py::test_x"], ()),
+    ]
+
+
+def test_words_after_an_option_go_to_pytest_unless_they_are_paths():
+    request = run.parse(["fuzz", "-k", "nfs", "tests/tidy", "--deselect", "tests/tidy/test_run.py", "--long"])
+    assert request.paths == ["tests/fuzz", "tests/tidy"]
+    assert request.pytest_arguments == ["-k", "nfs", "--deselect", "tests/tidy/test_run.py"]
+    assert request.tier is run.LONG
+
+
+def test_only_a_run_without_a_choice_is_whole():
+    lines = ("", "--release", "--coverage", "unit", "-x")
+    assert [run.parse(line.split()).is_whole for line in lines] == [True, True, True, False, False]
+
+
+def test_the_labs_of_the_release_tier_run_after_those_of_the_gate():
+    assert stages("--release cluster") == [
+        ("labs", ["tests/cluster"], ()),
+        ("release", ["tests/cluster"], ("--release", "-m", "release")),
+    ]
+
+
+def test_shell_scripts_are_found_by_name_and_by_first_line():
+    found = set(checks.shell_scripts())
+    assert {"dev", ".ci/run", "eventscripts/functions", "tests/interop/upstream.sh"} <= found
+    assert "benchmarks/smb" not in found
+
+
+TIERS = """
+import pytest
+def test_gate(): pass
+@pytest.mark.release
+def test_release(): pass
+@pytest.mark.long
+class TestLong:
+    def test_long(self): pass
+    @pytest.mark.release
+    def test_chosen(self): pass
+@pytest.mark.release
+@pytest.mark.parametrize("case", ["first", pytest.param("further", marks=pytest.mark.long)])
+def test_cases(case): pass
+"""
+
+
+@pytest.mark.parametrize(
+    ("options", "expected"),
+    [
+        ([], "gate"),
+        (["--release"], "gate release chosen cases[first]"),
+        (["--long"], "gate release long chosen cases[first] cases[further]"),
+    ],
+)
+def test_the_closest_marker_decides_the_tier(tmp_path, options, expected):
+    (tmp_path / "test_it.py").write_text(TIERS)
+    (tmp_path / "pytest.ini").write_text("[pytest]\nmarkers =\n  long\n  release\n")
+    argv = [sys.executable, "-m", "pytest", "-p", "tests.conftest", "--collect-only", "-q", *options]
+    environ = {
+        **os.environ,
+        leftovers.MARK_VARIABLE: str(tmp_path),
+        "PYTHONPATH": str(checks.ROOT),
+        "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1",
+    }
+    output = subprocess.check_output(argv, cwd=tmp_path, env=environ, text=True)
+    assert re.findall(r"::test_(\S+)", output) == expected.split()
