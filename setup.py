@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 import runpy
+import sys
 from pathlib import Path
 
 from Cython.Build import cythonize
@@ -40,6 +41,8 @@ def extensions() -> list[Extension]:
             extra_compile_args=["-O2", "-g1"],
         )
         for source in sorted(Path("ctdbpy").rglob("*.pyx"))
+        # Outside this tree, the lab is a package of its own.
+        if "--inplace" in sys.argv or source.parts[1] != "lab"
     ]
 
 

@@ -73,7 +73,9 @@ def compile_all(prefix, fuse, scratch):
     run(f"{prefix}gcc", *flags, "-Werror=implicit-function-declaration", *arguments, cwd=scratch)
     (scratch / "lab.cpp").write_text(_LAB_NUMBERS)
     run(f"{prefix}g++", *flags, scratch / "lab.cpp")
-    run(sys.executable, "setup.py", "--version")  # translates the modules that have changed
+    run(
+        sys.executable, "setup.py", "--version", "build_ext", "--inplace"
+    )  # translates the modules that have changed
     for source in (tree.ROOT / "ctdbpy").rglob("*.pyx"):
         generated = "build/cython" / source.relative_to(tree.ROOT).with_suffix(".cpp")
         run(f"{prefix}g++", *flags, f"-I{source.parent}", "-Ictdbpy/engine", generated)
