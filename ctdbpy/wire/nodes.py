@@ -127,7 +127,7 @@ class Uptime(Fields):
 
 @dataclass(frozen=True, slots=True)
 class ElectionMessage(Fields):
-    """A candidate's claim to lead: more connected nodes win, then the earlier `priority_time`."""
+    """A candidate's claim to lead. The earliest `priority_time` wins; only ctdbd reads `num_connected`."""
 
     SIZE: ClassVar[int] = 32
 
