@@ -71,7 +71,7 @@ def test_a_running_cluster_gets_an_arbiter_upgrades_it_and_returns_to_its_lock(t
             return [node.shell("ctdb getpid") for node in (n0, n1)]
 
         before = pids()
-        assert "arbiter" in n0.run("ctdbctl config check").stdout
+        assert "arbiter" in n0.run("ctdbctl config check").stderr
         for wrong, text in ((n1.private, "use a third host"), ("10.0.0.77", "10.0.0.77")):
             assert text in n0.run(f"ctdbctl arbiter add {wrong} --yes").stderr
         assert quorum()["quorum"] == "lock"
