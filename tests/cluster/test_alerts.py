@@ -109,6 +109,7 @@ class Site:
         return said
 
 
+@pytest.mark.release
 def test_only_an_outage_is_critical_and_planned_maintenance_fires_nothing(tmp_path):
     with Lab(nodes=3, clients=0) as lab:
         site = Site(lab, tmp_path)

@@ -139,6 +139,7 @@ def upgrade(node, program, options, code):
     return result.stdout
 
 
+@pytest.mark.release
 def test_an_upgrade_stops_at_a_failure_goes_on_and_loses_no_acknowledged_write(tmp_path):
     old, new = build(build_release(RELEASE_WITHOUT_TERMS), tmp_path), build(ROOT, tmp_path)
     image = booted.image("4.17" if "debian12" in new else "4.22")

@@ -111,7 +111,7 @@ def running(lab: Lab, host: str) -> dict[str, str]:
     return facts
 
 
-@pytest.mark.long
+@pytest.mark.release
 def test_debians_files_and_databases_are_taken_over_and_given_back(lab: Lab) -> None:
     debians = Cluster(lab, "debian", events=True, public_addresses=["10.78.0.200/24"])
     ours = Cluster(lab, "ctdbpy", patient=True)

@@ -142,7 +142,7 @@ def test_two_thousand_shares_are_applied_and_more_than_the_limit_are_refused():
         nas.cluster.wait_healthy()
 
 
-@pytest.mark.long
+@pytest.mark.release
 def test_luns_are_added_to_a_target_in_use_and_follow_its_address():
     with Lab(nodes=2, clients=1) as lab:
         nas = Nas(lab, "70.iscsi")
@@ -310,7 +310,7 @@ def test_all_nodes_agree_with_the_dump_after_commands_that_overlap_and_die(seed)
             assert word in words or "is exported" not in done.stdout or done.stderr
 
 
-@pytest.mark.long
+@pytest.mark.release
 def test_shares_and_exports_of_the_last_release_are_taken_over_and_going_back_works():
     old = build_release(RELEASE_WITHOUT_DESIRED_STATE)
     with Lab(nodes=2, clients=1) as lab:

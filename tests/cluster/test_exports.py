@@ -41,7 +41,7 @@ def prepare_ganesha(lab: Lab, hosts=()) -> None:
         lab.shell(host, "dbus-daemon --system --fork")
 
 
-@pytest.mark.long
+@pytest.mark.release
 @pytest.mark.timeout(600)
 def test_exports_change_on_all_nodes_and_one_that_was_off_catches_up() -> None:
     with Lab(nodes=2, clients=1) as lab, ExitStack() as stack:

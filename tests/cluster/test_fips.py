@@ -59,6 +59,7 @@ def check_secure(lab, cluster):
     assert lab.run("n0", [sys.executable, "-c", _SIGNERS], timeout_s=60).stdout.split() == ["yes"] * 6
 
 
+@pytest.mark.release
 @pytest.mark.skipif(not _PROVIDER.exists(), reason="OpenSSL has no FIPS provider here")
 def test_nodes_in_fips_mode_join_each_other_and_an_ordinary_node():
     with Lab(nodes=3, clients=0) as lab:

@@ -34,7 +34,10 @@ def lose_power(nas, clients, rounds):
     nas.shell(moved, "ctdb enable")
 
 
-@pytest.mark.parametrize(("release", "fs", "contested"), [(9, "cephfs", BOTH), (4, "gluster", ["3"])])
+@pytest.mark.parametrize(
+    ("release", "fs", "contested"),
+    [pytest.param(9, "cephfs", BOTH, marks=pytest.mark.release), (4, "gluster", ["3"])],
+)
 def test_no_lock_is_lost_or_stolen_with_ganesha(release, fs, contested):
     with ganesha_nas(release, fs, TUNABLES) as nas, closing(Clients(nas, BOTH, contested)) as clients:
         lose_power(nas, clients, ROUNDS)

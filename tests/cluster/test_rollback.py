@@ -79,6 +79,7 @@ def apply(lab: Lab, *options: str) -> subprocess.CompletedProcess[str]:
     return lab.run("n0", argv, timeout_s=LIMIT_S, check=False)
 
 
+@pytest.mark.release
 def test_a_change_that_ends_the_service_is_rolled_back(cluster: Cluster) -> None:
     lab = cluster.lab
     lab.path("n0", FILE).write_text(f"{BAD}- {{number: 2, address: 10.77.0.3}}\n")

@@ -17,7 +17,7 @@ from tests.interop.conftest import Pair, pair_of
 from tests.interop.masks import check_same, masked
 from tests.interop.stand import LIMIT_S, LOGIN, USER, Stand
 
-SUITES = {"smb2.lock": 20, "smb2.oplock": 40}
+SUITES = {"smb2.lock": 20, "smb2.oplock": 40, "smb2.lease": 30, "smb2.sharemode": 2}
 _SUITE_LIMIT_S = 300
 
 pytestmark = pytest.mark.timeout(_SUITE_LIMIT_S + 60)
@@ -193,6 +193,7 @@ def test_a_case_of_smbtorture_succeeds_over_three_nodes(trio, case):
 
 
 @pytest.mark.long
+@pytest.mark.timeout(_SUITE_LIMIT_S + 120)
 @pytest.mark.parametrize("suite", SUITES)
 def test_smbtorture_over_three_nodes_gives_the_same_verdicts(trio: Pair, suite: str) -> None:
     runs = [_torture(stand, suite) for stand in trio.running]

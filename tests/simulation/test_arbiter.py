@@ -42,6 +42,7 @@ def test_without_their_arbiter_the_nodes_go_on_and_warn():
     assert not any(warns(node, codes.ARBITER_UNREACHABLE) for node in cluster.nodes)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("tolerance_s", [0, 2])
 @pytest.mark.parametrize("broken", [0, 1])
 def test_of_two_nodes_that_lose_each_other_the_one_with_a_working_service_serves(broken, tolerance_s):

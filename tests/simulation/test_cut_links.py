@@ -26,6 +26,7 @@ def times(played: ScenarioResult, text: str) -> list[float]:
     return [each for each in found if each >= 0]
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("end", ["leader", "follower"])
 @pytest.mark.parametrize("kind", _KINDS)
 def test_two_nodes_go_on_within_two_seconds_and_the_third_keeps_its_power(kind: str, end: str) -> None:
@@ -36,12 +37,14 @@ def test_two_nodes_go_on_within_two_seconds_and_the_third_keeps_its_power(kind: 
     assert not times(played, "loses power")
 
 
+@pytest.mark.release
 def test_a_node_that_is_paused_before_it_has_given_up_is_fenced() -> None:
     played = cut("devices", "leader", "at 5.3 pause it 5")
     assert played.failures == ()
     assert times(played, "is switched off") and not times(played, "is spared")
 
 
+@pytest.mark.release
 def test_a_checker_notices_if_a_node_is_spared_because_it_is_heard(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(IndirectIsolation, "leave_out", lambda _self, _pnn: LeftOut.GIVEN_UP)
     (complaint,) = cut("devices", "leader", "at 5.3 pause it 5").failures

@@ -168,6 +168,7 @@ def test_a_majority_with_one_of_the_last_members_starts_after_a_power_cut() -> N
     assert stage.end() == [[], [], []]
 
 
+@pytest.mark.release
 def test_nodes_that_were_stopped_know_after_a_power_cut_that_another_one_served() -> None:
     stage = Stage(3)
     last, *witnesses = stage.nodes
@@ -340,6 +341,7 @@ def test_the_last_node_waits_if_its_file_is_missing() -> None:
     assert stage.end() == [[], []]
 
 
+@pytest.mark.release
 def test_the_old_main_site_keeps_its_copies_after_a_promotion() -> None:
     stage = Stage(3, remote=1)
     *main, remote = stage.nodes

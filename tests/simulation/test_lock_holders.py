@@ -103,6 +103,7 @@ def outage(nodes):
     cluster.heal_and_verify()
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("nodes", [3, 5])
 def test_a_silent_switch_costs_no_lock(nodes):
     outage(nodes)
@@ -114,6 +115,7 @@ def test_a_checker_notices_if_unreachable_means_dead(monkeypatch):
         outage(3)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("seeds", [1, pytest.param(30, marks=pytest.mark.long)])
 @pytest.mark.parametrize("nodes", [2, 3])
 def test_no_fault_gives_a_lock_to_a_second_holder(nodes, seeds):

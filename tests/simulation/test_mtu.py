@@ -79,6 +79,7 @@ def test_of_two_nodes_the_holder_of_the_lock_goes_on() -> None:
     cluster.heal_and_verify()
 
 
+@pytest.mark.release
 def test_if_all_paths_lose_large_packets_the_holder_of_the_lock_goes_on() -> None:
     cluster, _leader = running(3, Quorum.LOCK)
     cluster.network.mtus.limit(permutations(range(3), 2), _SMALL)

@@ -57,6 +57,7 @@ def harm_of(cluster: SimCluster, trouble: str, seconds: float) -> list[str]:
     return [line for line in world.trace[known:] if any(word in line for word in _HARM)]
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("nodes", "more"),
     [
@@ -86,6 +87,7 @@ def test_a_tolerance_longer_than_all_other_timeouts_holds_while_clients_work(nod
     cluster.heal_and_verify()
 
 
+@pytest.mark.release
 def test_the_tolerance_is_set_while_the_cluster_runs() -> None:
     cluster = running(3, tolerance_s=0)
     set_tolerance(cluster, TOLERANCE_S)
@@ -112,6 +114,7 @@ def test_a_survivor_does_not_lead_if_it_doubts_a_dead_leaders_lock(monkeypatch: 
         test_a_dead_leader_is_replaced_soon_after_the_tolerance(2)
 
 
+@pytest.mark.release
 def test_a_node_with_another_lock_is_still_left_out() -> None:
     cluster = running(2)
     member = cluster.nodes[cluster.nodes[0].node.state.leader - 1]
@@ -128,6 +131,7 @@ def test_a_killed_daemon_is_not_waited_for() -> None:
     assert not other.is_recovering and leader.pnn not in other.lmasters
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("trouble", ["switch", "pause"])
 def test_a_node_that_returns_after_the_others_keeps_its_sessions(trouble: str) -> None:
     cluster = running(3)
@@ -167,6 +171,7 @@ def restart_beside_an_isolated_leader(nodes: int) -> None:
     cluster.heal_and_verify()
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("nodes", [2, 3])
 def test_leases_from_before_a_restart_are_waited_for(nodes: int, monkeypatch: pytest.MonkeyPatch) -> None:
     restart_beside_an_isolated_leader(nodes)
@@ -175,6 +180,7 @@ def test_leases_from_before_a_restart_are_waited_for(nodes: int, monkeypatch: py
         restart_beside_an_isolated_leader(nodes)
 
 
+@pytest.mark.release
 def test_a_node_that_was_left_out_before_is_not_waited_for() -> None:
     cluster = running(5)
     leader = cluster.nodes[cluster.nodes[0].node.state.leader]
@@ -185,6 +191,7 @@ def test_a_node_that_was_left_out_before_is_not_waited_for() -> None:
     assert not leader.node.state.is_recovering
 
 
+@pytest.mark.release
 def test_nodes_use_the_tolerance_of_an_older_release_until_it_is_upgraded(monkeypatch) -> None:
     cluster = running(3)
     old, *new = cluster.nodes
@@ -226,6 +233,7 @@ def lower_tolerance_and_lose_a_node() -> None:
     cluster.heal_and_verify()
 
 
+@pytest.mark.release
 def test_leases_from_before_a_lower_tolerance_are_waited_for() -> None:
     lower_tolerance_and_lose_a_node()
 
@@ -236,6 +244,7 @@ def test_a_checker_notices_if_earlier_leases_are_forgotten(monkeypatch: pytest.M
         lower_tolerance_and_lose_a_node()
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("name", "instead"), [("extended", lambda given: given), ("link_allowance_s", lambda _: 0)]
 )

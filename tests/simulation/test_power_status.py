@@ -42,6 +42,7 @@ def failover_s(cluster, lost):
     return cluster.world.now_s - began_s
 
 
+@pytest.mark.release
 @pytest.mark.usefixtures("reliable_switch")
 @pytest.mark.parametrize("lost", ["leader", "follower"])
 @pytest.mark.parametrize(("nodes", "more"), [(2, {}), (3, {}), (5, {}), (3, {"disks": True})])
@@ -97,6 +98,7 @@ def answer_after_a_reboot():
     return [line for line in cluster.world.trace[known:] if "is silent" in line]
 
 
+@pytest.mark.release
 @pytest.mark.usefixtures("reliable_switch")
 def test_a_late_answer_says_nothing_about_the_next_boot(monkeypatch):
     assert answer_after_a_reboot() == []
@@ -105,6 +107,7 @@ def test_a_late_answer_says_nothing_about_the_next_boot(monkeypatch):
     assert answer_after_a_reboot()
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("seeds", [1, pytest.param(20, marks=pytest.mark.long)])
 @pytest.mark.parametrize("nodes", [2, 3])
 def test_clusters_that_act_on_proof_keep_all_invariants(nodes, seeds):

@@ -16,6 +16,7 @@ def uses_ranges(cluster):
     return [node.node.state.has_ranges for node in cluster.nodes if node.is_up]
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("remote", [0, 1])
 def test_a_node_of_an_older_release_turns_ranges_off_until_it_is_upgraded(remote, monkeypatch):
     older, has_feature = set(), State.has_feature

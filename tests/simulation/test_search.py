@@ -46,6 +46,7 @@ def trace(*moves: Move) -> list[str]:
     return [line for line in path.world.trace if " move " not in line]
 
 
+@pytest.mark.release
 def test_every_path_of_the_small_bounds_passes() -> None:
     printed(SEARCH, "--small")
 
@@ -60,6 +61,7 @@ def test_the_search_finds_a_mutant(name: str) -> None:
     assert f"found     {name}:" in printed(MUTANTS, name)
 
 
+@pytest.mark.release
 def test_a_failure_names_its_checker_and_the_moves_that_replay_it() -> None:
     text = printed(MUTANTS, "--try", "a generation is used again", "3-majority rest first=crash")
     assert "FAILED: OneLeader" in text
@@ -80,6 +82,7 @@ def test_a_bound_does_not_include_a_deeper_or_finer_one_or_other_faults() -> Non
         assert not bound.includes(Bound.parse(f"2-lock rest {words}"))
 
 
+@pytest.mark.release
 def test_two_jobs_run_each_path_once() -> None:
     faults = ("crash", "reset")
     paths = 1 + sum(move.name in faults for move in choices(Choice.FIRST))

@@ -111,36 +111,42 @@ def _replay(wanted: runs.RunSpec) -> None:
     assert not result.failure, f"{result.failure}\nreplay: {wanted.command}"
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("block", range(4))
 def test_three_nodes_lose_nothing(block: int, share: slice) -> None:
     for seed in range(1 + block, 1 + SEEDS, 4)[share]:
         _replay(runs.RunSpec(seed, 3))
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("nodes", [2, 5, pytest.param(9, marks=pytest.mark.long)])
 def test_clusters_of_other_sizes_lose_nothing(nodes: int, share: slice) -> None:
     for seed in range(2000, 2000 + max(2, SEEDS // 10))[share]:
         _replay(runs.RunSpec(seed, nodes))
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("nodes", [2, 3, 5])
 def test_clusters_with_addresses_have_each_in_one_place(nodes: int, share: slice) -> None:
     for seed in range(3000, 3000 + max(2, SEEDS // 10))[share]:
         _replay(runs.RunSpec(seed, nodes, addresses=6))
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("nodes", [2, 3, 5])
 def test_clusters_with_a_fence_command_never_continue_beside_a_lost_node(nodes: int, share: slice) -> None:
     for seed in range(4000, 4000 + max(4, SEEDS // 5))[share]:
         _replay(runs.RunSpec(seed, nodes, addresses=6 if seed % 4 == 0 else 0, fencing=True))
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(("nodes", "remote"), [(2, 0), (3, 0), (4, 1)])
 def test_programs_that_hold_one_record_and_need_another_go_on(nodes: int, remote: int, share: slice) -> None:
     for seed in range(9000, 9000 + max(4, SEEDS // 5))[share]:
         _replay(runs.RunSpec(seed, nodes, fencing=seed % 2 == 0, remote=remote, nesting=True))
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(("nodes", "remote"), [(2, 0), (3, 0), (4, 1)])
 def test_no_acknowledged_push_or_commit_of_handles_is_lost(nodes, remote, share, monkeypatch):
     monkeypatch.setattr("ctdbpy.core.records.pushes.HANDLE_BACKUP_SUFFIX", ".tdb")
@@ -148,6 +154,7 @@ def test_no_acknowledged_push_or_commit_of_handles_is_lost(nodes, remote, share,
         _replay(runs.RunSpec(seed, nodes, remote=remote, pushes=True))
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(("nodes", "remote"), [(2, 0), (3, 0), (4, 1)])
 def test_nodes_that_compete_for_ranges_of_files_lose_nothing(nodes, remote, share):
     for seed in range(9700, 9700 + max(4, SEEDS // 5))[share]:
@@ -159,12 +166,14 @@ def test_two_nodes_with_an_arbiter_lose_nothing(share):
         _replay(runs.mixed_spec(seed, 8, arbiter=True))
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("nodes", [3, 5])
 def test_clusters_with_watchdogs_never_continue_beside_a_lost_node(nodes: int, share: slice) -> None:
     for seed in range(7000, 7000 + max(4, SEEDS // 5))[share]:
         _replay(runs.RunSpec(seed, nodes, addresses=6 if seed % 4 == 0 else 0, watchdogs=True))
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("nodes", [2, 3, 5])
 def test_clusters_with_a_shared_disk_never_continue_beside_a_node_that_serves(
     nodes: int, share: slice
@@ -174,6 +183,7 @@ def test_clusters_with_a_shared_disk_never_continue_beside_a_node_that_serves(
         _replay(runs.RunSpec(seed, nodes, addresses=addresses, fencing=seed % 5 > 0, disks=True))
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("who", ["leader", "follower"])
 def test_a_node_that_is_cut_off_is_asked_and_not_shot(who: str) -> None:
     played = play(f"fencing\ndisks\nat 0 boot all\nat 3 isolate {who}\nend 10")
@@ -184,12 +194,14 @@ def test_a_node_that_is_cut_off_is_asked_and_not_shot(who: str) -> None:
     assert not cluster.switch.power_offs
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("nodes", [2, 3, 5])
 def test_nothing_is_lost_where_nodes_are_only_stopped(nodes: int, share: slice) -> None:
     for seed in range(6000, 6000 + max(3, SEEDS // 8))[share]:
         _replay(runs.RunSpec(seed, nodes, only=("recover", "revive", "slow", "stop")))
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("nodes", [2, 3, 5])
 def test_nothing_is_lost_where_nodes_are_only_shut_down(nodes: int, share: slice) -> None:
     assert {"leave", "revive"} <= LOSSLESS_FAULTS
@@ -197,6 +209,7 @@ def test_nothing_is_lost_where_nodes_are_only_shut_down(nodes: int, share: slice
         _replay(runs.RunSpec(seed, nodes, only=("leave", "revive")))
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("nodes", [2, 3])
 def test_clusters_that_grow_and_shrink_have_one_side_that_serves(nodes: int, share: slice) -> None:
     for seed in range(5000, 5000 + max(3, SEEDS // 10))[share]:
@@ -243,6 +256,7 @@ def test_seeds_that_left_out_the_wrong_node_pass(wanted: runs.RunSpec) -> None:
     _replay(wanted)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     "fault", _every_third(name for name, _ in (*FAULTS, *RARE_FAULTS) if name != "revive")
 )
@@ -257,30 +271,35 @@ def test_faults_of_services_move_addresses_only_to_better_nodes(seed: int) -> No
     _replay(runs.RunSpec(seed, 3, 8, ("shared_fault", "service_fails", "restart", "revive"), addresses=6))
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("fault", [name for name, _ in (*FENCING_FAULTS, *FAULTS) if "pause" in name])
 def test_no_cluster_continues_beside_a_paused_host_before_it_is_fenced(fault: str, share: slice) -> None:
     for seed in range(1, 4)[share]:
         _replay(runs.RunSpec(seed, 3, 8, (fault, "revive"), fencing=True))
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("bad", _every_third(KINDS))
 def test_one_bad_node_does_not_keep_the_others_from_serving(bad: str, share: slice) -> None:
     for seed, nodes in [(1, 3), (2, 5)][share]:
         _replay(runs.RunSpec(seed, nodes, bad=bad))
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("nodes", [2, 3])
 def test_clocks_that_jump_between_faults_bring_no_old_record_back(nodes: int, share: slice) -> None:
     for seed in range(1, 1 + max(3, SEEDS // 10))[share]:
         _replay(runs.RunSpec(seed, nodes, only=("clock_jump", "isolate", "restart", "recover", "revive")))
 
 
+@pytest.mark.release
 def test_a_paused_host_is_switched_off() -> None:
     cluster = run(1, faults=8, only=("long_pause",), fencing=True)
     assert cluster.switch is not None
     assert cluster.switch.power_offs > 0
 
 
+@pytest.mark.release
 def test_the_same_seed_gives_the_same_trace() -> None:
     first, second = run(77), run(77)
     assert first.world.trace == second.world.trace
@@ -288,6 +307,7 @@ def test_the_same_seed_gives_the_same_trace() -> None:
     assert first.changes == second.changes > 1000
 
 
+@pytest.mark.release
 def test_another_seed_gives_another_trace() -> None:
     assert run(78).world.digest != run(79).world.digest
 

@@ -41,6 +41,7 @@ class Scene:
         return [line for line in self.cluster.world.trace[self._first_line :] if " goes from " in line]
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("seconds", [0.6, 1, 4])
 @pytest.mark.parametrize("nodes", [3, 5])
 def test_a_silent_switch_costs_no_address(nodes, seconds):
@@ -88,6 +89,7 @@ def test_the_survivor_leads_although_it_has_found_the_lock_free_before_it_missed
     assert scene.follower.node.state.is_leader and not scene.follower.node.state.is_recovering
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("nodes", [2, 3])
 def test_a_node_that_was_left_out_drops_its_addresses_before_it_serves(nodes):
     scene = Scene(nodes)
@@ -139,12 +141,14 @@ def go_on_and_forget(scene):
     scene.run(10)
 
 
+@pytest.mark.release
 def test_a_restarted_node_cannot_tell_that_no_recovery_went_on():
     scene = Scene(3)
     go_on_and_forget(scene)
     assert "cannot tell" in scene.drops()[scene.follower.pnn]
 
 
+@pytest.mark.release
 def test_a_checker_notices_if_a_restarted_node_is_believed(monkeypatch):
     monkeypatch.setattr(Continuity, "_last_generation", lambda _self, seen: max(seen.values()))
     with pytest.raises(Violation, match="NoStaleSessions"):
@@ -159,6 +163,7 @@ def test_a_leader_that_needs_no_lease_is_silent_while_its_daemon_is_stalled():
     assert scene.leader.host.assigned and not scene.leader.host.reachable
 
 
+@pytest.mark.release
 def test_a_node_does_not_stay_silent_for_ever():
     scene = Scene(3)
     scene.network.split([scene.follower.pnn])

@@ -56,6 +56,7 @@ def test_the_example_cluster_file_is_valid_also_when_uncommented() -> None:
     assert {given.option for given in file.settings} == {
         "cluster lock",
         "quorum",
+        "arbiter",
         "location",
         "fence command",
         "fence timeout",

@@ -7,6 +7,7 @@ import ast
 import re
 import tomllib
 from collections.abc import Iterator
+from functools import cache
 from pathlib import Path
 
 from tests.tidy import tree
@@ -82,24 +83,27 @@ def _imports(path: Path) -> Iterator[str]:
             yield from (f"{node.module}.{alias.name}" for alias in node.names)
 
 
-def _calls(path: Path) -> Iterator[tuple[str, ast.Call, str]]:
+@cache
+def _calls(path: Path) -> list[tuple[str, ast.Call, str]]:
     """(dotted name of the called function, the call, name of the function around it)."""
+    names, calls = {}, []
+    todo: list[tuple[ast.AST, str]] = [(tree.syntax(path), "")]
+    while todo:
+        node, around = todo.pop()
+        if isinstance(node, ast.ImportFrom):
+            names |= {alias.asname or alias.name: f"{node.module}.{alias.name}" for alias in node.names}
+        elif isinstance(node, ast.Call):
+            calls.append((_dotted(node.func), node, around))
+        elif isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
+            around = node.name
+        todo += ((child, around) for child in ast.iter_child_nodes(node))
+    return [(names.get(name, name), call, around) for name, call, around in calls]
 
-    def visit(node: ast.AST, around: str) -> Iterator[tuple[str, ast.Call, str]]:
-        for child in ast.iter_child_nodes(node):
-            inside = child.name if isinstance(child, ast.FunctionDef | ast.AsyncFunctionDef) else around
-            if isinstance(child, ast.Call):
-                yield ast.unparse(child.func), child, around
-            yield from visit(child, inside)
 
-    names = {
-        alias.asname or alias.name: f"{node.module}.{alias.name}"
-        for node in ast.walk(tree.syntax(path))
-        if isinstance(node, ast.ImportFrom)
-        for alias in node.names
-    }
-    for name, call, around in visit(tree.syntax(path), ""):
-        yield names.get(name, name), call, around
+def _dotted(node: ast.AST) -> str:
+    return (
+        f"{_dotted(node.value)}.{node.attr}" if isinstance(node, ast.Attribute) else getattr(node, "id", "")
+    )
 
 
 def test_every_package_is_placed_in_the_layers() -> None:
@@ -171,7 +175,7 @@ def test_code_waits_for_events_instead_of_sleeping() -> None:
     found = [
         line
         for path in tree.modules("ctdbpy", "tests")
-        if path.parts[:2] not in may_wait
+        if path.parts[:2] not in may_wait and "sleep" in tree.text(path)
         for line in sleeps(path)
     ]
     assert not found
@@ -181,6 +185,7 @@ def test_only_spawn_creates_tasks() -> None:
     made = [
         (f"{path}:{call.lineno}", around)
         for path in tree.modules("ctdbpy")
+        if re.search("create_task|ensure_future", tree.text(path))
         for name, call, around in _calls(path)
         if name.rpartition(".")[2] in {"create_task", "ensure_future"}
     ]
@@ -202,7 +207,7 @@ def test_only_programs_print() -> None:
     found = [
         f"{path}:{call.lineno}"
         for path in tree.modules("ctdbpy")
-        if not is_program(path)
+        if "print" in tree.text(path) and not is_program(path)
         for name, call, _ in _calls(path)
         if name == "print"
     ]

@@ -23,6 +23,7 @@ def simulate_rounds(workload, rounds):
         simulate(each * len(WORKLOADS) + WORKLOADS.index(workload))
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("workload", WORKLOADS)
 def test_the_promises_hold(workload):
     simulate_rounds(workload, range(6))

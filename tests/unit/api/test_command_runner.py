@@ -26,6 +26,7 @@ from ctdbpy.wire.srvids import SRVID_EVENTS_ASKED
 from tests.unit.daemon.conftest import LIMIT_S, Cluster, Daemon
 
 
+@pytest.mark.release
 def test_many_callers_cost_the_daemon_one_question(daemon: Daemon, monkeypatch: pytest.MonkeyPatch) -> None:
     asked: list[Nodes] = []
     ask = cluster.status
@@ -45,6 +46,7 @@ def test_many_callers_cost_the_daemon_one_question(daemon: Daemon, monkeypatch: 
     asyncio.run(main())
 
 
+@pytest.mark.release
 def test_an_event_ends_a_status_that_is_kept_for_many_callers(daemon, monkeypatch):
     monkeypatch.setattr("ctdbpy.api.command_runner.HOT_STATUS_HITS", 0)
     monkeypatch.setattr("ctdbpy.api.command_runner.HOT_STATUS_TTL_S", float("inf"))
@@ -62,6 +64,7 @@ def test_an_event_ends_a_status_that_is_kept_for_many_callers(daemon, monkeypatc
     asyncio.run(main())
 
 
+@pytest.mark.release
 def test_an_order_is_carried_out_and_answered(daemon: Daemon) -> None:
     async def main() -> None:
         async with CommandRunner(daemon.socket) as operations:
@@ -99,6 +102,7 @@ def identity(event: Event) -> tuple[Any, ...]:
     return event.told_by, event.number, event.text
 
 
+@pytest.mark.release
 def test_a_stream_goes_on_at_another_node_when_its_node_is_killed(make: Cluster) -> None:
     """Nothing is missing, and nothing comes twice."""
     daemons = three(make)
@@ -130,6 +134,7 @@ def test_a_stream_goes_on_at_another_node_when_its_node_is_killed(make: Cluster)
     asyncio.run(main())
 
 
+@pytest.mark.release
 def test_the_last_events_of_a_run_come_from_the_history_of_their_own_node(make: Cluster) -> None:
     """That history finds its new daemon later than the others do."""
     daemons = three(make)
@@ -172,6 +177,7 @@ def test_the_last_events_of_a_run_come_from_the_history_of_their_own_node(make: 
     asyncio.run(main())
 
 
+@pytest.mark.release
 def test_a_history_that_begins_late_learns_of_nodes_that_are_gone(make: Cluster) -> None:
     daemons = three(make)
 
@@ -196,6 +202,7 @@ def test_what_is_no_position_is_refused(text: str) -> None:
     assert parse_position("") == {}
 
 
+@pytest.mark.release
 def test_the_nodes_are_reloaded_only_without_dry_run(daemon):
     file = daemon.base / "nodes"
     own = file.read_text().split()[0]
@@ -208,6 +215,7 @@ def test_the_nodes_are_reloaded_only_without_dry_run(daemon):
         assert len(asked.nodes()) == 2
 
 
+@pytest.mark.release
 def test_the_status_is_answered_while_queries_for_files_hang(daemon, monkeypatch):
     file_system_is_back, call = threading.Event(), CommandRunner._call
 

@@ -71,6 +71,7 @@ def value(metrics: dict[str, Metric], name: str, **labels: str) -> float:
     return found[0]
 
 
+@pytest.mark.release
 def test_idle_connections_do_not_block_requests(tmp_path: Path, serve: Serve) -> None:
     url = serve(tmp_path / "no daemon")
     address = ("127.0.0.1", int(url.rpartition(":")[2]))
@@ -85,6 +86,7 @@ def test_idle_connections_do_not_block_requests(tmp_path: Path, serve: Serve) ->
         assert silent[-1].recv(12) == b"HTTP/1.0 503"
 
 
+@pytest.mark.release
 def test_a_daemon_is_scraped(daemon: Daemon, serve: Serve) -> None:
     with daemon.connect() as connection:
         databases.attach(connection, "some.tdb", VOLATILE)
@@ -104,6 +106,7 @@ def test_a_daemon_is_scraped(daemon: Daemon, serve: Serve) -> None:
     assert all(metric.documentation for metric in metrics.values())
 
 
+@pytest.mark.release
 def test_a_problem_has_its_code_as_a_label(daemon: Daemon, serve: Serve) -> None:
     with daemon.connect() as connection:
         connection.ask(Control.DISABLE_NODE)
@@ -113,6 +116,7 @@ def test_a_problem_has_its_code_as_a_label(daemon: Daemon, serve: Serve) -> None
     ]
 
 
+@pytest.mark.release
 def test_lock_waits_are_a_histogram(daemon: Daemon, serve: Serve) -> None:
     waits = scrape(serve(daemon.socket))["ctdbpy_lock_wait_seconds"]
     assert waits.type == "histogram"
@@ -123,6 +127,7 @@ def test_lock_waits_are_a_histogram(daemon: Daemon, serve: Serve) -> None:
     assert counts == sorted(counts)
 
 
+@pytest.mark.release
 def test_event_scripts_have_metrics(make: Cluster, serve: Serve) -> None:
     daemon = make()[0]
     legacy = daemon.base / "events" / "legacy"
@@ -143,6 +148,7 @@ def scrape_text(url: str) -> str:
     return "\n".join(line for line in fetch(f"{url}/metrics")[1].splitlines() if 'event="monitor"' in line)
 
 
+@pytest.mark.release
 def test_probes_of_a_healthy_node(daemon: Daemon, serve: Serve) -> None:
     url = serve(daemon.socket)
     assert fetch(f"{url}/live") == (200, "yes\n")
@@ -150,6 +156,7 @@ def test_probes_of_a_healthy_node(daemon: Daemon, serve: Serve) -> None:
     assert fetch(f"{url}/elsewhere")[0] == 404
 
 
+@pytest.mark.release
 def test_the_root_has_the_verdict_and_points_to_the_web_ui(daemon: Daemon, serve: Serve) -> None:
     url = serve(daemon.socket)
     wait_until(lambda: "OK: 1 node serves" in fetch(f"{url}/")[1], "the node is healthy")

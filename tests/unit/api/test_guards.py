@@ -90,6 +90,7 @@ def ctdbctl(api, monkeypatch, capfd, tmp_path):
     return run
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("compression", [None, pytest.param(grpc.Compression.Gzip, marks=pytest.mark.long)])
 @pytest.mark.parametrize("path", ["/ctdbpy.api.v1.Databases/Load", f"{HEALTH}/Check"])
 def test_large_requests_without_a_grant_take_little_memory(api, path, compression):
@@ -120,6 +121,7 @@ def test_many_open_calls_without_a_grant_take_little_memory(api):
     assert "too much data without credentials" in api.audit_log.read_text()
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("compression", list(grpc.Compression))
 def test_a_grant_may_send_large_and_compressed_requests(api, compression):
     request = new_message("ClusterWhyAddressRequest", address="x" * (15 << 20)).SerializeToString()
@@ -147,6 +149,7 @@ def test_a_flood_of_queries_is_answered_or_busy_and_does_not_block_authenticatio
         assert {call.code() for call in calls} == {Code.OK, Code.RESOURCE_EXHAUSTED}
 
 
+@pytest.mark.release
 def test_reasons_and_the_audit_log_name_the_grant(api, browser_ca, ctdbctl):
     ctdbctl("api grant alice --role operate --token")
     alice = Credentials.read("alice.pem")
@@ -242,6 +245,7 @@ def test_chromium_accepts_the_ca_for_browsers(api, browser_ca, tmp_path, monkeyp
             assert "errorText" not in browser.call("Page.navigate", url=f"https://{host}:{api.port}/")
 
 
+@pytest.mark.release
 def test_the_grants_are_read_after_a_commit_has_ended(api):
     api.credentials("patient", Role.VIEW)
     locked_twice = mock.patch("fcntl.lockf", side_effect=[BlockingIOError, BlockingIOError, None] * 2)
@@ -250,6 +254,7 @@ def test_the_grants_are_read_after_a_commit_has_ended(api):
             assert "patient" in [each.name for each in grants.find_grants(Cluster(connection))]
 
 
+@pytest.mark.release
 def test_notes_on_stderr_are_escaped(capsys):
     print_note("M\udcfcller \x1b]0;title\x07")
     assert capsys.readouterr().err == "M\\xfcller \\x1b]0;title\\x07\n"

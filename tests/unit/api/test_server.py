@@ -108,6 +108,7 @@ def running_api(folder: Path, *options: str) -> Iterator[Api]:
         daemon.wait()
 
 
+@pytest.mark.release
 def test_root_uses_the_unix_socket_and_nobody_else_may_open_it(api: Api) -> None:
     path = api.daemon.base / "run" / "api.socket"
     assert path.stat().st_mode & 0o777 == 0o600
@@ -166,6 +167,7 @@ def test_who_has_no_valid_credentials_is_told_why_and_nothing_else(api: Api) -> 
     assert "was revoked" in refusal(api, ungranted).reason
 
 
+@pytest.mark.release
 def test_a_revoked_grant_ends_soon_also_for_open_connections(api: Api) -> None:
     with Client(api.host, credentials=api.credentials("guest", Role.VIEW)) as client:
         assert client.cluster.leader().leader == 0
@@ -253,6 +255,7 @@ def test_a_stream_of_new_events_is_resumed_before_its_first_event(api: Api) -> N
         client.nodes.enable(node=0)
 
 
+@pytest.mark.release
 def test_large_records_are_traversed_and_a_caller_who_does_not_read_costs_little(api: Api) -> None:
     def memory_mb() -> float:
         status = Path(f"/proc/{api.pid}/status").read_text()
@@ -299,6 +302,7 @@ ODD: dict[int, tuple[Any, ...]] = {
 }
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("choice", range(3))
 def test_whatever_a_request_has_the_error_is_clear(api: Api, choice: int) -> None:
     told = {}
@@ -356,6 +360,7 @@ def test_a_server_that_is_gone_is_named() -> None:
         client.cluster.status()
 
 
+@pytest.mark.release
 def test_ctdbctl_works_from_another_computer(api: Api, tmp_path: Path) -> None:
     file = tmp_path / "operator.pem"
     file.write_text(api.credentials("laptop", Role.OPERATE).text("for the test"))
@@ -434,6 +439,7 @@ def test_a_transaction_stores_nothing_if_a_record_has_changed(api: Api) -> None:
         assert client.databases.get(database="count.tdb", key=b"n").value == b"1"
 
 
+@pytest.mark.release
 def test_questions_pass_over_a_silent_host_also_many_at_once(api: Api) -> None:
     credentials = api.credentials("patient", Role.VIEW)
 
@@ -450,6 +456,7 @@ def test_questions_pass_over_a_silent_host_also_many_at_once(api: Api) -> None:
         assert asyncio.run(ask(hosts)) == [0] * 4
 
 
+@pytest.mark.release
 def test_a_second_server_leaves_the_first_its_socket(api: Api) -> None:
     second = subprocess.run(
         [sys.executable, "-P", "-m", "ctdbpy.api.server", "--audit-log", ""],

@@ -9,6 +9,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from tests.unit.cli.conftest import Run
 from tests.unit.daemon.conftest import LIMIT_S, own_network
 
@@ -33,6 +35,7 @@ def answer(base: Path, answers: list[str]) -> tuple[int, str]:
     return command.wait(LIMIT_S), screen.decode().replace("\r", "")
 
 
+@pytest.mark.release
 def test_questions_are_asked_and_the_files_shown_before_anything_changes(tmp_path: Path) -> None:
     address = f"{own_network()[0]}.1"
     code, screen = answer(tmp_path, [address, "none", "none", "n"])
@@ -42,6 +45,7 @@ def test_questions_are_asked_and_the_files_shown_before_anything_changes(tmp_pat
     assert (code, list(tmp_path.iterdir())) == (1, [])
 
 
+@pytest.mark.release
 def test_after_a_mistake_the_answers_can_be_repeated_without_questions(tmp_path: Path) -> None:
     address = f"{own_network()[0]}.1"
     code, screen = answer(tmp_path, [address, "none", "198.51.100.1/24", "none0"])
@@ -51,6 +55,7 @@ def test_after_a_mistake_the_answers_can_be_repeated_without_questions(tmp_path:
     assert command in screen.replace("\n", " ")
 
 
+@pytest.mark.release
 def test_without_a_terminal_options_are_needed(run: Run, tmp_path: Path) -> None:
     where = {"CTDB_TEST_MODE": "1", "CTDB_BASE": str(tmp_path)}
     done = run("cluster", "init", **where)

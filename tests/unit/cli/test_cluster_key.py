@@ -60,6 +60,7 @@ def told(done: subprocess.CompletedProcess[str]) -> Any:
     return json.loads(done.stdout)
 
 
+@pytest.mark.release
 def test_a_key_is_made_distributed_shown_and_replaced(pair: list[Daemon], key: Key) -> None:
     first, second = pair
     via = ("--yes", "--via", str(first.base / "reach"))
@@ -90,6 +91,7 @@ def test_a_key_is_made_distributed_shown_and_replaced(pair: list[Daemon], key: K
         assert new.secret.hex() not in text
 
 
+@pytest.mark.release
 def test_a_missing_node_is_named_and_the_old_key_stays_in_use(pair: list[Daemon], key: Key) -> None:
     first, second = pair
     via = ("--yes", "--via", str(first.base / "reach"))
@@ -111,6 +113,7 @@ def test_a_missing_node_is_named_and_the_old_key_stays_in_use(pair: list[Daemon]
     assert new.id != old
 
 
+@pytest.mark.release
 def test_a_rotation_that_another_one_overtakes_ends_with_that_key(
     make: Cluster, key: Key, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -126,6 +129,7 @@ def test_a_rotation_that_another_one_overtakes_ends_with_that_key(
         assert cluster_keys.rotate(cluster, path, print, "false", now=False) == (winner.id, [])
 
 
+@pytest.mark.release
 def test_a_host_that_cannot_be_reached_is_named(pair: list[Daemon], key: Key) -> None:
     told(key(pair[0], "make", "--json"))
     failed = key(pair[0], "push", "--yes", "--via", "sh -c 'echo no route >&2; exit 255'")

@@ -68,6 +68,7 @@ def test_starting_imports_few_modules(words: list[str], tmp_path: Path) -> None:
     assert done.stdout.splitlines()[-1] == "[]"
 
 
+@pytest.mark.release
 def test_json_may_stand_before_or_after_the_command(run: Run, daemon: Daemon) -> None:
     first = json.loads(run("--json", "node", "pnn", socket=daemon.socket).stdout)
     assert (
@@ -98,6 +99,7 @@ def test_commands_that_interrupt_service_need_a_yes(run: Run, daemon: Daemon) ->
     assert "waiting until node 0 is no longer stopped\n" in back.stderr
 
 
+@pytest.mark.release
 def test_an_unknown_node_or_word_is_named(run: Run, daemon: Daemon) -> None:
     for words, said in {
         ("node", "ping", "7"): "there is no node 7; this cluster has node 0",
@@ -111,6 +113,7 @@ def test_an_unknown_node_or_word_is_named(run: Run, daemon: Daemon) -> None:
         assert said in done.stderr
 
 
+@pytest.mark.release
 def test_records_are_stored_and_shown(run: Run, daemon: Daemon) -> None:
     def ask(*words: str) -> str:
         done = run(*words, socket=daemon.socket)
@@ -133,6 +136,7 @@ def test_records_are_stored_and_shown(run: Run, daemon: Daemon) -> None:
         assert gone.stderr == f"ctdbctl: cannot find key 'key' in '{name}': there is no such record\n"
 
 
+@pytest.mark.release
 def test_commands_run_on_nodes_and_end_with_the_last_failure(run: Run, make: object, tmp_path: Path) -> None:
     carrier = tmp_path / "carrier"
     carrier.write_text('#!/bin/sh\n[ "$1" = -n ] || exit 99\nAT=$2 exec sh -c "$3"\n')
@@ -195,6 +199,7 @@ def test_shells_complete(run: Run, shell: str) -> None:
         assert done.stdout == "plain,drain\n"
 
 
+@pytest.mark.release
 def test_completion_includes_names_that_only_the_daemon_knows(run: Run, daemon: Daemon) -> None:
     assert run("db", "attach", "locking.tdb", socket=daemon.socket).returncode == 0
     for words, completed in {
@@ -210,6 +215,7 @@ def test_completion_includes_names_that_only_the_daemon_knows(run: Run, daemon: 
     assert (alone.stdout.strip(), alone.stderr) == ("", "")
 
 
+@pytest.mark.release
 def test_long_work_reports_its_progress(run: Run, daemon: Daemon, tmp_path: Path) -> None:
     (tmp_path / "records").write_text("".join(f'"key{number}" "{"x" * 900}"\n' for number in range(300)))
     for words in (
@@ -225,6 +231,7 @@ def test_long_work_reports_its_progress(run: Run, daemon: Daemon, tmp_path: Path
     assert "waiting until all nodes have the records (301 of 301 sent)\n" in told.stderr
 
 
+@pytest.mark.release
 def test_without_records_json_is_complete_too(run: Run, daemon: Daemon) -> None:
     assert run("db", "attach", "locking.tdb", socket=daemon.socket).returncode == 0
     for words in (["db", "cat", "locking.tdb"], ["db", "cat", "locking.tdb", "--local"]):
@@ -244,6 +251,7 @@ def in_shell(daemon: Daemon, rest: str) -> subprocess.CompletedProcess[str]:
     )
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("where", "code", "said"),
     [("> /dev/full", 1, "ctdbctl: cannot write the answer: No space left on device\n"), (">&-", 0, "")],
@@ -255,6 +263,7 @@ def test_an_answer_that_cannot_be_written_causes_no_traceback(
     assert (done.returncode, done.stderr) == (code, said)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     "words",
     [
@@ -271,6 +280,7 @@ def test_a_text_that_is_no_public_address_is_refused_at_once(
     assert "192.0.2.77" in done.stderr and "public address" in done.stderr
 
 
+@pytest.mark.release
 def test_the_state_of_a_stopped_node_is_not_shown_as_the_clusters(run: Run, daemon: Daemon) -> None:
     daemon.wait_log("own flags UNHEALTHY -> OK")
     for words in (["db", "attach", "locking.tdb"], ["node", "stop", "--yes"]):
@@ -282,6 +292,7 @@ def test_the_state_of_a_stopped_node_is_not_shown_as_the_clusters(run: Run, daem
         assert "this node is STOPPED; run this on another node" in done.stderr
 
 
+@pytest.mark.release
 def test_a_refusal_names_the_node(run: Run, daemon: Daemon) -> None:
     daemon.wait_log("own flags UNHEALTHY -> OK")
     (daemon.base / "public_addresses").write_text("192.0.2.9/24 nowhere\n")
@@ -300,12 +311,14 @@ def test_an_event_without_scripts_has_not_run(run: Run, daemon: Daemon) -> None:
     assert missing.stderr.startswith("ctdbctl: cannot disable '99.nothing': there is no such script")
 
 
+@pytest.mark.release
 def test_a_closed_pipe_ends_it_without_an_error(daemon: Daemon) -> None:
     done = in_shell(daemon, "tunable list | head -1")
     assert done.returncode == 0
     assert done.stdout.startswith("TUNABLE") and done.stderr == ""
 
 
+@pytest.mark.release
 def test_a_running_node_cannot_be_confirmed_as_off(run: Run, daemon: Daemon) -> None:
     done = run("node", "confirm-off", "0", "--yes", socket=daemon.socket)
     assert done.returncode == 1
@@ -346,6 +359,7 @@ def test_an_error_after_an_answer_adds_no_second_document(capsys: pytest.Capture
     assert json.loads(capsys.readouterr().out) == {"nodes": []}
 
 
+@pytest.mark.release
 def test_a_ban_without_a_time_lasts_as_long_as_one_by_the_leader(run: Run, daemon: Daemon) -> None:
     for line in ("tunable set RecoveryBanPeriod 777", "node ban --yes"):
         assert run(*line.split(), socket=daemon.socket).returncode == 0

@@ -82,6 +82,7 @@ def tunable(daemon: Daemon, name: str) -> int:
 # -- show and import ------------------------------------------------------------------------------
 
 
+@pytest.mark.release
 def test_the_valid_settings_are_shown_as_a_cluster_file(make: Cluster, config: Config) -> None:
     (daemon,) = make(conf="leader timeout = 7\n")
     shown = config(daemon, "show")
@@ -149,6 +150,7 @@ def test_upstreams_program_reads_the_configured_nodes(make: Cluster) -> None:
 _LOCAL = ("not read", "split", "lies on a disk of this host", "no event script is enabled")
 
 
+@pytest.mark.release
 def test_a_cluster_without_mistakes(make: Cluster, config: Config) -> None:
     daemons = make(2)
     shared = f"cluster lock: {daemons[0].base.parent}/lock\n"
@@ -164,6 +166,7 @@ def test_a_cluster_without_mistakes(make: Cluster, config: Config) -> None:
     wait_until(is_well, "no mistakes are found")
 
 
+@pytest.mark.release
 def test_differences_between_nodes_are_reported(make: Cluster, config: Config) -> None:
     daemons = make(2)
     first, second = daemons
@@ -196,6 +199,7 @@ def test_differences_between_nodes_are_reported(make: Cluster, config: Config) -
     ) in done.stdout
 
 
+@pytest.mark.release
 def test_a_node_that_cannot_be_reached_is_named_with_its_port(make: Cluster, config: Config) -> None:
     daemons = make(2)
     start_all(daemons, "quorum: none\n")
@@ -228,6 +232,7 @@ def test_without_a_daemon_only_the_host_is_checked(make: Cluster, config: Config
     assert json.loads(local.stdout) == {"findings": []}
 
 
+@pytest.mark.release
 def test_hooks_that_do_not_run_are_named_by_the_check_and_at_the_start(make: Cluster, config: Config) -> None:
     (daemon,) = make()
     (daemon.base / "events/legacy").mkdir(parents=True)
@@ -267,6 +272,7 @@ def test_the_host_is_checked_even_if_its_daemon_hangs(make: Cluster, run: Run, t
     )
 
 
+@pytest.mark.release
 def test_a_mistake_in_a_file_is_reported_once(make: Cluster, config: Config, tmp_path: Path) -> None:
     (daemon,) = make()
     daemon.start()
@@ -288,6 +294,7 @@ def test_a_mistake_in_a_file_is_reported_once(make: Cluster, config: Config, tmp
 # -- apply -----------------------------------------------------------------------------------------
 
 
+@pytest.mark.release
 def test_a_file_is_copied_to_every_node_and_used(make: Cluster, config: Config, tmp_path: Path) -> None:
     daemons = make(2)
     first, second = daemons
@@ -340,6 +347,7 @@ def test_a_file_is_copied_to_every_node_and_used(make: Cluster, config: Config, 
             assert [ip.address.host for ip in connection.ask(Control.GET_PUBLIC_IPS).ips] == ["192.0.2.9"]
 
 
+@pytest.mark.release
 def test_a_file_that_one_node_cannot_use_changes_no_node(
     make: Cluster, config: Config, tmp_path: Path
 ) -> None:
@@ -363,6 +371,7 @@ def test_a_file_that_one_node_cannot_use_changes_no_node(
     assert (second.base / "cluster.yaml").read_text() == before
 
 
+@pytest.mark.release
 def test_deleting_a_node_does_not_silently_end_the_quorum(
     make: Cluster, config: Config, tmp_path: Path
 ) -> None:
@@ -379,6 +388,7 @@ def test_deleting_a_node_does_not_silently_end_the_quorum(
     assert done.returncode == 0, done.stderr
 
 
+@pytest.mark.release
 def test_check_names_a_node_that_could_take_an_address_without_its_service(
     make: Cluster, config: Config
 ) -> None:
@@ -394,6 +404,7 @@ def test_check_names_a_node_that_could_take_an_address_without_its_service(
     assert "node 1: 70.iscsi does not run, unlike on node 0" in line
 
 
+@pytest.mark.release
 def test_a_file_that_one_node_cannot_keep_is_applied_again(make: Cluster, config: Config) -> None:
     daemons = make(2)
     first, second = daemons
@@ -412,6 +423,7 @@ def test_a_file_that_one_node_cannot_keep_is_applied_again(make: Cluster, config
     assert (second.base / "cluster.yaml").read_text() == path.read_text()
 
 
+@pytest.mark.release
 def test_programs_that_run_as_root_need_each_nodes_own_administrator(make: Cluster, config: Config) -> None:
     daemons = make(2)
     first, second = daemons
@@ -437,6 +449,7 @@ def test_programs_that_run_as_root_need_each_nodes_own_administrator(make: Clust
     assert (second.base / "cluster.yaml").read_text() == path.read_text()
 
 
+@pytest.mark.release
 def test_of_two_simultaneous_applies_one_is_refused(make: Cluster, config: Config) -> None:
     daemons = make(2)
     start_all(daemons, "quorum: none\n")
@@ -457,6 +470,7 @@ def test_of_two_simultaneous_applies_one_is_refused(make: Cluster, config: Confi
         assert store(43, "") == ""
 
 
+@pytest.mark.release
 def test_a_node_without_a_daemon_is_reached_another_way(make: Cluster, config: Config) -> None:
     daemons = make(2)
     first, second = daemons
@@ -585,6 +599,7 @@ BROKEN: dict[str, tuple[dict[str, str], str, str]] = {
 }
 
 
+@pytest.mark.release
 def test_every_broken_configuration_is_explained_and_the_cluster_continues(
     make: Cluster, config: Config
 ) -> None:

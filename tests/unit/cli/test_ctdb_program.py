@@ -85,6 +85,7 @@ def test_flags_have_upstreams_order() -> None:
     assert format_flags(0x2F) == "DISCONNECTED|DISABLED|BANNED|UNHEALTHY|STOPPED|INACTIVE"
 
 
+@pytest.mark.release
 def test_status_in_json_has_the_newest_form(ctdb: Ctdb, make: Cluster) -> None:
     daemon: Daemon = make(1)[0].start()
     daemon.wait_log("own flags UNHEALTHY -> OK")
@@ -123,12 +124,14 @@ def test_status_in_json_has_the_newest_form(ctdb: Ctdb, make: Cluster) -> None:
     assert (both.returncode, both.stdout) == (1, "")
 
 
+@pytest.mark.release
 def test_leader_can_be_asked_by_its_old_name(ctdb: Ctdb, daemon: Daemon) -> None:
     """Exporters written before Samba 4.16 use it."""
     environment = {"CTDB_TEST_MODE": "1", "CTDB_BASE": str(daemon.base)}
     assert ctdb("recmaster", **environment).stdout == ctdb("leader", **environment).stdout == "0\n"
 
 
+@pytest.mark.release
 def test_the_time_limit_ends_it_and_its_helpers(ctdb: Ctdb, tmp_path: Path) -> None:
     with socket.socket(socket.AF_UNIX) as mute:
         mute.bind(str(tmp_path / "mute"))
@@ -145,6 +148,7 @@ def test_the_time_limit_ends_it_and_its_helpers(ctdb: Ctdb, tmp_path: Path) -> N
     assert ctdb("pnn", CTDB_TIMEOUT="soon").stderr == "Invalid value CTDB_TIMEOUT\n"
 
 
+@pytest.mark.release
 def test_a_closed_pipe_ends_it(daemon: Daemon) -> None:
     with subprocess.Popen(
         [sys.executable, "-m", "ctdbpy.cli.compat.ctdb", "listvars"],
@@ -170,6 +174,7 @@ def test_it_reads_the_same_nodes_as_the_daemon(ctdb: Ctdb, tmp_path: Path) -> No
     assert ctdb("listnodes", **where).stdout == "10.0.0.2\n10.0.0.4\n"
 
 
+@pytest.mark.release
 def test_the_output_of_scripts_that_succeed_is_shown(ctdb: Ctdb, make: Cluster) -> None:
     (daemon,) = make()
     scripts = daemon.base / "events/legacy"
@@ -185,6 +190,7 @@ def test_the_output_of_scripts_that_succeed_is_shown(ctdb: Ctdb, make: Cluster) 
     )
 
 
+@pytest.mark.release
 def test_onnode_numbers_nodes_as_the_daemon_does(python: WarmPython, tmp_path: Path) -> None:
     (tmp_path / "nodes").write_text("\n192.0.2.1\n \n#192.0.2.2\n192.0.2.3\n")
     environ = {**os.environ, "ONNODE_SSH": "echo", "CTDB_TEST_MODE": "1", "CTDB_BASE": str(tmp_path)}

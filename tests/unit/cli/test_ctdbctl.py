@@ -25,6 +25,7 @@ from tests.unit.daemon.conftest import LIMIT_S, Cluster, Daemon, wait_until
 STAMP = r"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d\.\d{3}"
 
 
+@pytest.mark.release
 def test_without_a_daemon_one_line_reports_that(run: Run, tmp_path: Path) -> None:
     done = run("why")
     assert (done.returncode, done.stdout) == (1, "")
@@ -58,6 +59,7 @@ def test_it_has_a_help_text(run: Run) -> None:
     assert re.search(r"^  why ", shown.stdout, re.MULTILINE)
 
 
+@pytest.mark.release
 def test_a_healthy_node_shows_since_when(run: Run, daemon: Daemon) -> None:
     daemon.wait_log("own flags UNHEALTHY -> OK")
     done = run("why", socket=daemon.socket)
@@ -71,6 +73,7 @@ def test_a_healthy_node_shows_since_when(run: Run, daemon: Daemon) -> None:
     assert unknown.stderr == "ctdbctl: there is no node 7; this cluster has node 0\n"
 
 
+@pytest.mark.release
 def test_a_node_shows_the_end_of_its_own_log(run: Run, make: Cluster) -> None:
     first, _second = (each.start() for each in make(2))
     first.wait_log("recovery done")
@@ -82,6 +85,7 @@ def test_a_node_shows_the_end_of_its_own_log(run: Run, make: Cluster) -> None:
     assert "its log:" not in run("why", socket=first.socket, **where).stdout
 
 
+@pytest.mark.release
 def test_status_shows_each_nodes_own_report(run: Run, make: Cluster) -> None:
     first, _second = (each.start() for each in make(2))
     first.wait_log("recovery done")
@@ -117,6 +121,7 @@ def test_status_names_the_nodes_that_an_upgrade_has_left_out() -> None:
     assert note.startswith("nodes run different releases: 0.2 on node 0, 2; an older one on node 1.")
 
 
+@pytest.mark.release
 def test_every_node_knows_why_another_is_banned(run: Run, make: Cluster) -> None:
     nodes = make(2)
     for node in nodes:
@@ -181,6 +186,7 @@ def test_a_daemon_without_reasons_is_named_as_upstreams(run: Run, tmp_path: Path
     )
 
 
+@pytest.mark.release
 def test_status_begins_with_a_verdict_and_its_exit_code_is_for_monitoring(
     run: Run, make: Cluster, tmp_path: Path
 ) -> None:
@@ -203,6 +209,7 @@ def test_status_begins_with_a_verdict_and_its_exit_code_is_for_monitoring(
     assert (silent.returncode, silent.stdout.startswith("ERROR: cannot connect")) == (2, True)
 
 
+@pytest.mark.release
 def test_the_last_node_of_three_says_how_many_are_needed(run: Run, make: Cluster) -> None:
     last, *others = daemons = make(3)
     for daemon in daemons:
@@ -220,6 +227,7 @@ def test_the_last_node_of_three_says_how_many_are_needed(run: Run, make: Cluster
     wait_until(is_explained, "why names the missing majority")
 
 
+@pytest.mark.release
 def test_a_script_is_started_before_it_is_enabled(run: Run, make: Cluster) -> None:
     daemon = make()[0]
     provided = daemon.base / "share/events/legacy"

@@ -55,6 +55,7 @@ def test_an_unreadable_line_is_named(data: bytes, reason: str) -> None:
     assert "\n" not in str(refused.value)
 
 
+@pytest.mark.release
 def test_records_are_loaded_from_a_file_and_from_standard_input(
     run: Run, daemon: Daemon, tmp_path: Path
 ) -> None:
@@ -69,6 +70,7 @@ def test_records_are_loaded_from_a_file_and_from_standard_input(
     assert f"'{file}:2': byte 0xe9 is not UTF-8" in done.stderr
 
 
+@pytest.mark.release
 def test_a_backup_with_an_invalid_database_name_can_be_restored_under_another(
     run: Run, daemon: Daemon, tmp_path: Path
 ) -> None:

@@ -80,6 +80,7 @@ def test_a_code_is_explained_as_it_is_copied_from_the_status(output):
     assert "did you mean 'lock_hangs'?" in output("explain", "lock_hang", code=1)
 
 
+@pytest.mark.release
 def test_setting_a_tunable_says_that_it_is_temporary(run, daemon):
     result = run("tunable", "set", "MonitorInterval", "20", socket=daemon.socket)
     assert "until its daemon restarts; to keep" in result.stdout, result.stderr

@@ -82,6 +82,7 @@ def named_cluster(daemon: Daemon, names: tuple[str, ...]) -> str:
     return text
 
 
+@pytest.mark.release
 def test_a_node_can_be_named_in_commands(run: Run, make: Cluster) -> None:
     first, second = make(2)
     for daemon in (first, second):
@@ -122,6 +123,7 @@ def test_a_node_can_be_named_in_commands(run: Run, make: Cluster) -> None:
     assert ask("node", "ping", "delta", "--only", "name") == "delta\n"
 
 
+@pytest.mark.release
 def test_an_answer_can_be_watched(run: Run, daemon: Daemon, tmp_path: Path) -> None:
     daemon.wait_log("own flags UNHEALTHY -> OK")
     shown = tmp_path / "shown"
@@ -152,6 +154,7 @@ def test_an_answer_can_be_watched(run: Run, daemon: Daemon, tmp_path: Path) -> N
     assert (states[0], states[-1]) == ("OK", "DISABLED") and len(states) <= 4
 
 
+@pytest.mark.release
 def test_records_and_the_output_of_scripts_are_escaped_but_get_no_names(run: Run, make: Cluster) -> None:
     (daemon,) = make()
     named_cluster(daemon, ("alpha",))

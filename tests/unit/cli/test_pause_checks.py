@@ -20,6 +20,7 @@ def write(root: Path, name: str, text: str) -> None:
     (root / name).write_text(text)
 
 
+@pytest.mark.release
 def test_keepalives_of_ctdbd_are_warned_of_and_imported(run: Run, tmp_path: Path) -> None:
     write(tmp_path, "nodes", "127.0.0.1\n192.0.2.2\n")
     write(tmp_path, "ctdb.tunables", "KeepaliveLimit=20\n")

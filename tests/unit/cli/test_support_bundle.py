@@ -125,6 +125,7 @@ def _files(bundle: Path) -> dict[str, str]:
         return found
 
 
+@pytest.mark.release
 def test_a_bundle_holds_answers_configuration_and_log(daemon: Daemon, run: Run, tmp_path: Path) -> None:
     base = daemon.base
     (base / "events" / "legacy").mkdir(parents=True)

@@ -7,6 +7,8 @@ import json
 import re
 from typing import Any
 
+import pytest
+
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.controls import Control
 from tests.unit.cli.conftest import Run
@@ -42,6 +44,7 @@ def ask(run: Run, node: Daemon, address: str) -> Any:
     return json.loads(done.stdout)
 
 
+@pytest.mark.release
 def test_every_node_says_why_an_address_is_where_it_is(run: Run, make: Cluster) -> None:
     nodes = addressed(make)
     for address in ADDRESSES:
@@ -77,6 +80,7 @@ def test_every_node_says_why_an_address_is_where_it_is(run: Run, make: Cluster) 
             ), shown
 
 
+@pytest.mark.release
 def test_an_address_may_have_a_home(run: Run, make: Cluster) -> None:
     homes = "".join(f"{each} 1\n" for each in ADDRESSES)
     nodes = addressed(make, ctdb__tunables=f"{PATIENT_TUNABLES}IPAllocAlgorithm=0\n", home_nodes=homes)
@@ -89,6 +93,7 @@ def test_an_address_may_have_a_home(run: Run, make: Cluster) -> None:
         wait_until(is_at_home, f"{address} is at home")
 
 
+@pytest.mark.release
 def test_an_address_that_no_node_serves_has_a_reason_too(run: Run, make: Cluster) -> None:
     nodes = addressed(make)
     with nodes[0].connect() as connection:

@@ -5,6 +5,8 @@ from __future__ import annotations
 
 import json
 
+import pytest
+
 from ctdbpy.client import databases
 from ctdbpy.client.connection import VOLATILE
 from ctdbpy.wire.constants import DbFlag
@@ -12,6 +14,7 @@ from tests.unit.cli.conftest import Run
 from tests.unit.daemon.conftest import Daemon
 
 
+@pytest.mark.release
 def test_recoveries_have_reasons(run: Run, daemon: Daemon) -> None:
     assert run("cluster", "recover", socket=daemon.socket).returncode == 0
     done = run("--json", "why", "recovery", socket=daemon.socket)
@@ -25,6 +28,7 @@ def test_recoveries_have_reasons(run: Run, daemon: Daemon) -> None:
     assert f"recovery led by node 0: {answer['recoveries'][-1]['reason']}\n" in text
 
 
+@pytest.mark.release
 def test_asking_about_a_record_does_not_move_it(run: Run, daemon: Daemon) -> None:
     with daemon.connect() as connection:
         databases.attach(connection, "some.tdb", VOLATILE)

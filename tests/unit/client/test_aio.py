@@ -33,6 +33,7 @@ def test_requests_are_answered_while_others_wait(daemon: Daemon) -> None:
     asyncio.run(main())
 
 
+@pytest.mark.release
 def test_messages_arrive_within_their_block(daemon: Daemon) -> None:
     async def main() -> None:
         async with await Connection.open(daemon.socket) as client:
@@ -49,6 +50,7 @@ def test_messages_arrive_within_their_block(daemon: Daemon) -> None:
     asyncio.run(main())
 
 
+@pytest.mark.release
 def test_a_traverse_finds_every_record(daemon: Daemon) -> None:
     async def main() -> set[bytes]:
         async with await Connection.open(daemon.socket) as client:

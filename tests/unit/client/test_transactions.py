@@ -41,6 +41,7 @@ def fetch(connection: Connection, database: Database, key: bytes) -> bytes:
         return transaction.fetch(key)
 
 
+@pytest.mark.release
 def test_all_changes_are_stored_at_the_end(connection: Connection, database: Database) -> None:
     with Transaction(connection, database) as transaction:
         transaction.store(b"a", b"1")
@@ -69,6 +70,7 @@ def test_a_transaction_that_fails_or_changes_nothing_has_no_effect(
     assert seqnum(connection, database) == 1
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("form", ["tool", "samba", "samba_shared"])
 @pytest.mark.parametrize("lives", [True, False])
 def test_a_lock_in_either_form_counts_while_its_holder_lives(
@@ -104,12 +106,14 @@ def _samba_lock(exclusive: ServerId, *shared: ServerId) -> bytes:
     )
 
 
+@pytest.mark.release
 def test_volatile_databases_have_no_transactions(connection: Connection) -> None:
     volatile = attach(connection, "locking.tdb", DbFlag(0))
     with pytest.raises(ClientError, match="it is volatile"):
         Transaction(connection, volatile)
 
 
+@pytest.mark.release
 def test_a_read_of_a_frozen_database_times_out(connection: Connection, database: Database) -> None:
     with Transaction(connection, database) as transaction:
         transaction.store(b"a", b"1")

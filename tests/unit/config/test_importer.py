@@ -16,6 +16,7 @@ from ctdbpy.config.configuration import Configuration, load_cluster, load_files
 from ctdbpy.config.importer import import_files, import_nodes
 from ctdbpy.config.legacy.script_options import format_script_options, parse_script_options
 from ctdbpy.config.parsing.values import (
+    read_arbiter,
     read_boolean,
     read_boolean_or_auto,
     read_command,
@@ -123,6 +124,7 @@ def test_the_cluster_file_has_the_meaning_of_the_old_files(tmp_path: Path) -> No
 
 
 SAMPLES = {
+    read_arbiter: ("192.0.2.9", "192.0.2.9:4381"),
     read_boolean: ("yes", "No", "TRUE", "false"),
     read_boolean_or_auto: ("auto", "yes", "no"),
     read_log_format: ("text", "JSON"),
@@ -151,6 +153,7 @@ options = st.fixed_dictionaries(
 )
 
 
+@pytest.mark.release
 @given(options)
 def test_every_setting_has_the_same_meaning_afterwards(chosen: dict[tuple[str, str], str]) -> None:
     with TemporaryDirectory() as place:

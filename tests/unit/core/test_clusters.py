@@ -3,6 +3,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from ctdbpy.core.effects import JobKind, SendMessage
 from ctdbpy.core.inputs import MessageArrived, NodesFileEntry, NodesRead
 from ctdbpy.wire.codecs import I32, U32, U64
@@ -153,6 +155,7 @@ def test_two_halves_that_meet_again_become_one_cluster() -> None:
     agree(cluster, 0, 1, 2)
 
 
+@pytest.mark.release
 def test_a_stopped_node_leaves_and_comes_back() -> None:
     for pnn in (0, 2):
         cluster = running()

@@ -114,6 +114,7 @@ def prepared(config: object = None) -> Harness:
     return harness
 
 
+@pytest.mark.release
 @settings(max_examples=150)
 @given(st.lists(st.tuples(fitting(), st.integers(0, 1), st.sampled_from((CURRENT_NODE, 0, 1))), max_size=12))
 @example([(NO_NEWS, 0, CURRENT_NODE)])
@@ -163,6 +164,7 @@ def test_any_controls_of_a_node_are_answered_once(steps: list[tuple[int, bytes]]
         assert len(replies) == 1 or opcode in {*SLOW, *ASKING, Control.DB_VACUUM}
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("seed", range(8))
 @pytest.mark.parametrize("is_client", [True, False], ids=["client", "node"])
 def test_every_control_accepts_or_refuses_data_that_fits_its_structure(is_client: bool, seed: int) -> None:
@@ -230,6 +232,7 @@ odd_inputs = st.one_of(
 )
 
 
+@pytest.mark.release
 @settings(max_examples=200)
 @given(st.lists(odd_inputs | fitting(), max_size=25))
 @example([LinkDown(0, "reset"), LinkUp(1)])

@@ -114,5 +114,6 @@ def test_orders_without_a_helper_go_to_the_next_one(
     )
 
 
+@pytest.mark.release
 def test_a_daemon_in_test_mode_has_no_helper(daemon: Daemon) -> None:
     assert daemon.children("ctdbpy.daemon.helpers.address_helper") == []

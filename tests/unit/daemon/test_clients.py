@@ -45,6 +45,7 @@ def is_cut_off(connection: socket.socket) -> bool:
     return True
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     "garbage",
     [
@@ -68,6 +69,7 @@ def test_garbage_ends_only_its_own_connection(daemon: Daemon, neighbour: Connect
     assert neighbour.control(Control.PING).status >= 1
 
 
+@pytest.mark.release
 def test_random_bytes_never_end_the_daemon(daemon: Daemon, neighbour: Connection) -> None:
     chance = random.Random(1)
     for _ in range(200):
@@ -81,6 +83,7 @@ def test_random_bytes_never_end_the_daemon(daemon: Daemon, neighbour: Connection
     assert neighbour.control(Control.PING).status == 1
 
 
+@pytest.mark.release
 def test_every_control_with_random_data_is_answered_or_cut_off(daemon: Daemon, neighbour: Connection) -> None:
     chance = random.Random(2)
     # Without the controls that end the daemon or stop the node.
@@ -106,6 +109,7 @@ def test_a_name_that_is_not_utf8_is_accepted(daemon: Daemon) -> None:
         assert connection.control(Control.PING).status >= 1
 
 
+@pytest.mark.release
 def test_an_unfinished_packet_affects_no_other_client(daemon: Daemon, neighbour: Connection) -> None:
     with daemon.raw() as bad:
         bad.sendall(header(1000))
@@ -113,6 +117,7 @@ def test_an_unfinished_packet_affects_no_other_client(daemon: Daemon, neighbour:
             assert neighbour.control(Control.PING).status >= 1
 
 
+@pytest.mark.release
 def test_a_client_that_never_reads_is_ended_when_too_much_data_waits_for_it(
     daemon: Daemon, neighbour: Connection
 ) -> None:
@@ -134,6 +139,7 @@ def resident_bytes(daemon: Daemon) -> int:
         return int(statm.read().split()[1]) * resource.getpagesize()
 
 
+@pytest.mark.release
 def test_without_free_descriptors_clients_wait_and_the_daemon_neither_ends_nor_spins(daemon: Daemon) -> None:
     with daemon.connect() as first:
         fds = len(os.listdir(f"/proc/{daemon.pid}/fd"))
@@ -158,6 +164,7 @@ def test_without_free_descriptors_clients_wait_and_the_daemon_neither_ends_nor_s
         assert daemon.log().count("cannot accept clients") == 1
 
 
+@pytest.mark.release
 def test_a_thousand_clients_do_not_prevent_helpers_from_starting(daemon: Daemon) -> None:
     limit = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (limit[1], limit[1]))

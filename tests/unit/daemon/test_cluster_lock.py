@@ -379,6 +379,7 @@ def test_the_death_of_the_holder_loses_the_lock(path: Path) -> None:
     with_file(path, body)
 
 
+@pytest.mark.release
 def test_a_stalled_daemon_loses_the_lock(path: Path) -> None:
     async def body(one: Locks, other: Locks) -> None:
         one.locks.set_limits({"StallLimit": 3100, "PauseTolerance": 0})

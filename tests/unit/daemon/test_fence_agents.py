@@ -152,6 +152,7 @@ def test_the_port_of_a_switch_is_never_opened_for_a_host_that_still_runs() -> No
     assert "it controls no power" in ask(device, FenceAction.ON)[0].error
 
 
+@pytest.mark.release
 def test_fence_dummy(tmp_path: Path) -> None:
     state = tmp_path / "state"
     state.write_text("on")
@@ -200,6 +201,7 @@ def test_an_agent_that_needs_unfencing_is_reported(agent: str) -> None:
     assert "needs unfencing" in answer.error
 
 
+@pytest.mark.release
 def test_fence_ipmilan(tmp_path: Path) -> None:
     """With ipmitool and OpenIPMI's simulator."""
     with contextmanager(run_controller)(tmp_path) as box:
@@ -239,6 +241,7 @@ def logins(directory: Path, program: str, text: str, more: str = "") -> Iterator
         server.wait(20)
 
 
+@pytest.mark.release
 @pytest.mark.root
 def test_fence_virsh(tmp_path: Path) -> None:
     """With OpenSSH, and a stand-in for libvirt's tool."""
@@ -251,6 +254,7 @@ def test_fence_virsh(tmp_path: Path) -> None:
         switches_off_and_on(device, lambda: (tmp_path / "state").read_text() == "on\n")
 
 
+@pytest.mark.release
 @pytest.mark.root
 def test_fence_apc(tmp_path: Path) -> None:
     """With OpenSSH, and a stand-in for the switch's command line."""
@@ -260,6 +264,7 @@ def test_fence_apc(tmp_path: Path) -> None:
         switches_off_and_on(device, lambda: (tmp_path / "state").read_text() == "on\n")
 
 
+@pytest.mark.release
 @pytest.mark.root
 def test_fence_sbd(tmp_path: Path) -> None:
     """With sbd, and a shared disk of its own."""

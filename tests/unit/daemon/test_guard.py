@@ -152,6 +152,7 @@ def hear_each_other(nodes: list[Daemon]) -> None:
         node.wait_log(f"node {1 - node.pnn} is live: its heartbeats arrive")
 
 
+@pytest.mark.release
 def test_a_port_that_another_program_has_is_named(make: Cluster) -> None:
     daemon = make()[0]
     address = (daemon.base / "nodes").read_text().split()[0]
@@ -162,6 +163,7 @@ def test_a_port_that_another_program_has_is_named(make: Cluster) -> None:
     assert f"cannot receive heartbeats on UDP '{address}' port {daemon.port}: Address already in use" in words
 
 
+@pytest.mark.release
 def test_a_node_links_only_when_its_guard_runs(pair: list[Daemon]) -> None:
     """Otherwise it would join without a lease, and the recovery would fail."""
     node = pair[1]
@@ -172,6 +174,7 @@ def test_a_node_links_only_when_its_guard_runs(pair: list[Daemon]) -> None:
     assert "guard: running" in node.log()[before:].partition("its link is up")[0]
 
 
+@pytest.mark.release
 def test_a_guard_that_dies_is_started_again(pair: list[Daemon]) -> None:
     first, second = pair
     guard = guard_of(first)
@@ -183,6 +186,7 @@ def test_a_guard_that_dies_is_started_again(pair: list[Daemon]) -> None:
     assert "node 0 is silent" not in second.log()
 
 
+@pytest.mark.release
 def test_a_guard_that_hangs_is_ended_and_started_again(pair: list[Daemon]) -> None:
     first, second = pair
     guard = guard_of(first)
@@ -196,6 +200,7 @@ def test_a_guard_that_hangs_is_ended_and_started_again(pair: list[Daemon]) -> No
     wait_until(lambda: all(sees(node, 2) for node in pair), "both see both")
 
 
+@pytest.mark.release
 def test_a_daemon_that_ends_leaves_no_guard_and_its_peer_is_told(pair: list[Daemon]) -> None:
     first, second = pair
     guard = guard_of(second)
@@ -208,6 +213,7 @@ def test_a_daemon_that_ends_leaves_no_guard_and_its_peer_is_told(pair: list[Daem
     wait_until(lambda: all(sees(node, 2) for node in pair), "both see both again")
 
 
+@pytest.mark.release
 def test_limits_follow_the_tunables(make: Cluster) -> None:
     nodes = make(2)
     for node in nodes:

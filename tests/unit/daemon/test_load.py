@@ -11,6 +11,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+import pytest
+
 from ctdbpy.client.connection import Connection
 from ctdbpy.wire import packets
 from ctdbpy.wire.constants import CURRENT_NODE, CallFlag, CallId
@@ -102,6 +104,7 @@ def test_timers_are_on_time_while_packets_never_pause(make: Cluster, tmp_path: P
                 assert watchdog_gap_s(daemon, manager) < 0.5
 
 
+@pytest.mark.release
 def test_every_client_is_answered_while_others_flood_the_daemon(daemon: Daemon) -> None:
     with daemon.connect() as connection:
         ping = packets.ReqControl(0, CURRENT_NODE, 0, 1, Control.PING, 0, 0, 0, b"")

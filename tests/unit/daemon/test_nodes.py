@@ -61,6 +61,7 @@ def sees(node: Daemon, count: int) -> bool:
     return not recovering and sum(not each & NodeFlag.DISCONNECTED for each in flags) == count
 
 
+@pytest.mark.release
 def test_a_killed_peer_is_noticed_named_and_taken_back(pair: list[Daemon]) -> None:
     first, second = pair
     address = (first.base / "nodes").read_text().split()[1]
@@ -78,6 +79,7 @@ def test_a_killed_peer_is_noticed_named_and_taken_back(pair: list[Daemon]) -> No
     wait_until(lambda: all(sees(node, 2) for node in pair), "both see both again")
 
 
+@pytest.mark.release
 def test_a_peer_that_hangs_is_disconnected_and_taken_back(make: Cluster) -> None:
     pair = begin(make, "KeepaliveInterval=1\nKeepaliveLimit=2\nStallLimit=600000\n")
     first, second = pair
@@ -124,6 +126,7 @@ def test_garbage_and_port_scans_beside_a_link_change_nothing(pair: list[Daemon])
     assert not any("defect" in node.log() for node in pair)
 
 
+@pytest.mark.release
 def test_nodes_of_two_versions_refuse_each_other_and_both_log_why(make: Cluster) -> None:
     nodes = make(2)
     nodes[0].start()
@@ -141,6 +144,7 @@ def test_nodes_of_two_versions_refuse_each_other_and_both_log_why(make: Cluster)
     wait_until(lambda: all(sees(node, 2) for node in nodes), "both see both")
 
 
+@pytest.mark.release
 def test_a_host_outside_the_nodes_file_is_refused(make: Cluster) -> None:
     first = make(2)[0].start()
     address = (first.base / "nodes").read_text().split()[0]
@@ -165,6 +169,7 @@ def fill(connection: Connection, name: str, pnn: int, count: int) -> int:
     return db_id
 
 
+@pytest.mark.release
 def test_a_slow_client_of_a_traverse_makes_the_other_nodes_wait(pair: list[Daemon]) -> None:
     first, second = pair
     with first.connect() as slow, first.connect() as other, second.connect() as there:
@@ -212,6 +217,7 @@ def test_a_recovery_of_large_databases_does_not_fill_memory_on_the_source_nodes(
     assert not any("recovery failed" in node.log() for node in pair)
 
 
+@pytest.mark.release
 def test_twenty_databases_are_recovered_at_the_same_time(make: Cluster) -> None:
     nodes = make(3)
     for node in nodes:
@@ -241,6 +247,7 @@ def test_twenty_databases_are_recovered_at_the_same_time(make: Cluster) -> None:
     assert min(taken) < 20
 
 
+@pytest.mark.release
 def test_a_pushed_copy_that_arrives_late_does_not_replace_a_newer_one(pair: list[Daemon]) -> None:
     first, second = pair
     with first.connect() as owner, second.connect() as other:
@@ -261,6 +268,7 @@ def test_a_pushed_copy_that_arrives_late_does_not_replace_a_newer_one(pair: list
             assert push(10, b"old") == b"new"
 
 
+@pytest.mark.release
 def test_a_pushed_record_is_on_every_node_when_the_push_returns(pair: list[Daemon]) -> None:
     first, second = pair
     with first.connect() as connection, second.connect() as other:
@@ -292,6 +300,7 @@ with Connection(Path(sys.argv[1]), timeout_s=60) as connection:
 """
 
 
+@pytest.mark.release
 def test_a_restore_while_programs_commit_leaves_equal_copies(pair: list[Daemon]) -> None:
     first, second = pair
     restored = tuple(RecData.of(b"old %d" % number, RecordHeader(1), b"v") for number in range(20))

@@ -28,6 +28,7 @@ def test_the_daemon_serves_after_its_start(make: Cluster) -> None:
         assert connection.ask(Control.GET_DBNAME, db_id) == "start.tdb"
 
 
+@pytest.mark.release
 def test_a_file_with_an_invalid_name_is_logged_and_not_touched(make: Cluster) -> None:
     daemon = make()[0]
     odd = daemon.base / "var" / "persistent" / "\udcff\n.tdb.0"
@@ -39,10 +40,12 @@ def test_a_file_with_an_invalid_name_is_logged_and_not_touched(make: Cluster) ->
     assert r"\udcff\n.tdb.0" in line and "remove the file" in line
 
 
+@pytest.mark.release
 def test_only_the_owner_may_use_the_socket(daemon: Daemon) -> None:
     assert stat.S_IMODE(daemon.socket.stat().st_mode) == 0o600
 
 
+@pytest.mark.release
 def test_a_second_daemon_is_refused_while_the_pid_file_is_held(daemon: Daemon) -> None:
     second = daemon.twin()
     status, said = second.refusal()
@@ -53,6 +56,7 @@ def test_a_second_daemon_is_refused_while_the_pid_file_is_held(daemon: Daemon) -
         assert connection.control(Control.GET_PID).status == daemon.pid
 
 
+@pytest.mark.release
 def test_a_second_daemon_is_refused_while_the_socket_is_answered(make: Cluster) -> None:
     daemon = make()[0]
     daemon.socket.parent.mkdir()
@@ -66,6 +70,7 @@ def test_a_second_daemon_is_refused_while_the_socket_is_answered(make: Cluster) 
     assert not daemon.pidfile.exists()
 
 
+@pytest.mark.release
 def test_files_of_a_killed_daemon_are_taken_over_and_logged(daemon: Daemon) -> None:
     left = daemon.pid
     assert daemon.end(signal.SIGKILL) == -signal.SIGKILL
@@ -76,6 +81,7 @@ def test_files_of_a_killed_daemon_are_taken_over_and_logged(daemon: Daemon) -> N
     assert int(daemon.pidfile.read_text()) == daemon.pid
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
 def test_a_signal_ends_the_daemon_in_order(daemon: Daemon, number: signal.Signals) -> None:
     children = daemon.children() + daemon.forked()
@@ -87,6 +93,7 @@ def test_a_signal_ends_the_daemon_in_order(daemon: Daemon, number: signal.Signal
     assert f"ctdbpyd ends: signal {number.name}" in daemon.log()
 
 
+@pytest.mark.release
 def test_the_shutdown_control_ends_the_daemon_as_a_signal_does(daemon: Daemon) -> None:
     with daemon.connect() as connection:
         try:
@@ -97,6 +104,7 @@ def test_the_shutdown_control_ends_the_daemon_as_a_signal_does(daemon: Daemon) -
     assert not daemon.socket.exists()
 
 
+@pytest.mark.release
 def test_a_killed_daemon_takes_its_helpers_along(daemon: Daemon) -> None:
     wait_until(lambda: daemon.forked("worker") and daemon.forked("waiter"), "its helpers run")
     children = daemon.children() + daemon.forked()
@@ -105,6 +113,7 @@ def test_a_killed_daemon_takes_its_helpers_along(daemon: Daemon) -> None:
     wait_until(lambda: not [pid for pid in children if is_alive(pid)], "its helpers are gone")
 
 
+@pytest.mark.release
 def test_hangup_opens_the_log_file_again(daemon: Daemon) -> None:
     rotated = daemon.base / "log.1"
     daemon.log_path.rename(rotated)
@@ -116,6 +125,7 @@ def test_hangup_opens_the_log_file_again(daemon: Daemon) -> None:
     assert "after.tdb" not in rotated.read_text()
 
 
+@pytest.mark.release
 def test_the_service_manager_gets_ready_watchdog_and_stopping_messages(make: Cluster, tmp_path: Path) -> None:
     address = tmp_path / "notify"
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:
@@ -134,6 +144,7 @@ def test_the_service_manager_gets_ready_watchdog_and_stopping_messages(make: Clu
         assert heard.count("READY=1") == 1
 
 
+@pytest.mark.release
 def test_the_service_manager_is_asked_for_more_time_while_scripts_run(make: Cluster, tmp_path: Path) -> None:
     address = tmp_path / "notify"
     daemon = make()[0]
@@ -151,6 +162,7 @@ def test_the_service_manager_is_asked_for_more_time_while_scripts_run(make: Clus
         daemon.wait_serving()
 
 
+@pytest.mark.release
 def test_a_node_that_has_none_of_the_addresses_does_not_start(make: Cluster) -> None:
     daemon = make(2)[0]
     addresses = (daemon.base / "nodes").read_text().split()
@@ -170,6 +182,7 @@ def test_a_node_that_has_none_of_the_addresses_does_not_start(make: Cluster) -> 
     assert not daemon.socket.exists()
 
 
+@pytest.mark.release
 def test_a_wrong_setting_stops_the_start_and_names_its_line(make: Cluster) -> None:
     daemon = make(conf="leader timeout = soon\n")[0]
     status, said = daemon.refusal()
@@ -177,6 +190,7 @@ def test_a_wrong_setting_stops_the_start_and_names_its_line(make: Cluster) -> No
     assert "ctdb.conf:" in said and "leader timeout" in said and "'soon'" in said
 
 
+@pytest.mark.release
 @pytest.mark.root
 def test_locked_memory_and_priority_are_set_or_a_refusal_is_logged(tmp_path: Path) -> None:
     log = tmp_path / "log"
@@ -202,6 +216,7 @@ def test_locked_memory_and_priority_are_set_or_a_refusal_is_logged(tmp_path: Pat
         assert daemon.wait(LIMIT_S) == 0
 
 
+@pytest.mark.release
 @pytest.mark.root
 def test_a_node_recognises_itself_on_hosts_that_can_bind_every_address(tmp_path: Path) -> None:
     """keepalived and haproxy need `ip_nonlocal_bind`.

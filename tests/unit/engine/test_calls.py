@@ -164,6 +164,7 @@ def test_a_client_with_too_many_calls_waiting_is_ended() -> None:
     assert not any(engine.queues(DB).values())
 
 
+@pytest.mark.release
 def test_calls_that_wait_for_other_nodes_have_a_limit_too() -> None:
     engine = pair()
     engine.set_frozen(DB, True)

@@ -11,6 +11,7 @@ import pytest
 from tests.unit.engine.network import MAGIC, Counting, Network, Node, frames
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("seed", range(12))
 def test_no_increment_is_lost_and_every_record_has_one_dmaster(seed: int) -> None:
     network = Network(seed, count=3, hold_us=500 if seed % 2 else 0)
@@ -129,6 +130,7 @@ class Faulty(Network):
         self.wires[source, target] += self._kept
 
 
+@pytest.mark.release
 def test_a_lost_record_is_noticed() -> None:
     network = Faulty(1)
     network.lose = True

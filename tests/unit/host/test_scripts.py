@@ -178,6 +178,7 @@ def test_the_result_of_a_script_that_was_disabled_meanwhile_does_not_count(tmp_p
     assert (summary, results(ends)) == (0, [("10.a", -errno.ENOEXEC), ("20.b", 0)])
 
 
+@pytest.mark.release
 def test_the_time_limit_is_for_all_scripts_together_and_a_hung_script_still_runs(tmp_path: Path) -> None:
     script(tmp_path, "10.quick.script", "")
     script(tmp_path, "20.slow.script", "echo 'Sleeping...'; sleep 1000")

@@ -15,9 +15,12 @@ import pytest
 
 from tests.tidy import tree
 
-pytestmark = pytest.mark.skipif(
-    not all(map(shutil.which, ("dpkg-deb", "dpkg-shlibdeps", "strip"))), reason="needs dpkg-dev"
-)
+pytestmark = [
+    pytest.mark.release,
+    pytest.mark.skipif(
+        not all(map(shutil.which, ("dpkg-deb", "dpkg-shlibdeps", "strip"))), reason="needs dpkg-dev"
+    ),
+]
 
 
 @pytest.fixture(scope="module")

@@ -190,6 +190,7 @@ def test_a_tgtd_that_ends_is_started_again(iscsi: Iscsi) -> None:
     assert f"cannot serve '{ADDRESS}' without interruption: its tgtd exited" in said
 
 
+@pytest.mark.release
 def test_a_released_address_has_no_tgtd_until_it_is_taken_again(iscsi: Iscsi) -> None:
     iscsi.start()
     assert iscsi.run("releaseip", "lo", ADDRESS, "8") == Ended(0, "")
@@ -207,6 +208,7 @@ def test_a_released_address_has_no_tgtd_until_it_is_taken_again(iscsi: Iscsi) ->
     assert iscsi.tgtd
 
 
+@pytest.mark.release
 def test_a_release_works_without_a_paused_keeper(iscsi: Iscsi) -> None:
     iscsi.start()
     os.kill(iscsi.keeper, signal.SIGSTOP)
@@ -216,6 +218,7 @@ def test_a_release_works_without_a_paused_keeper(iscsi: Iscsi) -> None:
     assert (iscsi.keeper, iscsi.tgtd, supervisor_client.lock_holder(iscsi.disk)) == (0, 0, 0)
 
 
+@pytest.mark.release
 def test_monitor_ends_a_paused_keeper_and_its_tgtds(iscsi: Iscsi) -> None:
     iscsi.start()
     keeper, tgtd = iscsi.keeper, iscsi.tgtd
@@ -337,6 +340,7 @@ def test_holes_are_reported_unless_they_are_declared(iscsi: Iscsi) -> None:
     assert iscsi.run("ipreallocated") == Ended(0, "")
 
 
+@pytest.mark.release
 def test_two_names_of_one_disk_are_recognised(iscsi: Iscsi) -> None:
     second = iscsi.disk.with_name("second")
     second.hardlink_to(iscsi.disk)
@@ -368,6 +372,7 @@ def test_an_address_that_was_released_meanwhile_is_not_served(tmp_path: Path) ->
 # -- mistakes -----------------------------------------------------------------------------------------------
 
 
+@pytest.mark.release
 def test_a_mistake_in_the_file_prevents_a_start_and_ends_no_running_tgtd(iscsi: Iscsi) -> None:
     iscsi.start()
     tgtd = iscsi.tgtd
@@ -382,6 +387,7 @@ def test_a_mistake_in_the_file_prevents_a_start_and_ends_no_running_tgtd(iscsi: 
     assert done.said.startswith("cannot load the iSCSI targets: ")
 
 
+@pytest.mark.release
 def test_only_changed_targets_are_restarted(iscsi: Iscsi) -> None:
     iscsi.start()
     first = iscsi.tgtd

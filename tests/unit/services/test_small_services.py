@@ -89,6 +89,7 @@ def test_an_invalid_check_is_reported(stand: Stand, check: str) -> None:
 # -- keytabs -------------------------------------------------------------------------------------------
 
 
+@pytest.mark.release
 def test_keytabs_are_updated_without_delaying_the_event_and_a_failure_is_reported(stand: Stand) -> None:
     os.mkfifo(stand.directory / "go")
     stand.program(

@@ -47,6 +47,7 @@ PARTS = [
 DATABASES = [stored("registry.tdb", b"shares"), stored("secrets.tdb", PASSWORD)]
 
 
+@pytest.mark.release
 def test_every_node_gets_its_own_files_back(tmp_path: Path) -> None:
     path = tmp_path / "backup"
     write_cluster(path, PARTS, DATABASES, [], b"key")

@@ -153,6 +153,7 @@ def test_a_broken_stream_changes_nothing(tmp_path: Path, paths: Paths) -> None:
     assert not [path for path in tmp_path.rglob("*") if path.is_file()]
 
 
+@pytest.mark.release
 def test_a_host_with_a_running_or_hanging_daemon_is_not_changed(tmp_path: Path, paths: Paths) -> None:
     with socket.socket(socket.AF_UNIX) as daemon:
         daemon.bind(str(paths.socket))

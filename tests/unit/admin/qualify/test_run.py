@@ -45,6 +45,7 @@ def run_tests(workers: WorkerPool, place: Path, *only: str) -> Report:
     return run(workers, QualifyOptions(str(place), PACE, only), {}, lambda *_progress: None)
 
 
+@pytest.mark.release
 def test_a_local_file_system_passes_and_nothing_is_left(
     workers: WorkerPool, place: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -73,6 +74,7 @@ def test_errors_name_the_node_and_the_reason(workers: WorkerPool, place: Path) -
         run_tests(workers, place / "nothing")
 
 
+@pytest.mark.release
 def test_an_action_that_hangs_is_reported_and_killed(workers: WorkerPool, place: Path) -> None:
     (place / "file").write_text("x")
     first, second = (workers.new_agent(node) for node in workers.nodes)
@@ -83,6 +85,7 @@ def test_an_action_that_hangs_is_reported_and_killed(workers: WorkerPool, place:
     assert workers.new_agent(workers.nodes[0]).call("try_lock", file=str(place / "file"))
 
 
+@pytest.mark.release
 def test_a_lost_node_ends_the_run_with_a_verdict_for_what_was_done(workers: WorkerPool, place: Path) -> None:
     def kill(title: str, *_progress: object) -> None:
         if title == "shared locks":

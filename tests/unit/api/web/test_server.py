@@ -87,6 +87,7 @@ def run(daemon: Daemon, story: Callable[[Page], Awaitable[None]]) -> None:
     asyncio.run(main())
 
 
+@pytest.mark.release
 def test_without_a_session_only_the_empty_page_is_served(daemon: Daemon) -> None:
     async def story(page: Page) -> None:
         async with page.http.get(URL) as answer:
@@ -109,6 +110,7 @@ def test_without_a_session_only_the_empty_page_is_served(daemon: Daemon) -> None
     run(daemon, story)
 
 
+@pytest.mark.release
 def test_a_request_that_another_page_forges_is_refused(daemon: Daemon) -> None:
     async def story(page: Page) -> None:
         await page.log_in(daemon.socket.parent)
@@ -126,6 +128,7 @@ def test_a_request_that_another_page_forges_is_refused(daemon: Daemon) -> None:
     run(daemon, story)
 
 
+@pytest.mark.release
 def test_an_order_is_carried_out_once_and_shown(daemon: Daemon) -> None:
     async def story(page: Page) -> None:
         await page.log_in(daemon.socket.parent)
@@ -169,6 +172,7 @@ WRONG = [
 ]
 
 
+@pytest.mark.release
 def test_wrong_orders_are_refused(daemon: Daemon) -> None:
     async def story(page: Page) -> None:
         for order, status, why in WRONG:
@@ -211,6 +215,7 @@ def test_queries_that_hang_are_limited_and_do_not_block_the_verdict(daemon: Daem
     run(daemon, story)
 
 
+@pytest.mark.release
 def test_a_password_reaches_neither_the_log_nor_other_browsers(daemon: Daemon, caplog) -> None:
     caplog.set_level("INFO")
 

@@ -45,6 +45,7 @@ def test_the_table_lists_the_options_that_scripts_read() -> None:
     assert read - OWN - WITHOUT_EFFECT == VARIABLES.keys()
 
 
+@pytest.mark.release
 def test_numbers_have_the_same_bounds_as_in_the_services() -> None:
     found = 0
     for path in (ROOT / "ctdbpy" / "services").rglob("*.py"):

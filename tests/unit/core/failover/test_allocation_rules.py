@@ -121,6 +121,7 @@ def _plain_move(
     return None
 
 
+@pytest.mark.release
 @given(starts(Algorithm.LCP2))
 @settings(max_examples=300)
 def test_the_fast_lcp2_equals_the_plain_one(start: Start) -> None:

@@ -133,6 +133,7 @@ def test_ipv6_addresses_stand_before_ipv4_and_are_spread_like_them() -> None:
     assert {plan["fd00::1"], plan["fd00::2"]} == {plan["10.0.0.1"], plan["10.0.0.2"]} == {0, 1}
 
 
+@pytest.mark.release
 def test_a_thousand_addresses_leave_the_one_node_that_had_them() -> None:
     """Upstream's sums overflow here: with 32 bits it stops at 794 addresses on node 0."""
     everyone = frozenset(range(4))

@@ -41,6 +41,7 @@ def test_no_part_of_a_plan_is_longer_than_a_slice(algorithm: Algorithm, crowd: i
         assert sum(spent) > 10 * SLICE_BUDGET
 
 
+@pytest.mark.release
 def test_no_part_of_a_survey_or_of_orders_is_longer_than_a_slice() -> None:
     known = tuple(PublicIp(0, SockAddr(ip)) for ip in IPS)
     answers = [NodeAddresses(pnn, known, known) for pnn in range(NODES)]

@@ -96,6 +96,7 @@ class Troubles:
         return lambda: None
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("seed", "slice_"),
     [
@@ -147,6 +148,7 @@ def removals(cluster):
     return found
 
 
+@pytest.mark.release
 def test_an_address_that_cannot_be_put_back_moves_and_returns_when_the_host_accepts_it():
     cluster, pnn = Addressed(), 1
     host = cluster.nodes[pnn].host
@@ -167,6 +169,7 @@ def test_an_address_that_cannot_be_put_back_moves_and_returns_when_the_host_acce
     assert cluster.counts() == [4, 4, 4]
 
 
+@pytest.mark.release
 def test_an_address_that_no_node_can_put_is_unserved_until_one_can():
     cluster = Addressed()
     address = min(cluster.nodes[0].host.carried)
@@ -192,6 +195,7 @@ def poison(cluster, address, seconds, pnns=(0, 1, 2)):
         cluster.advance(1)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("count", [2, pytest.param(3, marks=pytest.mark.long)])
 def test_an_address_that_makes_each_node_fail_comes_to_rest_until_that_ends(count, monkeypatch):
     monkeypatch.setattr(relapses, "REFUSAL_S", 500.0)

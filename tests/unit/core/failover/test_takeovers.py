@@ -293,6 +293,7 @@ def test_a_node_is_not_blamed_for_the_time_that_another_took_in_an_earlier_step(
     assert failed_runs(cluster) == []
 
 
+@pytest.mark.release
 def test_a_slow_startup_fails_no_run() -> None:
     cluster = Addressed(scripts_first=True)
     node = (cluster.leader + 1) % 3
@@ -304,6 +305,7 @@ def test_a_slow_startup_fails_no_run() -> None:
     assert failed_runs(cluster) == []
 
 
+@pytest.mark.release
 def test_an_address_that_a_host_cannot_add_goes_to_another_node_and_the_others_stay() -> None:
     cluster = Addressed()
     node = (cluster.leader + 1) % 3

@@ -90,6 +90,7 @@ def test_an_evicted_node_kills_its_servers_at_once_and_mounts_only_when_it_is_a_
     assert hosts.is_healthy
 
 
+@pytest.mark.release
 def test_a_failed_mount_is_retried_with_a_backoff_and_no_event_starts_a_server_meanwhile():
     hosts = Hosts()
     hosts.error, hosts.table["/nas"] = "no MDS", EVICTED

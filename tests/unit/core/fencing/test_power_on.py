@@ -105,6 +105,7 @@ def test_a_host_that_fails_after_each_boot_stays_off_in_the_end() -> None:
     assert logged(cluster, LEADER, "node 0 stays off after 3 fences")
 
 
+@pytest.mark.release
 def test_a_device_that_fails_is_asked_again_but_not_for_ever(monkeypatch) -> None:
     monkeypatch.setattr(power_on, "RETRY_FOR_S", 150.0)
     cluster = fence(running())

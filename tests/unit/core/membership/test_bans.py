@@ -255,6 +255,7 @@ def test_a_banned_node_does_not_end_a_recovery() -> None:
     assert all(database.is_frozen for database in state.databases.values())
 
 
+@pytest.mark.release
 def test_a_permanent_ban_lasts_until_it_is_lifted() -> None:
     cluster = running()
     cluster.ask(0, Control.SET_BAN_STATE, BanState(1, 0).pack(), dest=1)
@@ -394,6 +395,7 @@ def test_the_ban_of_an_administrator_outlasts_the_leader_and_its_bans() -> None:
     assert not banned(cluster)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("full", "full_for_s"), [((0,), 20), ((2,), 20), ((1, 2), 20), ((0, 1, 2), 90)], ids=str
 )
@@ -415,6 +417,7 @@ def test_full_disks_never_ban_all_nodes_and_free_space_ends_the_bans(
     assert serving(cluster) == [0, 1, 2]
 
 
+@pytest.mark.release
 def test_the_only_active_node_is_not_banned_for_failed_recoveries() -> None:
     cluster = with_majority()
     for pnn in (0, 1):
@@ -431,6 +434,7 @@ def test_the_only_active_node_is_not_banned_for_failed_recoveries() -> None:
     assert serving(cluster) == [2]
 
 
+@pytest.mark.release
 def test_a_ban_that_has_run_out_ends_as_soon_as_the_databases_are_frozen() -> None:
     cluster = with_majority()
     cluster.nodes[0].hold_jobs = True

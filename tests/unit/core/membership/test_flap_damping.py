@@ -61,6 +61,7 @@ def test_a_node_that_comes_and_goes_waits_longer_each_time() -> None:
         agree(cluster, 0, 1, 2)
 
 
+@pytest.mark.release
 def test_the_others_do_not_stop_for_a_node_that_waits() -> None:
     cluster = running()
     for _ in range(2):
@@ -86,6 +87,7 @@ def test_a_leader_that_comes_and_goes_waits_too() -> None:
     agree(cluster, 0, 1)
 
 
+@pytest.mark.release
 def test_after_a_quiet_minute_the_next_return_costs_no_wait() -> None:
     cluster = running()
     for _ in range(2):
@@ -118,6 +120,7 @@ def test_a_node_that_is_needed_for_a_majority_does_not_wait() -> None:
         agree(cluster, 0, 2)
 
 
+@pytest.mark.release
 def test_a_node_that_waits_is_taken_back_when_a_majority_needs_it() -> None:
     cluster = running(5)
     for _ in range(2):
@@ -142,6 +145,7 @@ def test_of_two_nodes_the_one_that_waits_takes_over_when_its_leader_dies() -> No
     agree(cluster, 0)
 
 
+@pytest.mark.release
 def test_the_next_leader_knows_which_nodes_come_and_go() -> None:
     cluster = running(5)
     for _ in range(2):
@@ -153,6 +157,7 @@ def test_the_next_leader_knows_which_nodes_come_and_go() -> None:
     agree(cluster, 1, 2, 3)
 
 
+@pytest.mark.release
 def test_a_node_that_is_told_to_shut_down_does_not_wait() -> None:
     cluster = running()
     for _ in range(3):
@@ -164,6 +169,7 @@ def test_a_node_that_is_told_to_shut_down_does_not_wait() -> None:
         agree(cluster, 0, 1, 2)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("kind", [JobKind.BEGIN, JobKind.WIPE, JobKind.COMMIT])
 def test_a_node_that_fails_the_recovery_in_which_it_joins_is_left_out_at_once(kind: JobKind) -> None:
     cluster = running()

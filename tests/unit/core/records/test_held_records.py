@@ -254,6 +254,7 @@ def test_the_holder_is_named_once_after_five_seconds(cluster: Cluster) -> None:
     assert not state.history.warnings
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("place", [0, 1], ids=["leader", "follower"])
 @pytest.mark.parametrize(("process", "killed"), [(SMBD, [KillProcess(4711)]), (LockHolder(9, "tdbtool"), [])])
 def test_the_node_of_a_holder_that_never_lets_go_is_banned_and_only_a_client_is_killed(

@@ -295,6 +295,7 @@ def test_a_freeze_or_detach_ends_the_wait_for_a_locked_record(opcode: Control) -
     assert finish(harness, reqid).status == -1
 
 
+@pytest.mark.release
 def test_the_list_of_records_to_fetch_has_a_limit() -> None:
     harness, db_id = with_node()
     for batch in range(3):

@@ -34,6 +34,7 @@ def contents(connection: Connection, db_id: int) -> dict[bytes, bytes]:
     return {key: value for key, value in walk.items() if key != SEQNUM_KEY}
 
 
+@pytest.mark.release
 def test_committed_records_and_their_sequence_number_survive_a_kill(daemon: Daemon) -> None:
     with daemon.connect() as connection:
         db_id, _path, _flags = connection.attach("kept.tdb", PERSISTENT)
@@ -63,6 +64,7 @@ def test_uncommitted_changes_are_gone_after_a_kill(daemon: Daemon) -> None:
         assert contents(connection, db_id) == {b"key": b"good"}
 
 
+@pytest.mark.release
 def test_volatile_records_do_not_survive(daemon: Daemon) -> None:
     with daemon.connect() as connection:
         db_id, path, flags = connection.attach("gone.tdb")
@@ -88,6 +90,7 @@ def scramble(path: str) -> None:
     Path(path).write_bytes(data)
 
 
+@pytest.mark.release
 def test_a_file_that_a_power_failure_has_left_blank_is_made_again(daemon):
     with daemon.connect() as connection:
         _db_id, path, _flags = connection.attach("new.tdb", PERSISTENT)
@@ -101,6 +104,7 @@ def test_a_file_that_a_power_failure_has_left_blank_is_made_again(daemon):
     assert not list(Path(path).parent.glob("*.corrupted.*"))
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("damage", [overwrite, scramble])
 def test_a_corrupt_database_is_refused_by_name_and_the_others_serve(daemon: Daemon, damage: object) -> None:
     assert callable(damage)
@@ -138,6 +142,7 @@ def test_a_corrupt_database_is_refused_by_name_and_the_others_serve(daemon: Daem
         assert connection.attach("bad.tdb", PERSISTENT)[0] == bad
 
 
+@pytest.mark.release
 def test_a_recovery_repairs_a_database_that_another_node_has(make: Cluster) -> None:
     nodes = make(2)
     for node in nodes:

@@ -7,6 +7,8 @@ import shutil
 import subprocess
 from dataclasses import replace
 
+import pytest
+
 from ctdbpy.client.databases import attach, open_file
 from ctdbpy.client.records import locked, push_record
 from ctdbpy.wire.constants import DbFlag
@@ -14,6 +16,7 @@ from ctdbpy.wire.controls import Control
 from ctdbpy.wire.structures import DbVacuum
 
 
+@pytest.mark.release
 def test_records_that_vacuuming_sends_to_their_lmaster_leave_no_dead_records(make, tmp_path):
     nodes = make(2)
     for node in nodes:

@@ -6,6 +6,8 @@ from __future__ import annotations
 import os
 import signal
 
+import pytest
+
 from ctdbpy.client.connection import Connection
 from ctdbpy.store.tdb import Tdb
 from ctdbpy.wire import packets
@@ -34,6 +36,7 @@ def call_for_free_keys(connection: Connection, db_id: int) -> None:
         connection.call(db_id, b"free %d" % number)
 
 
+@pytest.mark.release
 def test_a_lock_of_another_program_delays_only_clients_that_need_it(daemon: Daemon) -> None:
     with daemon.connect() as waiting, daemon.connect() as other:
         db_id, path, flags = other.attach("contended.tdb")
@@ -66,6 +69,7 @@ def test_many_locks_are_waited_for_at_the_same_time(daemon: Daemon) -> None:
             assert answered == set(range(1, 61))
 
 
+@pytest.mark.release
 def test_the_death_of_a_waiter_loses_no_answer(daemon: Daemon) -> None:
     with daemon.connect() as waiting, daemon.connect() as other:
         db_id, path, flags = other.attach("contended.tdb")
@@ -84,6 +88,7 @@ def test_the_death_of_a_waiter_loses_no_answer(daemon: Daemon) -> None:
             assert waiting.receive().reqid == 7
 
 
+@pytest.mark.release
 def test_a_database_can_be_detached_while_a_client_waits_for_its_lock(daemon: Daemon) -> None:
     with daemon.connect() as waiting, daemon.connect() as other:
         db_id, path, flags = other.attach("contended.tdb")
@@ -103,6 +108,7 @@ def test_a_database_can_be_detached_while_a_client_waits_for_its_lock(daemon: Da
     assert "defect" not in daemon.log()
 
 
+@pytest.mark.release
 def test_the_daemon_continues_whichever_helper_is_killed(daemon: Daemon) -> None:
     with daemon.connect() as connection:
         kept, _path, _flags = connection.attach("kept.tdb", DbFlag.PERSISTENT)
@@ -121,6 +127,7 @@ def test_the_daemon_continues_whichever_helper_is_killed(daemon: Daemon) -> None
     assert "defect" not in daemon.log()
 
 
+@pytest.mark.release
 def test_the_death_of_a_worker_thaws_its_database(daemon: Daemon) -> None:
     with daemon.connect() as connection:
         frozen = [connection.attach(f"frozen{number}.tdb")[0] for number in range(4)]
@@ -140,6 +147,7 @@ def test_the_death_of_a_worker_thaws_its_database(daemon: Daemon) -> None:
     assert not [pid for pid in workers if is_alive(pid)]
 
 
+@pytest.mark.release
 def test_a_freeze_that_waits_does_not_delay_other_databases(daemon: Daemon) -> None:
     with daemon.connect() as waiting, daemon.connect() as other:
         dbs = [other.attach(f"db{number}.tdb") for number in range(8)]
@@ -157,6 +165,7 @@ def test_a_freeze_that_waits_does_not_delay_other_databases(daemon: Daemon) -> N
             assert waiting.receive().reqid == 9
 
 
+@pytest.mark.release
 def test_a_traverse_waits_for_a_client_that_reads_slowly(daemon: Daemon) -> None:
     count, value = 3000, RecordHeader(1, 0).pack() + bytes(100_000)
     with daemon.connect() as slow, daemon.connect() as other:
@@ -181,6 +190,7 @@ def test_a_traverse_waits_for_a_client_that_reads_slowly(daemon: Daemon) -> None
         assert most < 64 << 20
 
 
+@pytest.mark.release
 def test_a_client_that_disconnects_during_a_traverse_frees_its_worker(daemon: Daemon) -> None:
     value = RecordHeader(1, 0).pack() + bytes(100_000)
     with daemon.connect() as other:

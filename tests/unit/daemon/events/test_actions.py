@@ -24,6 +24,7 @@ from ctdbpy.services.storage import space
 from ctdbpy.wire.controls import Control
 
 
+@pytest.mark.release
 def test_each_node_answers_or_is_named_with_its_error(make, tmp_path):
     nodes = make(2)
     for node in nodes:

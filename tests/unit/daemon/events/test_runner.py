@@ -337,6 +337,7 @@ def test_a_broken_link_is_logged_once(tmp_path: Path, caplog: pytest.LogCaptureF
     assert "06.nfs.script' counts as disabled: it is a link to '/nowhere/06.nfs.script'" in caplog.text
 
 
+@pytest.mark.release
 def test_a_hung_script_is_reported_with_its_stack_and_ended_with_its_group(tmp_path: Path) -> None:
     pids = tmp_path / "pids"
     script(tmp_path, "10.a.script", f"echo waiting; sleep 1000 & echo $$ $! >{pids}; wait")
@@ -509,6 +510,7 @@ def test_a_client_that_leaves_before_its_event_ends_harms_nothing(tmp_path: Path
 # -- the daemon as a process -----------------------------------------------------------------------------
 
 
+@pytest.mark.release
 def test_the_daemon_runs_scripts_and_calls_the_notify_script(make: Cluster) -> None:
     daemon = make()[0]
     calls = daemon.base / "calls"
@@ -538,6 +540,7 @@ def test_a_daemon_ends_if_its_scripts_refuse_to_start(make: Cluster) -> None:
     assert not daemon.pidfile.exists()
 
 
+@pytest.mark.release
 def test_other_nodes_wait_for_a_node_with_a_long_init_event(make: Cluster) -> None:
     first, second = make(2)
     go_on = fifo(first.base / "on")

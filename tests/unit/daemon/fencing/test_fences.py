@@ -102,6 +102,7 @@ def test_a_python_warning_is_not_the_reason_of_a_failure(tmp_path: Path, said: s
     assert fence(f"{sys.executable} {program}").error.endswith(end)
 
 
+@pytest.mark.release
 def test_a_hanging_command_is_ended_with_all_its_children(script: Path) -> None:
     (script.parent / "deed").write_text("sleep 1000 &\necho $! > $0.child\nwait\n")
     error = fence(str(script), timeout_s=3).error

@@ -5,6 +5,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from ctdbpy.admin.configuration.comparison import reported_warnings
 from ctdbpy.config.configuration import load
 from ctdbpy.config.facts import changes, parse_facts
@@ -56,6 +58,7 @@ def configure(
     return report
 
 
+@pytest.mark.release
 def test_it_starts_from_the_cluster_file_and_names_the_files_that_it_ignores(make: Cluster) -> None:
     (daemon,) = make()
     give_cluster_file(daemon, addresses_of(daemon), "tunables: {MonitorInterval: 33}\n")
@@ -69,6 +72,7 @@ def test_it_starts_from_the_cluster_file_and_names_the_files_that_it_ignores(mak
     assert abs(report.wall_us - (daemon.base / "log").stat().st_mtime_ns / 1000) < 60_000_000
 
 
+@pytest.mark.release
 def test_nodes_of_the_cluster_file_form_a_cluster(make: Cluster) -> None:
     daemons = make(2)
     for daemon in daemons:
@@ -83,6 +87,7 @@ def test_nodes_of_the_cluster_file_form_a_cluster(make: Cluster) -> None:
         assert [node.address.host for node in nodemap.nodes] == addresses_of(daemon)
 
 
+@pytest.mark.release
 def test_a_file_is_kept_only_if_it_is_valid(make: Cluster) -> None:
     (daemon,) = make()
     own = addresses_of(daemon)
@@ -116,6 +121,7 @@ def test_a_file_is_kept_only_if_it_is_valid(make: Cluster) -> None:
     assert [each.name for each in daemon.base.iterdir() if each.name.startswith(".cluster")] == []
 
 
+@pytest.mark.release
 def test_the_running_configuration_is_reported(make: Cluster) -> None:
     (daemon,) = make()
     give_cluster_file(daemon, addresses_of(daemon))
@@ -130,6 +136,7 @@ def test_the_running_configuration_is_reported(make: Cluster) -> None:
     ]
 
 
+@pytest.mark.release
 def test_a_node_that_is_missing_keeps_its_number(make: Cluster) -> None:
     first, second = make(2)
     own, other = addresses_of(first)
@@ -148,6 +155,7 @@ def test_a_node_that_is_missing_keeps_its_number(make: Cluster) -> None:
     assert [node.address.host for node in nodemap.nodes] == [own, "0.0.0.0"]
 
 
+@pytest.mark.release
 def test_scripts_get_their_options_and_new_ones_without_a_restart(make: Cluster) -> None:
     (daemon,) = make()
     scripts = daemon.base / "events" / "legacy"
@@ -166,6 +174,7 @@ def test_scripts_get_their_options_and_new_ones_without_a_restart(make: Cluster)
     wait_until(lambda: "20.two.script monitor yes c\n" in said.read_text(), "scripts were told anew")
 
 
+@pytest.mark.release
 def test_a_node_with_upstreams_files_can_change_to_the_cluster_file(make: Cluster) -> None:
     (daemon,) = make()
     daemon.start()
@@ -210,6 +219,7 @@ def test_a_stored_value_below_its_floor_is_reported_and_not_used(make: Cluster) 
         assert not any(told in each.text for each in reported_warnings(connection))
 
 
+@pytest.mark.release
 def test_a_broken_cluster_file_stops_the_start(make: Cluster) -> None:
     (daemon,) = make()
     give_cluster_file(daemon, addresses_of(daemon), "nonsense: 1\n")

@@ -52,6 +52,7 @@ def recoveries(node: Daemon) -> int:
         return int(connection.ask(Control.STATISTICS).num_recoveries)
 
 
+@pytest.mark.release
 def test_keys_take_effect_and_are_replaced_in_running_daemons(make: Cluster) -> None:
     nodes = started(make)
     assert ids(nodes[0]) == [(), ()]
@@ -70,6 +71,7 @@ def test_keys_take_effect_and_are_replaced_in_running_daemons(make: Cluster) -> 
         assert not any(key.secret.hex()[:8] in node.log() for key in (OLD, NEW))
 
 
+@pytest.mark.release
 def test_a_file_that_cannot_be_used_is_one_line_and_the_keys_stay(make: Cluster) -> None:
     nodes = started(make, OLD)
     path = put(nodes[0], NEW, mode=0o644)

@@ -123,6 +123,7 @@ def test_a_file_that_is_no_program_ends_with_a_special_status(tmp_path: Path) ->
     assert run(str(script)).status == 127
 
 
+@pytest.mark.release
 def test_the_group_is_ended_at_its_time_limit() -> None:
     result = run("sh", "-c", "sleep 60 & echo $!; wait", timeout_s=3)
     assert result.timed_out

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -103,6 +104,7 @@ _step = st.tuples(
 )
 
 
+@pytest.mark.release
 @settings(max_examples=300, deadline=None)
 @given(st.integers(2, 3), st.integers(0, 1 << 32), st.lists(_step, max_size=40))
 def test_a_node_declared_silent_holds_no_lease_from_the_one_that_declares_it(

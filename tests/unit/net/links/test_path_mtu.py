@@ -109,6 +109,7 @@ def test_a_link_that_loses_all_packets_for_a_while_stays() -> None:
     network.run(scenario)
 
 
+@pytest.mark.release
 def test_another_daemon_sees_no_failed_probe_and_ever_fewer_reports() -> None:
     network = Network(2)
 

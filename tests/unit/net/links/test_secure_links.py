@@ -159,6 +159,7 @@ def test_no_plain_connection_replaces_a_secure_link(monkeypatch: pytest.MonkeyPa
     network.run(scenario)
 
 
+@pytest.mark.release
 def test_a_thousand_half_handshakes_are_one_line_and_change_nothing() -> None:
     network = Network(2)
 

@@ -64,6 +64,7 @@ def test_at_startup_a_node_has_the_address_but_does_not_answer_arp_for_it(stand:
     ]
 
 
+@pytest.mark.release
 def test_the_director_distributes_to_all_healthy_nodes(stand: Lvs) -> None:
     stand.statuses("Unhealthy", "", "")
     assert stand.event("ipreallocated") == Ended(0, "")
@@ -79,6 +80,7 @@ def test_the_director_distributes_to_all_healthy_nodes(stand: Lvs) -> None:
     ]
 
 
+@pytest.mark.release
 def test_without_changes_nothing_is_done(stand: Lvs) -> None:
     for first in ("Unhealthy", ""):
         stand.statuses(first, "", "")
@@ -122,6 +124,7 @@ def test_a_former_director_removes_its_rules(stand: Lvs) -> None:
     ]
 
 
+@pytest.mark.release
 def test_monitor_repeats_failed_steps(stand: Lvs) -> None:
     stand.statuses("Unhealthy", "", "")
     stand.program("ipvsadm", 'case $1 in -A) echo "no such module" >&2; exit 1 ;; esac')
@@ -166,6 +169,7 @@ def test_a_broken_option_gives_one_clear_line(stand: Lvs, option: str, value: st
     assert re.fullmatch(rf"cannot use {option}='{value}' of '.*/script.options': .*\n", done.said)
 
 
+@pytest.mark.release
 def test_the_tool_lists_the_nodes_that_serve(stand: Lvs) -> None:
     stand.statuses("Unhealthy", "", "")
     assert stand.helper("ctdb_lvs", "leader") == Ended(0, "1\n")

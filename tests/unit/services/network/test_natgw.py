@@ -233,6 +233,7 @@ def test_an_unreadable_group_file_is_reported(stand: Natgw) -> None:
     assert done == Ended(1, "cannot read CTDB_NATGW_NODES='/no/such': No such file or directory\n")
 
 
+@pytest.mark.release
 def test_the_tool_names_the_gateway(stand: Natgw) -> None:
     assert stand.helper("ctdb_natgw", "leader") == Ended(0, "0 192.168.1.21\n")
     assert stand.helper("ctdb_natgw", "list") == Ended(

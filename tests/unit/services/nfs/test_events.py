@@ -372,6 +372,7 @@ def test_an_address_leaves_even_if_its_locks_cannot_be_transferred(nfs: Nfs) -> 
 # -- health -------------------------------------------------------------------------------------
 
 
+@pytest.mark.release
 def test_a_failed_check_is_reported_and_after_several_the_node_is_unhealthy(nfs: Nfs) -> None:
     nfs.check("nfs", "unhealthy_after=2", 'service_check_cmd="echo it hangs >&2; false"')
     first = nfs.event("monitor")
@@ -384,6 +385,7 @@ def test_a_failed_check_is_reported_and_after_several_the_node_is_unhealthy(nfs:
     assert second.said.endswith("it hangs (2 failures in a row)\n")
 
 
+@pytest.mark.release
 def test_one_success_resets_the_count_of_failures(nfs: Nfs) -> None:
     for command in ("false", "true", "false"):
         nfs.check("nfs", "unhealthy_after=2", f"service_check_cmd={command}")
@@ -391,6 +393,7 @@ def test_one_success_resets_the_count_of_failures(nfs: Nfs) -> None:
     assert (ended.status, "(1 failure)" in ended.said) == (0, True)
 
 
+@pytest.mark.release
 def test_a_service_that_fails_too_often_is_restarted(nfs: Nfs) -> None:
     watched = nfs.directory / "statd" / "sm" / "192.0.2.9"
     watched.parent.mkdir(parents=True)
@@ -473,6 +476,7 @@ def test_an_unknown_service_needs_a_check_command(nfs: Nfs) -> None:
 NOWHERE = {"CTDB_RPCINFO_LOCALHOST": "127.9.9.9"}
 
 
+@pytest.mark.release
 def test_a_quota_server_that_is_not_installed_is_ignored(nfs: Nfs) -> None:
     """Debian's file always asks for one."""
     nfs.check(
@@ -621,6 +625,7 @@ def test_a_missing_rpc_service_is_named(nfs: Nfs) -> None:
     assert ended.said.startswith("cannot call nfs at '127.9.9.9' by tcp: ")
 
 
+@pytest.mark.release
 def test_a_missing_export_is_a_trouble(nfs: Nfs) -> None:
     nfs.check("nfs", "service_check_cmd=true")
     well(nfs.event("monitor"))

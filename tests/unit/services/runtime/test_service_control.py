@@ -227,6 +227,7 @@ def test_systemd_gets_the_name_of_the_installed_unit(
     assert asked == ["start stub", "stop stubd", "start stubd", "is-active --quiet stubd", "reload stubd"]
 
 
+@pytest.mark.release
 def test_a_unit_that_does_not_stop_is_killed(
     stub: Stub, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

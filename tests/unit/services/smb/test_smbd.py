@@ -286,6 +286,7 @@ def test_a_full_disk_leaves_the_older_copy_whole(stage: Stage) -> None:
     assert (stage.home / "smb.conf.new").is_symlink() and cache.load() == SambaConfiguration.parse(before)
 
 
+@pytest.mark.release
 def test_an_older_copy_is_used_and_reported(stage: Stage) -> None:
     assert monitor_without_session(stage) == (0, "")
     stage.stub("testparm", "echo 'Unknown parameter' >&2; exit 1")

@@ -73,6 +73,7 @@ def test_the_biggest_processes_are_listed_once(stand: Stand) -> None:
     ]
 
 
+@pytest.mark.release
 def test_a_warning_and_its_end_are_logged_once_and_it_stays_in_the_verdict(stand: Stand) -> None:
     told = [
         stand.run("05.system", "monitor", **quiet(**{FILE_SYSTEMS: f"{stand.directory}:{limit}"}))

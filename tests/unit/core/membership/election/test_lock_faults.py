@@ -68,6 +68,7 @@ def test_a_node_that_boots_without_link_and_file_system_does_not_serve_until_it_
     assert not troubles(cluster, 0)
 
 
+@pytest.mark.release
 def test_linked_nodes_that_all_lack_the_file_system_serve_when_one_has_it():
     cluster = LockedCluster(Quorum.LOCK, 2, {0: DISK, 1: DISK})
     cluster.others = {0: "a", 1: "b"}
@@ -151,6 +152,7 @@ def test_a_lock_that_takes_a_minute_is_taken():
     cluster.is_one_led_by(1)
 
 
+@pytest.mark.release
 def test_a_majority_replaces_its_leader_while_the_lock_hangs():
     cluster = running(Quorum.MAJORITY)
     cluster.hanging = {0, 1}

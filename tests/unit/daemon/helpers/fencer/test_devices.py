@@ -50,6 +50,7 @@ def test_a_host_is_switched_off_and_on(start: Start, box: Box, device: Device) -
     assert box.has_power
 
 
+@pytest.mark.release
 def test_a_device_that_accepts_the_order_and_does_nothing_is_noticed(
     start: Start, box: Box, device: Device
 ) -> None:

@@ -57,6 +57,7 @@ def block(disk: Path, pnn: int) -> Slot | None:
         return Slot.unpack(file.read(BLOCK_BYTES))
 
 
+@pytest.mark.release
 def test_nodes_see_each_other_and_one_gives_up(begin: Begin, disk: Path) -> None:
     first, second = begin(0), begin(1)
     assert first.next(DiskIoResult).error == ""
