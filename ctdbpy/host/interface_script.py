@@ -24,7 +24,7 @@ RELEASED: Final = {
     "c3c69213e0da4f17": "ctdbpy 0.2",
     "3dc88133cf7f8ca9": "ctdbpy 0.2, later builds",
     "a2d258b5f5b04f5e": "ctdbpy 0.2, last builds",
-    "58f90651cb70b683": "ctdbpy, present",
+    "58f90651cb70b683": "ctdbpy 0.3",
     "4174a9829aa46093": "Samba 4.13",
     "dc58ee67bca885e1": "Samba 4.14.9",
     "eda49d4a36961fc4": "Samba 4.17",

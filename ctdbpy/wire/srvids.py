@@ -63,7 +63,7 @@ SRVID_PROGRESS: Final = 0xF7C2 << 48
 SRVID_COMMITTED: Final = 0xF7D0 << 48
 #: Our own, to the leader: a member's link to a remote member broke.
 SRVID_REMOTE_LOST: Final = 0xF7D1 << 48
-#: Reserved. Earlier builds send it as a hint that a process exists; this one ignores it.
+#: Reserved. Earlier releases send it as a hint that a process exists; this one ignores it.
 SRVID_LIVING: Final = 0xF7D2 << 48
 SRVID_MEM_DUMP: Final = 0xF800 << 48
 SRVID_GETLOG: Final = 0xF801 << 48
