@@ -17,8 +17,9 @@ from ctdbpy import __version__
 from ctdbpy.lab import wait_until
 from ctdbpy.lab.services import PASSWORD, PATIENT, USER
 from ctdbpy.lab.stack import booted
-from tests.cluster.test_domain import init_cluster
-from tests.releases import RELEASE_WITHOUT_TERMS, build_release
+from tests.cluster.nfs_stage import for_this_release
+from tests.cluster.test_domain import JOIN, ctdbctl, init_cluster, write_with_kerberos
+from tests.releases import LAST_RELEASE, RELEASE_WITHOUT_TERMS, build_release
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(3600)]
 
@@ -52,6 +53,20 @@ while [ ! -e /clusterfs/stop ]; do
     n=$((n + 1)); key=$(hostname)-$n
     timeout 60 net registry setvalue 'HKLM\\Software' $key sz x >/dev/null 2>&1 && echo $key >>commits
     sleep 1
+done
+"""
+GANESHA = (
+    "NFS_CORE_PARAM { Protocols = 3, 4; MNT_Port = 597; NLM_Port = 599; }\nNFSv4 { Graceless = true; }\n"
+)
+#: Writes a file by NFS through each address in turn, and notes those that were acknowledged.
+NFS_WRITER = f"""
+n=0
+while [ ! -e stop ]; do
+    for address in {" ".join(booted.ADDRESSES)}; do
+        n=$((n + 1)); echo $n >number
+        timeout 20 nfs-cp number nfs://$address/clusterfs/data/$n >/dev/null 2>&1 && echo $n >>$address
+        sleep 0.3
+    done
 done
 """
 #: Offers the installed samba-libs again as version $1, from a directory.
@@ -123,6 +138,13 @@ def check_blocks(node, blocks):
         assert [each for each in numbers if data[8 * each : 8 * each + 8] != f"{each:08d}"] == []
 
 
+def check_commits(lab, commits):
+    keys = {key for path in commits for key in path.read_text().split()}
+    print(f"{len(keys)} acknowledged commits")
+    for listing in lab.on_nodes("net registry enumerate 'HKLM\\Software'"):
+        assert keys - set(listing.split()) == set()
+
+
 def wait_for_writes(notes):
     sizes = {path: path.stat().st_size for path in notes}
     wait_until(
@@ -139,7 +161,6 @@ def upgrade(node, program, options, code):
     return result.stdout
 
 
-@pytest.mark.release
 def test_an_upgrade_stops_at_a_failure_goes_on_and_loses_no_acknowledged_write(tmp_path):
     old, new = build(build_release(RELEASE_WITHOUT_TERMS), tmp_path), build(ROOT, tmp_path)
     image = booted.image("4.17" if "debian12" in new else "4.22")
@@ -184,10 +205,75 @@ def test_an_upgrade_stops_at_a_failure_goes_on_and_loses_no_acknowledged_write(t
         for committer in committers:
             committer.wait(120)
         check_blocks(n0, blocks)
-        keys = {key for path in commits for key in path.read_text().split()}
-        print(f"{len(keys)} acknowledged commits")
-        for listing in lab.on_nodes("net registry enumerate 'HKLM\\Software'"):
-            assert keys - set(listing.split()) == set()
+        check_commits(lab, commits)
+
+
+def go_back(node):
+    """The steps of the changelog."""
+    node.shell("ctdbctl node drain --wait --yes")
+    node.shell("apt-get install --allow-downgrades ./old.deb; systemctl restart ctdbpyd ctdbpy-exporter")
+    node.wait_for("ctdb runstate RUNNING")
+    node.shell("ctdbctl node resume --wait")
+    node.wait_for("ctdb nodestatus all")
+
+
+@pytest.mark.release
+def test_the_last_release_with_shares_exports_and_a_domain_is_upgraded_and_goes_back(tmp_path):
+    old, new = build(build_release(LAST_RELEASE), tmp_path), build(ROOT, tmp_path)
+    samba = "4.17" if "debian12" in new else "4.22"
+    image = booted.image(samba, packages=["nfs-ganesha", "nfs-ganesha-vfs", "libnfs-utils"])
+    with booted.BootedLab(image, nodes=3, domain=True) as lab, ExitStack() as stack:
+        n0 = lab.nodes[0]
+        for node in lab.nodes:
+            shutil.copy(old, node.path("/root/old.deb"))
+            node.path("/etc/ganesha/ganesha.conf").write_text(for_this_release(GANESHA))
+        lab.on_nodes("dpkg -P ctdbpy; dpkg -i old.deb; touch commits")
+        init_cluster(lab)
+        ctdbctl(lab, JOIN)
+        ctdbctl(lab, "share add docs /clusterfs/docs")
+        ctdbctl(lab, "share add team /clusterfs/team --comment old")
+        ctdbctl(lab, "config set CTDB_NFS_SERVER ganesha --script 60.nfs --yes")
+        n0.shell("mkdir -m 777 /clusterfs/data")
+        ctdbctl(lab, "export add /clusterfs/data '*'")
+
+        blocks = start_writers(lab, stack, tmp_path, f"LAB\\{USER}")
+        lab.client.shell(f"touch {' '.join(booted.ADDRESSES)}")
+        files = [lab.client.path(f"/root/{address}") for address in booted.ADDRESSES]
+        commits = [node.path("/root/commits") for node in lab.nodes]
+        writers = [lab.client.spawn(NFS_WRITER), *(node.spawn(COMMITTER) for node in lab.nodes)]
+
+        def check_serves(version):
+            assert set(lab.on_nodes("ctdbctl --version")) == {f"ctdbctl {version}\n"}
+            wait_for_writes(blocks + files + commits)
+            n0.wait_for("ctdbctl status --check && ctdbctl domain status")
+            for address in booted.ADDRESSES:
+                write_with_kerberos(lab, address)
+
+        check_serves(old_version := Path(old).name.split("_")[1].partition("-")[0])
+        shutil.copy(new, n0.path("/root/new.deb"))
+        upgrade(n0, "ctdbctl", "new.deb --yes", 0)
+        check_serves(__version__)
+        dump = ctdbctl(lab, "dump")
+        assert all(word in dump for word in ("/clusterfs/docs", "comment: old", "/clusterfs/data"))
+        ctdbctl(lab, "share add new /clusterfs/new")
+
+        for node in lab.nodes:
+            go_back(node)
+            wait_for_writes(blocks + files + commits)
+        check_serves(old_version)
+        assert "/clusterfs/new" in ctdbctl(lab, "share list")
+        assert "/clusterfs/data" in ctdbctl(lab, "export list")
+
+        stack.close()
+        n0.shell("touch /clusterfs/stop")
+        lab.client.shell("touch stop")
+        for writer in writers:
+            writer.wait(120)
+        check_blocks(n0, blocks)
+        check_commits(lab, commits)
+        numbers = [number for path in files for number in path.read_text().split()]
+        print(f"{len(numbers)} acknowledged files")
+        assert [n0.path(f"/clusterfs/data/{each}").read_text().strip() for each in numbers] == numbers
 
 
 def test_samba_is_patched_and_each_host_reboots_while_a_client_writes(tmp_path):

@@ -16,15 +16,12 @@ from ctdbpy.lab.services import USER, Cluster
 from ctdbpy.lab.stack import booted
 from ctdbpy.lab.stack.booted import ADDRESSES, BootedLab
 from tests.cluster.nfs_stage import for_this_release
-from tests.cluster.test_cluster_upgrade import check_blocks, start_writers, wait_for_writes
+from tests.cluster.test_cluster_upgrade import GANESHA, check_blocks, start_writers, wait_for_writes
 from tests.cluster.test_domain import JOIN, ctdbctl, init_cluster, refusal, write_with_kerberos
 from tests.cluster.test_iscsi_service import INITIATOR
 
 ROOT = Path(__file__).resolve().parents[2]
 TARGET = "iqn.2026-11.com.example:mail"
-GANESHA = (
-    "NFS_CORE_PARAM { Protocols = 3, 4; MNT_Port = 597; NLM_Port = 599; }\nNFSv4 { Graceless = true; }\n"
-)
 NAS = f"""
 shares:
 - {{name: docs, path: /clusterfs/docs}}
