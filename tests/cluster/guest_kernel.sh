@@ -51,7 +51,8 @@ add_modules() {
     done
 }
 add_modules softdog ocfs2 ocfs2_stack_o2cb ocfs2_dlmfs nfsv3 nfsv4 cifs cmac hmac md5 md4 sha256_generic sha512_generic \
-    aes_generic ghash-generic ccm gcm ctr ecb des_generic nls_utf8 >root/modules/list
+    aes_generic ghash-generic ccm gcm ctr ecb des_generic nls_utf8 \
+    bonding 8021q veth bridge crc32c_generic nf_tables inet_diag tcp_diag >root/modules/list
 add_modules crc32c_generic ext4 >root/modules/node-list
 (cd root && find . | cpio -o -H newc --quiet | gzip -1) >initrd.new
 cp image/boot/vmlinuz-* vmlinuz

@@ -35,12 +35,16 @@ def lose_power(nas, clients, rounds):
 
 
 @pytest.mark.parametrize(
-    ("release", "fs", "contested"),
-    [pytest.param(9, "cephfs", BOTH, marks=pytest.mark.release), (4, "gluster", ["3"])],
+    ("release", "fs", "contested", "rounds"),
+    [
+        pytest.param(9, "cephfs", BOTH, 1, marks=pytest.mark.release),
+        (9, "cephfs", BOTH, ROUNDS),
+        (4, "gluster", ["3"], ROUNDS),
+    ],
 )
-def test_no_lock_is_lost_or_stolen_with_ganesha(release, fs, contested):
+def test_no_lock_is_lost_or_stolen_with_ganesha(release, fs, contested, rounds):
     with ganesha_nas(release, fs, TUNABLES) as nas, closing(Clients(nas, BOTH, contested)) as clients:
-        lose_power(nas, clients, ROUNDS)
+        lose_power(nas, clients, rounds)
         # `qualify` sees the same cluster recover.
         (result,) = look(
             nas.lab, "/cluster", only=("locks.silent",), cut_off=2, nfs_export="/cluster"

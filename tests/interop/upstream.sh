@@ -103,12 +103,15 @@ substitute() {
     CTDBPY_PATH=$tree:$("$tree/.venv/bin/python" -c 'import sysconfig; print(sysconfig.get_path("purelib"))')
     CTDBPY_PYTHON=$stage/python/ctdbd
     CTDBPY_OUTPUT=$scratch/ctdbd.out
-    export CTDBPY_PATH CTDBPY_PYTHON CTDBPY_OUTPUT
+    # This test stops a daemon for 10 s, and waits for a recovery. By default, such a pause causes none.
+    case $* in *cluster.030*) CTDBPY_TUNABLE=PauseTolerance=0 ;; *) CTDBPY_TUNABLE= ;; esac
+    export CTDBPY_PATH CTDBPY_PYTHON CTDBPY_OUTPUT CTDBPY_TUNABLE
     rm -f "$stage/bin/ctdbd"
     # The tests expect a command that returns when the daemon runs in the background.
     cat >"$stage/bin/ctdbd" <<'TEXT'
 #!/bin/sh
 mkdir -p "$CTDB_BASE/run"
+[ -z "$CTDBPY_TUNABLE" ] || echo "$CTDBPY_TUNABLE" >>"$CTDB_BASE/ctdb.tunables"
 PYTHONPATH=$CTDBPY_PATH setsid "$CTDBPY_PYTHON" -m ctdbpy.daemon </dev/null >>"$CTDBPY_OUTPUT" 2>&1 &
 pid=$!
 tries=0
