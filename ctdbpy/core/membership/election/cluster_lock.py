@@ -335,6 +335,9 @@ class ClusterLock:
         """
         if not is_periodic:
             self._check_result = None
+        if self._check is not None and self._check.leader != self._state.leader:
+            # Its result would say nothing about the present leader's lock.
+            self._abort_check("")
         if self._check is not None:
             self._check.is_periodic &= is_periodic
         elif self._may_check:

@@ -105,6 +105,27 @@ def test_a_node_whose_first_check_is_slow_does_not_count_against_the_leaders_dis
     assert not cluster.logged(LogLevel.ERROR, "may not lead")
 
 
+def test_a_node_whose_first_check_was_slow_takes_over_from_a_leader_that_loses_power():
+    cluster = LockedCluster(Quorum.LOCK, 2)
+    cluster.advance(10)
+    cluster.kill(0)
+    cluster.hanging = {0}
+    cluster.restart(0)
+    cluster.advance(0.05)
+    cluster.hanging.clear()
+    for check in of_kind(cluster.nodes[0].effects, AcquireLock):
+        cluster.give(0, LockAnswered(check.attempt, LockOutcome.CONTENDED))
+    cluster.advance(9)
+    cluster.is_one_led_by(1)
+    # The next check finds the lock free before the leader counts as dead.
+    cluster.dead.add(1)
+    cluster.holder = None
+    cluster.advance(2)
+    cluster.cut(0, 1)
+    cluster.advance(5)
+    cluster.is_one_led_by(0)
+
+
 class RationedCluster(LockedCluster):
     """Fails if the nodes ask for the lock without end. No time would pass then."""
 
