@@ -20,6 +20,7 @@ from tests.checks import PYTHON, ROOT, complain, say
 
 SECTIONS = ("tidy", "unit", "simulation", "cluster", "interop", "fuzz")
 _LAB_SECTIONS = ("tests/cluster", "tests/interop")
+_LARGE = "release(large=True)"
 #: pytest's exit code if no test was chosen.
 _NO_TESTS = 5
 #: Each child is told to end when this program is killed outright.
@@ -108,12 +109,13 @@ def plan(request: Request, cores: int) -> list[Stage]:
     stages = [Stage("unit", 2 * cores, others, request.tier.options, needs_root=False)]
     # Emulated guests and booted hosts need two cores for each lab. With less, even ctdbd fails to start.
     large_labs = (cores + 1) // 2
-    if request.tier is LONG:
-        stages.append(Stage("labs", large_labs, labs, LONG.options))
-    else:
+    if request.tier is GATE:
         stages.append(Stage("labs", 2 * cores + 1, labs, ()))
-    if request.tier is RELEASE:
-        stages.append(Stage("release", large_labs, labs, (*RELEASE.options, "-m", "release")))
+    elif request.tier is RELEASE:
+        stages.append(Stage("labs", 2 * cores, labs, (*RELEASE.options, "-m", f"not {_LARGE}")))
+        stages.append(Stage("large", large_labs, labs, (*RELEASE.options, "-m", _LARGE)))
+    else:
+        stages.append(Stage("labs", large_labs, labs, LONG.options))
     return [stage for stage in stages if stage.paths]
 
 

@@ -199,6 +199,7 @@ def health(lab, host):
     return answer.status
 
 
+@pytest.mark.release
 def test_a_client_finds_and_calls_every_method_by_reflection(cluster: Cluster) -> None:
     lab = cluster.lab
     nodes = (f"  - {{number: {host[1:]}, address: {lab.address(host, 'private')}}}\n" for host in lab.nodes)

@@ -56,7 +56,7 @@ def test_one_node_serves_with_the_vote_and_a_stale_one_waits():
         assert cluster.tool("n1", "pfetch", "kept.tdb", "who").stdout == "alone\n"
 
 
-@pytest.mark.release
+@pytest.mark.release(large=True)
 @pytest.mark.timeout(1800)
 def test_a_running_cluster_gets_an_arbiter_upgrades_it_and_returns_to_its_lock(tmp_path):
     package = build(ROOT, tmp_path)

@@ -155,6 +155,7 @@ def test_a_ban_for_a_cut_link_ends_with_the_cut_although_the_leader_has_restarte
         wait_whole(cluster)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("disk", ["ext4", pytest.param("xfs", marks=pytest.mark.long)])
 def test_nodes_with_full_disks_recover_and_serve(disk: str) -> None:
     with running(disk=disk) as cluster:

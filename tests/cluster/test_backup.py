@@ -59,6 +59,7 @@ def content(lab: Lab, host: str) -> list[str]:
     return [run(lab, host, *shlex.split(question)) for question in questions]
 
 
+@pytest.mark.release
 def test_a_lost_cluster_is_restored_on_other_hosts(lab: Lab) -> None:
     cluster = Cluster(lab, "ctdbpy", members=len(OLD), public_addresses=["10.78.0.201/24"], patient=True)
     samba = Samba(lab)

@@ -71,6 +71,7 @@ def test_each_kind_of_change_is_seen_and_so_is_one_that_no_watcher_saw(stage: Cl
     _change_and_see(stage, "true")
 
 
+@pytest.mark.release
 def test_grpc_stays_out_of_the_fork_of_libfuse() -> None:
     """gRPC's fork handlers abort the child now and then. They print a line whenever they run."""
     with Lab(nodes=1, clients=1) as lab:
@@ -83,6 +84,7 @@ def test_grpc_stays_out_of_the_fork_of_libfuse() -> None:
     assert said.stderr.startswith("ctdbpy-cache: mounted ")
 
 
+@pytest.mark.release
 def test_no_program_sees_an_error_when_the_address_moves_or_its_node_dies(stage: ClusterStage) -> None:
     log = stage.share / "moves" / "log"
     worker = stage.start(WORK)

@@ -32,6 +32,7 @@ def stage() -> Iterator[Stage]:
         yield stage
 
 
+@pytest.mark.release
 def test_pinned_files_outlast_others_and_a_restart_until_they_are_dropped(stage: Stage) -> None:
     def fetched_by(script: str) -> float:
         before = stage.status()["fetched_bytes"]

@@ -30,6 +30,7 @@ def _texts(directory: Path) -> dict[str, str]:
     return {each.name.partition("-c0-")[0]: each.read_text().strip() for each in directory.iterdir()}
 
 
+@pytest.mark.release
 def test_changes_during_a_cut_survive_a_power_cut_and_conflicts_are_kept_side_by_side(stage: Stage) -> None:
     main = stage.share / "cut"
     (main / "gone").mkdir(parents=True)

@@ -69,6 +69,7 @@ def _hold(stage: Stage, name: str, host: str = "c0") -> HostProcess:
     return holder
 
 
+@pytest.mark.release
 def test_two_offices_that_count_under_a_lock_lose_no_step(stage: Stage) -> None:
     (stage.share / "counter").write_text("    0")
     counters = [stage.start(COUNT, host=host) for host in stage.lab.clients]

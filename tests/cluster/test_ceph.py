@@ -113,7 +113,7 @@ def test_a_missing_pool_is_an_error(lab: Lab) -> None:
     assert "of pool 'nosuch'" in lab.path("n1", "/tmp/errors").read_text()
 
 
-@pytest.mark.release
+@pytest.mark.release(large=True)
 def test_a_holder_that_is_cut_off_ends_before_another_node_gets_the_lock(lab: Lab) -> None:
     with locker(lab, "n0", OURS, "smb cut 4") as (holder, said):
         assert said == "0"

@@ -99,6 +99,7 @@ def site():
         lab.down()
 
 
+@pytest.mark.release
 def test_each_kind_of_change_on_a_node_without_an_api_is_told(site):
     files = "written cut chmodded touched linked moved mapped"
     folders = "creates removes from to makes"

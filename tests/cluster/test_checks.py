@@ -74,6 +74,7 @@ def lab() -> Iterator[Lab]:
         yield lab
 
 
+@pytest.mark.release
 def test_a_share_is_never_served_from_the_local_disk_and_comes_back_with_its_mount(lab: Lab) -> None:
     node = Node(lab, "50.samba")
     node.start()

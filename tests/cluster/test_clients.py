@@ -97,6 +97,7 @@ def _add_share(nas, name, path, *options):
     )
 
 
+@pytest.mark.release
 def test_clients_of_all_protocols_are_listed_with_their_nodes(nas):
     nas.connect("c0", "n1")
     # Only the TCP connection counts, so any server on these ports will do.
@@ -119,6 +120,7 @@ def test_clients_of_all_protocols_are_listed_with_their_nodes(nas):
     assert "50.samba" in nas.ctl("script", "status", "-n", "1")
 
 
+@pytest.mark.release
 def test_closing_a_file_frees_it_and_ends_nothing_else(nas):
     holder, other = nas.connect("c0", "n1"), nas.connect("c1", "n0")
     plan, notes = _open(holder, "plan.xlsx", smb.SHARE_READ), _open(holder, "notes")

@@ -45,6 +45,7 @@ def files(lab: Lab) -> list[dict[str, tuple[int, bytes]]]:
     ]
 
 
+@pytest.mark.release
 def test_one_command_makes_a_healthy_cluster(lab: Lab) -> None:
     for host in lab.nodes:
         lab.path(host, "/etc/ctdbpy").mkdir(exist_ok=True)

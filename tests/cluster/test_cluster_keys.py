@@ -199,6 +199,7 @@ def test_a_daemon_that_dies_during_a_rotation_gets_the_key_when_it_is_back(keyed
     assert list(problems(run.changes(), run.finals())) == []
 
 
+@pytest.mark.release
 def test_a_node_that_was_down_gets_the_new_key_by_itself(keyed: Keyed) -> None:
     away = keyed.lab.nodes[-1]
     keyed.cluster.stop(away)

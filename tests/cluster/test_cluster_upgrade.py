@@ -217,7 +217,7 @@ def go_back(node):
     node.wait_for("ctdb nodestatus all")
 
 
-@pytest.mark.release
+@pytest.mark.release(large=True)
 def test_the_last_release_with_shares_exports_and_a_domain_is_upgraded_and_goes_back(tmp_path):
     old, new = build(build_release(LAST_RELEASE), tmp_path), build(ROOT, tmp_path)
     samba = "4.17" if "debian12" in new else "4.22"

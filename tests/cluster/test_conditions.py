@@ -139,6 +139,7 @@ def nas(request: pytest.FixtureRequest) -> Iterator[Nas]:
         yield nas
 
 
+@pytest.mark.release
 def test_levels_exit_codes_repairs_and_states_do_not_depend_on_words(nas: Nas) -> None:
     lab = nas.lab
     nas.expect(0, [], "OK OK OK", "OK OK OK")
@@ -178,6 +179,7 @@ def test_levels_exit_codes_repairs_and_states_do_not_depend_on_words(nas: Nas) -
     nas.expect_page("ERROR MAINTENANCE UNKNOWN", "ERROR ERROR ERROR")
 
 
+@pytest.mark.release
 def test_an_ordinary_join_is_never_an_error() -> None:
     """A member and the joining node ask for the verdict without a pause."""
     watch = """

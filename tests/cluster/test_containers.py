@@ -46,6 +46,7 @@ def start(lab: Lab, *options: str) -> HostProcess:
     return lab.spawn("n0", [*container, *limits, *daemon], out, env={"PYTHONPATH": PACKAGE})
 
 
+@pytest.mark.release
 def test_as_process_1_it_keeps_its_lock_and_reaps_leftovers_of_scripts(lab: Lab) -> None:
     cluster = Cluster(lab, "ctdbpy", tunables={"MonitorInterval": 1}, patient=True)
     cluster.configure()

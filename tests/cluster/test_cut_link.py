@@ -46,7 +46,7 @@ def scene() -> Iterator[Scene]:
             print(f"--- {host} said:\n{scene.log(host)}")
 
 
-@pytest.mark.release
+@pytest.mark.release(large=True)
 @pytest.mark.parametrize(("what", "limit_s"), [("", 2.0), ("meta l4proto tcp", 20.0)], ids=["all", "tcp"])
 @pytest.mark.parametrize("end", ["leader", "follower"])
 def test_two_nodes_go_on_and_the_link_is_named(scene: Scene, end: str, what: str, limit_s: float) -> None:

@@ -72,6 +72,7 @@ def pair() -> Iterator[Pair]:
         yield Pair(lab)
 
 
+@pytest.mark.release
 def test_a_stale_node_waits_for_a_command_and_the_other_copy_is_kept_until_it_is_dismissed(
     pair: Pair,
 ) -> None:
@@ -104,6 +105,7 @@ def test_a_stale_node_waits_for_a_command_and_the_other_copy_is_kept_until_it_is
     assert pair.lab.path("n0", f"{file}.dismissed").exists()
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("tool", ["ctdb", pytest.param("ctdbctl", marks=pytest.mark.long)])
 def test_a_node_that_was_away_does_not_undo_a_restore(pair: Pair, tool: str) -> None:
     pair.control("n0", "db", "backup", "passdb.tdb", "/tmp/backup")

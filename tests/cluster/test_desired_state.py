@@ -76,6 +76,7 @@ def nfs_exports(nas, host):
     return {line.split()[0] for line in listed.splitlines()} - {"/cluster/old"}
 
 
+@pytest.mark.release
 def test_apply_makes_the_cluster_as_the_file_says_and_only_once():
     with Lab(nodes=2, clients=1) as lab:
         nas = Nas(lab, "50.samba")

@@ -111,6 +111,7 @@ def scene(cluster: Cluster) -> Iterator[Scene]:
         print(f"--- {host} said:\n{scene.log(host)}")
 
 
+@pytest.mark.release
 def test_a_node_that_is_cut_off_gives_up_and_keeps_its_power(scene: Scene) -> None:
     led, victim, other = scene.leader_and_others()
     wait_until(

@@ -107,6 +107,7 @@ def ctdbctl(cluster: Cluster, host: str, *arguments: str) -> subprocess.Complete
     return cluster.lab.run(host, argv, timeout_s=LIMIT_S, check=False, env={"PYTHONPATH": _ROOT})
 
 
+@pytest.mark.release
 def test_a_node_that_its_controller_reports_off_is_not_waited_for(cluster: Cluster) -> None:
     """Node 1's first controller never answers."""
     for host in cluster.hosts:
@@ -126,6 +127,7 @@ def test_a_node_that_its_controller_reports_off_is_not_waited_for(cluster: Clust
     scene.tells(leader, "node 1 is fenced: ipmi", "recovery begins")
 
 
+@pytest.mark.release
 def test_devices_are_tested_and_a_lost_node_is_switched_off(cluster: Cluster) -> None:
     lab = cluster.lab
     tested = ctdbctl(cluster, "n0", "fence", "test", "2", "--json")

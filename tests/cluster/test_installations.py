@@ -14,7 +14,7 @@ from ctdbpy.lab.stack import booted
 from tests.cluster.test_domain import init_cluster
 from tests.releases import ROOT
 
-pytestmark = [pytest.mark.release, pytest.mark.timeout(1800)]
+pytestmark = [pytest.mark.release(large=True), pytest.mark.timeout(1800)]
 
 
 @pytest.fixture

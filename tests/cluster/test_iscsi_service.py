@@ -255,6 +255,7 @@ def stage(built: Stage) -> Iterator[Stage]:
     built.end_initiators()
 
 
+@pytest.mark.release
 def test_acknowledged_writes_survive_the_node_and_other_initiators_notice_nothing(stage: Stage) -> None:
     address = ADDRESSES[0]
     host = stage.host_of(address)

@@ -147,6 +147,7 @@ def paused_file_system(site: Site) -> Iterator[None]:
         site.lab.resume_cluster_directory()
 
 
+@pytest.mark.release
 def test_a_node_that_boots_without_private_link_and_mount_waits_for_both() -> None:
     with site_of(2, scripts=["01.reclock"]) as site:
         lab = site.lab

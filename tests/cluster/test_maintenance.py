@@ -59,6 +59,7 @@ def site():
         yield Site(lab)
 
 
+@pytest.mark.release
 def test_maintenance_lasts_through_a_crash_until_resume_has_seen_the_node_healthy(site):
     text = "planned maintenance by anna: new disk"
     assert "WARNING" not in site.run("n1", "node drain --yes --by anna --reason", "new disk")

@@ -64,14 +64,16 @@ def new_hosts(file_system: str, samba: str = "4.22") -> Iterator[booted.BootedLa
 
 @pytest.mark.long
 @pytest.mark.timeout(3600)
-@pytest.mark.parametrize("file_system", [pytest.param("CephFS", marks=pytest.mark.release), "GlusterFS"])
+@pytest.mark.parametrize(
+    "file_system", [pytest.param("CephFS", marks=pytest.mark.release(large=True)), "GlusterFS"]
+)
 def test_a_reader_gets_a_cluster_with_smb_a_domain_and_nfs(file_system: str) -> None:
     with new_hosts(file_system) as lab:
         for step in steps_for(file_system):
             manual.follow(lab, step)
 
 
-@pytest.mark.release
+@pytest.mark.release(large=True)
 @pytest.mark.timeout(1800)
 def test_a_reader_gets_two_nodes_and_an_arbiter_and_one_node_serves_alone() -> None:
     page = PAGES[0]

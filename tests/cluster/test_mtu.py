@@ -116,6 +116,7 @@ def names_the_mtu(scene: Scene, host: str) -> None:
     assert "wrong MTU" in wait_until(f"'{host}' names the MTU", findings, timeout_s=LIMIT_S)[0]["text"]
 
 
+@pytest.mark.release
 def test_a_leader_that_gets_no_large_packets_is_left_out_until_the_repair() -> None:
     with configured() as scene:
         scene = start(scene)

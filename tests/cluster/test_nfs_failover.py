@@ -37,7 +37,7 @@ def lose_power(nas, clients, rounds):
 @pytest.mark.parametrize(
     ("release", "fs", "contested", "rounds"),
     [
-        pytest.param(9, "cephfs", BOTH, 1, marks=pytest.mark.release),
+        pytest.param(9, "cephfs", BOTH, 1, marks=pytest.mark.release(large=True)),
         (9, "cephfs", BOTH, ROUNDS),
         (4, "gluster", ["3"], ROUNDS),
     ],

@@ -71,6 +71,7 @@ def asker(stage: Stage) -> Iterator[Asker]:
     asker.close()
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("protocol", ["udp", "tcp"])
 def test_the_lock_node_sees_the_client_and_answers_from_the_address_that_was_asked(
     stage: Stage, asker: Asker, protocol: str

@@ -36,6 +36,7 @@ targets:
 """
 
 
+@pytest.mark.release
 def test_added_addresses_and_removed_nodes_stay_so_after_a_restart():
     with Lab(nodes=3, clients=0) as lab:
         cluster = Cluster(

@@ -187,6 +187,7 @@ print(answer.status, answer.headers["Set-Cookie"])
 """
 
 
+@pytest.mark.release
 def test_over_the_network_a_token_logs_in(cluster: Cluster) -> None:
     lab = cluster.lab
     wait_until(

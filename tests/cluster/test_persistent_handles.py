@@ -104,6 +104,7 @@ def survive(stack, host, fault, count):
 # -- tests ---------------------------------------------------------------------------------------
 
 
+@pytest.mark.release
 def test_after_one_command_open_files_survive_a_power_loss_and_closed_ones_stay_closed():
     with nas(continuous=False, smb_options={"include": str(defaults.FILE)}) as stack:
         for host in stack.lab.nodes:

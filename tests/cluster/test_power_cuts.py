@@ -28,6 +28,7 @@ with Lab(nodes=1, clients=0) as lab:
 """
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("disk", DISKS)
 def test_a_power_cut_destroys_only_the_data_that_was_not_synced(disk):
     with Lab(nodes=1, clients=0, disk=disk) as lab:
@@ -44,6 +45,7 @@ def test_a_power_cut_destroys_only_the_data_that_was_not_synced(disk):
         assert file.read_text() == "changed while it was off\n"
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("devices", "disk"), [("mknod /dev/loop-control c 10 237", "ext4"), (":", "directory")]
 )
@@ -69,12 +71,14 @@ def _loop_devices(lab_name):
     return found
 
 
+@pytest.mark.release
 def test_a_lab_gets_more_loop_devices_than_the_machine_had_and_returns_them():
     with Lab(nodes=9, clients=0) as lab:
         assert len(_loop_devices(lab.name)) == 9
     wait_until("the devices are free", lambda: not _loop_devices(lab.name), timeout_s=60)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("disk", DISKS)
 def test_acknowledged_commits_survive_power_cuts_of_all_nodes(disk):
     with Lab(nodes=3, clients=0, disk=disk) as lab:

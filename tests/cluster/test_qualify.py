@@ -110,6 +110,7 @@ def test_one_kernel_has_leases_notification_and_mappings_for_all(workers: Worker
     assert not_passed(run_tests(workers, "/cluster", "hints", "data.mapped")) == {}
 
 
+@pytest.mark.release
 def test_the_cluster_lock_has_to_be_one_file(lab: Lab, workers: WorkerPool) -> None:
     for lock, is_shared in (("/cluster/lock", True), ("/var/lib/ctdb/lock", False)):
         for host in lab.nodes:
@@ -220,6 +221,7 @@ def test_locks_of_a_node_that_is_cut_off_are_watched(lab: Lab) -> None:
     )
 
 
+@pytest.mark.release
 def test_one_command_tests_all_nodes_by_ssh(lab: Lab, tmp_path: Path) -> None:
     allow_logins(lab, tmp_path)
     argv = ["ctdbctl", "qualify", "/cluster", "--tests", "places.same,locks.woken"]

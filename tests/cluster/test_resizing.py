@@ -101,6 +101,7 @@ def test_after_growth_to_three_nodes_one_side_of_a_cut_serves(stand: Stand) -> N
     stand.wait_quorum("majority", stand.lab.nodes)
 
 
+@pytest.mark.release
 def test_after_shrinking_to_two_nodes_one_node_survives_the_other(stand: Stand) -> None:
     stand.grow()
     stand.wait_quorum("majority", stand.lab.nodes)

@@ -83,6 +83,7 @@ def processes(lab: Lab, host: str) -> list[str]:
     return [line for line in said if line.split()[0] != "1" and "ps -eo" not in line]
 
 
+@pytest.mark.release
 def test_the_agent_starts_watches_and_stops_the_daemon(lab: Lab) -> None:
     assert on_all(lab, "validate-all") == [OK, OK]
     assert on_all(lab, "monitor") == [NOT_RUNNING, NOT_RUNNING]

@@ -60,6 +60,7 @@ def start(lab: Lab) -> Cluster:
     return cluster
 
 
+@pytest.mark.release
 def test_a_running_cluster_becomes_secure_while_clients_write(lab: Lab) -> None:
     cluster = start(lab)
     before = status(lab, "n0")

@@ -84,6 +84,7 @@ def test_a_remote_listing_moves_no_record_of_a_file_and_writes_still_see_each_lo
         near.ask("lock", flags=smb.UNLOCK)
 
 
+@pytest.mark.release
 def test_a_site_that_is_cut_off_says_so_and_returns_without_losing_a_commit(stage: SiteStage) -> None:
     answers = [append(stage, REMOTE, "cut.tdb", "before")]
     stage.workers[MAIN[0]].ask("change", key="held")

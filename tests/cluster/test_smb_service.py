@@ -182,6 +182,7 @@ def test_a_share_that_goes_on_hanging_makes_the_node_unhealthy_and_blocks_only_o
     served.settle()
 
 
+@pytest.mark.release
 def test_a_killed_smbd_loses_its_addresses_only_when_no_restart_is_left(served: Served) -> None:
     held, log = served.on_host("n2"), served.cluster.log("n2")
     before = len(log.read_text())

@@ -18,7 +18,7 @@ NAME = f"soak-{os.getpid()}"
 SOAK = [sys.executable, "-m", "ctdbpy.lab.soak", "--name", NAME, "--seed", "1", "--tolerance", "3"]
 
 
-@pytest.mark.release
+@pytest.mark.release(large=True)
 def test_a_short_soak_finds_nothing(tmp_path):
     done = subprocess.run(
         [*SOAK, "--faults", "12", "--logs", tmp_path], capture_output=True, text=True, check=False

@@ -73,7 +73,7 @@ def releases(stack):
     )
 
 
-@pytest.mark.release
+@pytest.mark.release(large=True)
 @pytest.mark.parametrize("fs", _SPECS)
 def test_a_node_is_released_when_it_loses_power_but_not_when_its_daemon_ends(fs):
     with nas(fs) as stack:

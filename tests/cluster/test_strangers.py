@@ -114,6 +114,7 @@ def test_a_capture_of_the_private_network_holds_no_key_name_or_value(site: Site)
     assert frames(" || ".join(hidden)) == 0
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     "who", ["a host that is no node", pytest.param("an ordinary user of a node", marks=pytest.mark.long)]
 )

@@ -221,6 +221,7 @@ def test_the_leader_has_made_a_backup(nodes: Nodes) -> None:
     nodes.sh("n0", f"cd /tmp && tar xzf {backups()[0]} && ctdb restoredb ctdb.tdb.backup ctdb.tdb")
 
 
+@pytest.mark.release
 def test_the_nat_gateway_moves_when_its_node_dies(nodes: Nodes) -> None:
     assert nodes.sh("n2", "ctdb natgw leader") == "0 10.77.0.1\n"
     wait_until("n0 is the gateway", lambda: GATEWAY in nodes.on_host("n0"), timeout_s=LIMIT_S)
@@ -260,6 +261,7 @@ def test_debians_daemon_runs_our_scripts() -> None:
         assert GATEWAY not in node.on_host("n0")
 
 
+@pytest.mark.release
 def test_debians_scripts_run_with_our_functions() -> None:
     """Like scripts of administrators that were written for upstream's functions."""
     debians = ("00.ctdb", "01.reclock", "05.system", "10.interface", "13.per_ip_routing")

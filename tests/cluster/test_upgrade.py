@@ -76,6 +76,7 @@ class Site:
         return next(each.removeprefix("PYTHONPATH=") for each in environ if each.startswith("PYTHONPATH="))
 
 
+@pytest.mark.release
 def test_daemons_keep_running_when_their_package_is_replaced() -> None:
     with Lab(nodes=3, clients=0) as lab:
         site = Site(lab)

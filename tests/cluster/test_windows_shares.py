@@ -110,7 +110,7 @@ def in_network(host):
             kernel.enter_network(ours.fileno())
 
 
-@pytest.mark.release
+@pytest.mark.release(large=True)
 def test_permissions_are_kept_as_set_and_bind_all_nodes_also_after_a_failover(lab):
     ctl(lab, r"share add hr /clusterfs/hr --write '@LAB\sales' --read '@LAB\audit'")
     root = smbcacls(lab, "hr", "/", "Administrator", "--sddl")
@@ -169,7 +169,7 @@ def test_each_user_gets_only_their_own_home_and_its_previous_versions(lab):
     assert works(lab, "homes", USER, f"del c.txt; get {version}/c.txt /dev/null")
 
 
-@pytest.mark.release
+@pytest.mark.release(large=True)
 def test_a_deleted_file_comes_back_and_the_cluster_keeps_one_series_of_snapshots(lab):
     first = lab.nodes[0]
     old = ["ctdbpy-2020.01.01-00.00.00", "ctdbpy-2020.02.01-00.00.00", "mine"]
@@ -190,7 +190,7 @@ def test_a_deleted_file_comes_back_and_the_cluster_keeps_one_series_of_snapshots
     assert "snapshots stay" in ctl(lab, "share set past --snapshots off")
 
 
-@pytest.mark.release
+@pytest.mark.release(large=True)
 def test_a_full_quota_gives_disk_full_and_shows_in_the_status(lab):
     ctl(lab, "share add small /clusterfs/small --quota 20M")
     lab.client.shell("head -c 1M /dev/zero >block")

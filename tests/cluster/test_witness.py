@@ -27,6 +27,7 @@ def assert_told_of_move(client, address):
     assert notice.address == address
 
 
+@pytest.mark.release
 def test_a_drain_moves_a_client_first_and_a_power_loss_is_announced():
     with nas() as stack, ThreadPoolExecutor(1) as pool:
         with client_of(stack, "n0") as holder, registered(stack, holder.address) as client:

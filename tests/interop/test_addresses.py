@@ -134,6 +134,7 @@ def fresh_trio(pytestconfig):
         yield both
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("lines", "fixture"),
     [

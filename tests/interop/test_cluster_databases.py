@@ -29,6 +29,7 @@ def trio(pytestconfig):
         yield both
 
 
+@pytest.mark.release
 def test_vacuuming_takes_the_same_steps_on_every_node(trio, transcripts):
     ours, debians = transcripts(trio, lambda stand: "".join(_vacuumed(stand)))
     check_same(ours, debians)

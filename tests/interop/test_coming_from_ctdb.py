@@ -127,6 +127,7 @@ def test_new_commands_work(ours):
     assert failed == []
 
 
+@pytest.mark.release
 def test_both_spellings_work(upstreams, ours):
     for theirs, own in _rows():
         no = int(theirs.split()[1] in _NO)

@@ -128,6 +128,7 @@ NOT_FOUND = [
 ]
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     "topic", tiers(CONVERSATIONS, long=["nothing to run", "results", "output", "names", "environment"])
 )
@@ -194,6 +195,7 @@ DEBIANS = [
 ]
 
 
+@pytest.mark.release
 def test_the_scripts_that_debian_enables_run(pytestconfig, transcripts):
     with pair_of(pytestconfig, events=True) as both:
         check_same(*transcripts(both, lambda stand: _masked(stand.converse(DEBIANS))))

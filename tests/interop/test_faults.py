@@ -56,6 +56,7 @@ AFTERWARDS = [
 ]
 
 
+@pytest.mark.release
 def test_a_shutdown_and_a_new_start_say_the_same(fresh_pair, transcripts):
     def restart(stand):
         pid = stand.cluster.pid("n0")
@@ -97,6 +98,7 @@ def test_an_smbd_killed_while_it_holds_a_record_lock_leaves_the_database_usable(
     )
 
 
+@pytest.mark.release
 def test_a_daemon_killed_amid_commits_keeps_every_commit_it_confirmed(fresh: Stand) -> None:
     fresh.cluster.tool("n0", "attach", "counter.tdb", "persistent")
     fresh.cluster.tool("n0", "attach", "still.tdb", "persistent")
@@ -120,6 +122,7 @@ def test_a_daemon_killed_amid_commits_keeps_every_commit_it_confirmed(fresh: Sta
     assert fresh.cluster.tool("n0", "pfetch", "counter.tdb", "count").stdout == "done\n"
 
 
+@pytest.mark.release
 def test_an_smbd_that_asks_its_daemon_for_nothing_ends_with_it(fresh: Stand) -> None:
     """A node whose daemon has exited is not fenced, so its smbd must not go on alone."""
     fresh.serve()
@@ -144,6 +147,7 @@ def test_a_second_daemon_is_refused_and_the_first_continues(fresh: Stand) -> Non
     assert fresh.cluster.tool("n0", "getpid").stdout == f"{pid}\n"
 
 
+@pytest.mark.release
 @pytest.mark.skipif(
     OUR_FLAVOUR == "debian", reason="Debian's daemon aborts at start with one corrupt database"
 )

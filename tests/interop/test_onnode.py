@@ -89,12 +89,14 @@ def _say(program: list[str], line: str, environ: dict[str, str]) -> tuple[int, s
     return done.returncode, "\n".join(sorted(lines) if line.startswith("-p") else lines)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("line", tiers(LINES, long=set(LINES) - _IN_THE_GATE))
 def test_both_onnodes_do_the_same(line: str, environ: dict[str, str]) -> None:
     ours = _say([sys.executable, "-m", "ctdbpy.cli.compat.onnode"], line, environ)
     assert ours == _say(["/usr/bin/onnode"], line, environ)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("name", "text"),
     [

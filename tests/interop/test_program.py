@@ -82,6 +82,7 @@ def _in_base(line: str) -> str:
     return re.sub(r"(?<![\w}])/tmp/", "{tmp}/", line)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("topic", CONVERSATIONS)
 def test_both_programs_print_the_same_on_one_node(alone: tuple[Talk, Talk], topic: str) -> None:
     lines = [_in_base(line) for line in CONVERSATIONS[topic] if line != "ctdb version"]
@@ -213,6 +214,7 @@ CLUSTER = {
 }
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("topic", tiers(CLUSTER, long=["nodes", "states", "tickles", "the nodes file"]))
 def test_both_programs_print_the_same_on_three_nodes(three: tuple[Talk, Talk], topic: str) -> None:
     debians, ours = (_without_leader(talk.hold(CLUSTER[topic])) for talk in three)

@@ -53,6 +53,7 @@ def files(tmp_path: Path) -> Path:
     return tmp_path
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     "options",
     ["", "-p", "-e", "-p -e", "-s0", "-s32 -p", "-S4", "-s7", "-x"],
@@ -63,6 +64,7 @@ def test_a_file_is_dumped_as_debians_ltdbtool_does(files: Path, options: str) ->
     assert ours[:2] == debians[:2]
 
 
+@pytest.mark.release
 def test_a_record_without_a_header_hides_no_other(files: Path) -> None:
     """Debian's ltdbtool stops at such a record."""
     with Tdb.open(files / "in.tdb.0") as tdb:
@@ -73,6 +75,7 @@ def test_a_record_without_a_header_hides_no_other(files: Path) -> None:
     assert ours[2].count("Value too short to contain a ctdb header") == 20
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("options", ["-s0", "-s0 -e", "-o0", "-o32", "-s32 -o64"])
 def test_a_file_is_converted_as_debians_ltdbtool_does(files: Path, options: str) -> None:
     source = "plain.tdb" if "-s0" in options else "in.tdb.0"
@@ -104,6 +107,7 @@ def locker(command: list[str], path: Path) -> Iterator[tuple[subprocess.Popen[by
 OURS_LOCK: Final = [sys.executable, "-m", "ctdbpy.services.lock_programs", "fcntl"]
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("first", [OURS_LOCK, [DEBIANS_LOCK]], ids=["ours", "debians"])
 @pytest.mark.parametrize("second", [OURS_LOCK, [DEBIANS_LOCK]], ids=["ours", "debians"])
 def test_lock_programs_keep_each_other_out(tmp_path: Path, first: list[str], second: list[str]) -> None:
@@ -118,6 +122,7 @@ def test_lock_programs_keep_each_other_out(tmp_path: Path, first: list[str], sec
         assert said == b"0"
 
 
+@pytest.mark.release
 def test_a_lock_program_ends_with_its_parent(tmp_path: Path) -> None:
     path = tmp_path / "lock"
     # The shell starts it, reads that the lock is held, and ends without telling it.
@@ -142,6 +147,7 @@ def test_a_lock_program_ends_with_its_parent(tmp_path: Path) -> None:
     wait_until("the lock is free", is_free, timeout_s=LIMIT_S)
 
 
+@pytest.mark.release
 def test_a_lock_program_reports_a_lock_that_it_cannot_take(tmp_path: Path) -> None:
     done = subprocess.run(
         [*OURS_LOCK, str(tmp_path / "missing" / "lock")],
@@ -154,6 +160,7 @@ def test_a_lock_program_reports_a_lock_that_it_cannot_take(tmp_path: Path) -> No
     assert "mount the cluster file system" in done.stderr
 
 
+@pytest.mark.release
 def test_two_processes_see_each_others_locks_and_writes(tmp_path: Path) -> None:
     """Debian's ping_pong and ours run together: each of them increments every byte."""
     path = str(tmp_path / "ring")

@@ -21,6 +21,7 @@ def stand():
         yield stand
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("deed", tiers(["kill", "remove"], long=["kill"]))
 def test_smbd_outlives_the_end_of_its_connections(stand: Stand, deed: str) -> None:
     lab = stand.lab

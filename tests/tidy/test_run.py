@@ -36,10 +36,10 @@ def test_only_a_run_without_a_choice_is_whole():
     assert [run.parse(line.split()).is_whole for line in lines] == [True, True, True, False, False]
 
 
-def test_the_labs_of_the_release_tier_run_after_those_of_the_gate():
+def test_the_large_labs_of_the_release_tier_run_after_the_others():
     assert stages("--release cluster") == [
-        ("labs", ["tests/cluster"], ()),
-        ("release", ["tests/cluster"], ("--release", "-m", "release")),
+        ("labs", ["tests/cluster"], ("--release", "-m", "not release(large=True)")),
+        ("large", ["tests/cluster"], ("--release", "-m", "release(large=True)")),
     ]
 
 
