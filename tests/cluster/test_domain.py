@@ -134,7 +134,6 @@ def test_the_nodes_clean_up_after_a_killed_join(standalone: BootedLab) -> None:
     assert "DC$" in lab.controller.shell("samba-tool computer list")
 
 
-@pytest.mark.release(large=True)
 def test_after_three_commands_a_domain_user_writes_with_kerberos(member: BootedLab) -> None:
     assert in_dns(member) == set(ADDRESSES)
     for address in ("", *ADDRESSES):
