@@ -18,8 +18,8 @@ from ctdbpy.errors import ConfigError, ProtocolError
 from ctdbpy.wire.arbiter import DATAGRAM_BYTES_MAX, Kind, VoteReply, seal, split_endpoint, unseal
 from ctdbpy.wire.cluster_keys import ClusterKey
 
-#: Without replies, the key is read and the socket is made again this often. Either may be out of date: a
-#: connected socket keeps its source address when routes change.
+#: The key is read this often, because `ctdbctl arbiter add` may have replaced it. Without replies the socket
+#: is made again as often: a connected socket keeps its source address when routes change.
 REOPEN_S: Final = 2.0
 
 
@@ -37,16 +37,16 @@ class ArbiterSocket:
         self._is_reading = False
         self._udp: socket.socket | None = None
         self._address = ""
-        self._reopen_s = 0.0
+        self._reopen_s = self._reread_s = 0.0
 
     def ask(self, effect: effects.AskArbiter) -> None:
         """Send a request. One that cannot be sent is lost, as any datagram may be."""
         if effect.address != self._address or self._loop.time() >= self._reopen_s:
             self._address, self._reopen_s = effect.address, self._loop.time() + REOPEN_S
             self.close()
-            if not self._is_reading:
-                self._is_reading = True
-                self.spawn("read the arbiter's key", self._read_key(effect))
+        if not self._is_reading and self._loop.time() >= self._reread_s:
+            self._is_reading, self._reread_s = True, self._loop.time() + REOPEN_S
+            self.spawn("read the arbiter's key", self._read_key(effect))
         if self._key is not None:
             try:
                 (self._udp or self._open()).send(seal(self._key, Kind.REQUEST, effect.request.pack()))

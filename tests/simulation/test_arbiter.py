@@ -104,3 +104,28 @@ def test_a_node_with_an_empty_disk_does_not_start_alone():
     cluster.world.run(4)
     assert serving(cluster) == []
     cluster.heal_and_verify()
+
+
+def drained_without_the_arbiter():
+    """Node 0 cannot reach the arbiter, and has just set a map without the stopped node 1."""
+    cluster = booted(pause_tolerance_s=2)
+    cluster.arbiter.cut(0)
+    cluster.faults.stop_node(cluster.nodes[1])
+    state = cluster.nodes[0].node.state
+    assert cluster.world.run_until(lambda: set(state.membership.members) == {0}, 3, step_s=0.0001)
+    return cluster, len(cluster.lineage.acknowledged)
+
+
+def test_a_node_commits_while_the_other_is_drained_and_the_arbiter_is_out_of_reach():
+    cluster, before = drained_without_the_arbiter()
+    cluster.world.run(2)
+    assert len(cluster.lineage.acknowledged) > before
+
+
+def test_it_does_not_if_the_drained_node_has_lost_power_before_it_knew():
+    cluster, before = drained_without_the_arbiter()
+    cluster.nodes[1].power_off()
+    cluster.world.run(2)
+    assert serving(cluster) == [0]
+    assert len(cluster.lineage.acknowledged) == before
+    cluster.heal_and_verify()

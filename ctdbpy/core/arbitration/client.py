@@ -80,6 +80,7 @@ class ArbiterClient:
         self._retarget()
         if self._target is None:
             return
+        state.arbiter.unrecorded = self._peer if self._is_unrecorded else None
         is_paired = self._is_paired
         if is_paired and not self._was_paired and self._paired_term != self._term:
             self._send_s = state.now_s
@@ -96,12 +97,12 @@ class ArbiterClient:
     async def record_alone(self) -> str:
         """Wait until the arbiter knows that the new map omits the other node. Returns why it does not, or "".
 
-        A node that is stopped or banned, but connected, learns that by itself, so nothing waits for it.
+        A node that is stopped or banned, but connected, learns that by itself. Only commits wait for that.
         """
         state = self._state
         while self._target is not None and self._is_unrecorded:
-            peer = state.nodes[self._target[1]]
-            if peer.is_connected:
+            peer = state.peer(self._peer)
+            if peer is not None and peer.is_connected:
                 return f"node {peer.pnn} has returned" if peer.is_active else ""
             if not state.arbiter.has_vote:
                 return "the arbiter's vote has ended"

@@ -137,6 +137,8 @@ class ArbiterFacts:
     is_enrolled: bool = False
     #: The other node has not served alone since this one last did.
     is_member: bool = False
+    #: The other node, while this one serves without it and the arbiter has not recorded that.
+    unrecorded: int | None = None
     release: str = ""
 
     @property

@@ -104,7 +104,7 @@ class Commits:
                 continue
             thaws = database.thaws
             if await self._histories.sync(database):
-                # The history sync failed. Retry, or the commit would look unfinished after a crash.
+                # Retry, or the commit could be lost after a crash.
                 await self._runner.sleep(_DISK_RETRY_S)
                 continue
             if not self._early_serving.serves(database) or database.thaws != thaws:

@@ -5,7 +5,7 @@ A copy that is about to lose commits is first saved to a file: a *kept copy*.
 
 A TDB file is written first, the history file afterwards. So after a crash a history may be older than its
 copy, but it never claims what the copy lacks. Recoveries do not wait for the history file. A commit waits
-only if the file does not have the current epoch yet.
+only if the file does not have the current epoch yet, or if the other of two nodes could start without it.
 
 Source: docs/decisions/024.
 """
@@ -40,6 +40,7 @@ from ctdbpy.wire.histories import REPLACED, Content, Copy, History
 
 #: After a failed write, the history file is written again after this time.
 RETRY_S: Final = 10.0
+_POLL_S: Final = 0.05
 #: `status` names at most this many kept files of a node.
 _NAMED_MAX: Final = 3
 
@@ -264,8 +265,23 @@ class Histories:
     # -- the history file -----------------------------------------------------------------------
 
     async def sync(self, database: Database) -> str:
-        """Wait until the database's history is on disk. Returns why it is not, or ""."""
-        return await self._flush() if database.is_persistent else ""
+        """Wait until no crash can hide a commit to this database. Returns why one still can, or ""."""
+        if not database.is_persistent:
+            return ""
+        return await self._flush() or await self._wait_until_absence_is_recorded()
+
+    async def _wait_until_absence_is_recorded(self) -> str:
+        """Of two nodes, the absent one or the arbiter has to know that this one commits alone."""
+        state = self._state
+        deadline_s = state.now_s + state.tunables.control_timeout
+        while (pnn := state.arbiter.unrecorded) is not None:
+            status = data_statuses(state).get(pnn)
+            if status is not None and (status.roster is None or pnn not in status.roster.members):
+                break
+            if state.now_s >= deadline_s:
+                return f"neither node {pnn} nor the arbiter has recorded that this node serves alone"
+            await self._runner.sleep(_POLL_S)
+        return ""
 
     def on_written(self, kept: HistoryStored) -> None:
         """Handle the result of a write of the history file."""
