@@ -40,7 +40,7 @@ event scripts. It takes the place of Samba's ctdbd.
 grep -rIlF %{buildroot} %{buildroot}%{environment} | xargs sed -i 's|%{buildroot}||g'
 %{python} -m compileall -qf --invalidation-mode checked-hash -s %{buildroot} -p / %{buildroot}%{environment}/lib
 # The files belong to RPM now, so `ctdbctl system uninstall` must not find its list.
-sed 's|^/etc/logrotate|%%config(noreplace) &|' %{buildroot}/usr/share/ctdb/ctdbpy-files >files
+sed 's|^[^ ]* ||; s|^/etc/logrotate|%%config(noreplace) &|' %{buildroot}/usr/share/ctdb/ctdbpy-files >files
 rm %{buildroot}/usr/share/ctdb/ctdbpy-files
 # These are enabled only by the first installation: an administrator may disable them.
 ls %{buildroot}/etc/ctdb/events/legacy >%{buildroot}/usr/share/ctdb/default-scripts

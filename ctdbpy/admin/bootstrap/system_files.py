@@ -1,15 +1,16 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """Completes an installation by pip: puts programs, units and event scripts where a package has them.
 
-A list of the installed files is kept beside the event scripts. Only files on that list are ever replaced or
-removed. The RPM is built with this, too.
+A list of the installed files and their digests is kept beside the event scripts. A file is replaced or
+removed only while it matches that list. The RPM is built with this, too.
 """
 
 from __future__ import annotations
 
+import hashlib
 import os
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -46,7 +47,13 @@ _DIRECTORIES: Final = (
     "/etc/ctdbpy",
     "/var/log/ctdb",
 )
+#: Below this, a file that an administrator has made or edited stays as it is.
+_CONFIGURATION: Final = "/etc/"
 _SYSTEMCTL_TIMEOUT_S: Final = 180.0
+
+
+def _digest(content: str | tuple[bytes, int]) -> str:
+    return hashlib.sha256(os.fsencode(content) if isinstance(content, str) else content[0]).hexdigest()
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,17 +69,21 @@ class SystemFiles:
     def install(self) -> list[str]:
         """Install the files, or update those of an earlier run. Returns their paths."""
         wanted, before = dict(self._contents()), self._listed()
-        if foreign := [path for path in wanted if path not in before and os.path.lexists(self._at(path))]:
+        foreign = self._foreign(wanted, before)
+        if in_the_way := sorted(path for path in foreign if not path.startswith(_CONFIGURATION)):
             raise ClientError(
-                f"cannot install, nothing was changed: '{foreign[0]}' exists already; "
+                f"cannot install, nothing was changed: '{in_the_way[0]}' exists already; "
                 "remove the package ctdb or ctdbpy, and what it has left there"
             )
+        wanted = {path: content for path, content in wanted.items() if path not in foreign}
+        now = {(path, _digest(content)) for path, content in wanted.items()}
         # First the list, so that the next run can finish or undo an interrupted one.
-        self._write(_LIST, "".join(f"{path}\n" for path in {*wanted, *before}).encode(), 0o644)
+        self._write_list(before | now)
         for path, content in wanted.items():
             self._link(path, content) if isinstance(content, str) else self._write(path, *content)
-        self._remove(set(before) - wanted.keys())
-        self._write(_LIST, "".join(f"{path}\n" for path in sorted(wanted)).encode(), 0o644)
+        outdated = {path for path, _ in before} - wanted.keys()
+        self._remove(outdated - self._foreign(outdated, before))
+        self._write_list(now)
         for directory in _DIRECTORIES:
             self._make_directory(self._at(directory))
         if not any(self._at(_ENABLED).glob("*.script")):
@@ -83,8 +94,15 @@ class SystemFiles:
 
     def uninstall(self) -> list[str]:
         """Stop the services, and remove the files. Configuration and databases stay. Returns their paths."""
-        if not (paths := self._listed()):
+        if not (listed := self._listed()):
             raise ClientError("cannot uninstall: 'ctdbctl system install' has installed nothing here")
+        foreign = self._foreign((path for path, _ in listed), listed)
+        if replaced := sorted(path for path in foreign if not path.startswith(_CONFIGURATION)):
+            raise ClientError(
+                f"cannot uninstall, nothing was changed: '{replaced[0]}' has been replaced or edited; "
+                "remove that file, or the package that it belongs to"
+            )
+        paths = sorted({path for path, _ in listed} - foreign)
         if units := [
             Path(path).name for path in paths if path.startswith(_UNITS) and self._at(path).exists()
         ]:
@@ -125,10 +143,26 @@ class SystemFiles:
         for page in (*share.glob("man/man?/ctdb*"), *share.glob("man/man5/cluster.yaml.5")):
             yield f"/usr/share/{page.relative_to(share)}", (page.read_bytes(), 0o644)
 
-    def _listed(self) -> list[str]:
+    def _listed(self) -> set[tuple[str, str]]:
+        """Paths and their digests. After an interrupted installation, a path may have two."""
         with suppress(FileNotFoundError):
-            return self._at(_LIST).read_text(encoding="utf-8").splitlines()
-        return []
+            lines = self._at(_LIST).read_text(encoding="utf-8").splitlines()
+            return {(path, digest) for digest, _, path in (line.partition(" ") for line in lines)}
+        return set()
+
+    def _write_list(self, entries: set[tuple[str, str]]) -> None:
+        self._write(_LIST, "".join(f"{digest} {path}\n" for path, digest in sorted(entries)).encode(), 0o644)
+
+    def _foreign(self, paths: Iterable[str], listed: set[tuple[str, str]]) -> set[str]:
+        """Those of the paths at which a package or an administrator has put something."""
+
+        def is_foreign(path: str) -> bool:
+            found = self._at(path)
+            if found.is_symlink():
+                return (path, _digest(os.readlink(found))) not in listed
+            return found.exists() and (path, _digest((found.read_bytes(), 0))) not in listed
+
+        return set(filter(is_foreign, paths))
 
     def _at(self, path: str) -> Path:
         return self.root / path.lstrip("/")

@@ -129,7 +129,7 @@ def run(
                 client.log_in(cleanup, share, user, password, timeout_s)
             if "LOGON_FAILURE" in client.result.error:
                 # Further attempts could lock the account.
-                return [client.result for client in everyone[: everyone.index(client) + 1]]
+                return [client.result for client in everyone if client.result.error]
         name, is_created = f"ctdbctl-test-{secrets.token_hex(6)}", False
         for client in finish("login"):
             with client.step("write"):

@@ -124,15 +124,15 @@ def test(session: Session, name: str, user: str, password_file: BinaryIO | None)
         from ctdbpy.admin.nas import smb_probe
     except ModuleNotFoundError as error:
         raise ClientError(f"cannot test a share without {error.name}: install python3-impacket") from None
+    password = read_password(user, password_file)
     if not (public := session.run(addresses.list_).addresses):
         raise ClientError("cannot test a share: the cluster has no public address")
-    password = read_password(user, password_file)
     served = [each.address for each in public if each.node is not None]
     results = {each.address: each for each in smb_probe.run(served, name, user, password, session.timeout_s)}
     rows = []
     for each in public:
         untested = (
-            "no node serves it" if each.node is None else "not tried, so that the account is not locked"
+            "no node serves it" if each.node is None else "not tested, so that the account is not locked"
         )
         result = results.get(each.address, smb_probe.AddressResult(each.address, error=untested))
         rows.append(

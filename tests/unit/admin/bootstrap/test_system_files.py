@@ -66,3 +66,22 @@ def test_uninstall_leaves_only_the_configuration(system):
     assert files(system, "etc") - files(system, "etc/ctdb/events") == {own}
     with pytest.raises(ClientError, match="installed nothing"):
         system.uninstall()
+
+
+def test_files_that_a_package_has_replaced_are_not_removed(system):
+    system.install()
+    (theirs := system.root / "usr/bin/ctdb").unlink()
+    theirs.write_text("Samba's")
+    before = files(system, "usr")
+    for change in (system.install, system.uninstall):
+        with pytest.raises(ClientError, match="nothing was changed: '/usr/bin/ctdb'"):
+            change()
+    assert files(system, "usr") == before and theirs.read_text() == "Samba's"
+
+
+def test_an_edited_configuration_file_stays(system):
+    system.install()
+    (edited := system.root / "etc/logrotate.d/ctdbpy").write_text("daily\n")
+    system.install()
+    system.uninstall()
+    assert edited.read_text() == "daily\n"
