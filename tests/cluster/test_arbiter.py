@@ -83,6 +83,7 @@ def test_a_running_cluster_gets_an_arbiter_upgrades_it_and_returns_to_its_lock(t
 
         lab.reinstall(third)
         n0.wait_for("ctdbctl status | grep 'arbiter .* does not answer'")
+        n1.wait_for(f"ssh {third.private} true")
         n1.shell(f"ctdbctl arbiter add {third.private} --yes")
         assert "nodes 0, 1" in third.shell("ctdbpy-arbiter list")
         assert pids() == before

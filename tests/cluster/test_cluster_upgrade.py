@@ -163,7 +163,7 @@ def upgrade(node, program, options, code):
 
 def test_an_upgrade_stops_at_a_failure_goes_on_and_loses_no_acknowledged_write(tmp_path):
     old, new = build(build_release(RELEASE_WITHOUT_TERMS), tmp_path), build(ROOT, tmp_path)
-    image = booted.image("4.17" if "debian12" in new else "4.22")
+    image = booted.image("4.17" if "debian12" in new else "4.22", packages=["python3-impacket"])
     with booted.BootedLab(image, nodes=3) as lab, ExitStack() as stack:
         n0, n1, n2 = lab.nodes
         create_old_cluster(lab, old)
@@ -221,7 +221,9 @@ def go_back(node):
 def test_the_last_release_with_shares_exports_and_a_domain_is_upgraded_and_goes_back(tmp_path):
     old, new = build(build_release(LAST_RELEASE), tmp_path), build(ROOT, tmp_path)
     samba = "4.17" if "debian12" in new else "4.22"
-    image = booted.image(samba, packages=["nfs-ganesha", "nfs-ganesha-vfs", "libnfs-utils"])
+    image = booted.image(
+        samba, packages=["nfs-ganesha", "nfs-ganesha-vfs", "libnfs-utils", "python3-impacket"]
+    )
     with booted.BootedLab(image, nodes=3, domain=True) as lab, ExitStack() as stack:
         n0 = lab.nodes[0]
         for node in lab.nodes:

@@ -85,7 +85,8 @@ def test_a_cluster_serves_under_firewalld_and_networkmanager(image):
                 nmcli connection up public
                 """)
         lab.on_nodes("""
-            firewall-cmd --permanent --add-port=4379/tcp --add-port=4379/udp --add-service=samba
+            firewall-cmd --permanent --add-port=4379/tcp --add-port=4379/udp
+            firewall-cmd --permanent --add-service=samba
             firewall-cmd --reload
             """)
         init_cluster(lab)

@@ -59,7 +59,7 @@ print(count, longest)
 """
 
 
-@pytest.fixture(scope="module", params=["4.17", "4.22"])
+@pytest.fixture(scope="module", params=[pytest.param("4.17", marks=pytest.mark.long), "4.22"])
 def lab(request):
     booted.image(request.param)  # That adds ctdbpy's libraries to all images.
     package = images.package(request.param)
