@@ -91,7 +91,7 @@ def test_a_cluster_serves_under_firewalld_and_networkmanager(image):
             """)
         init_cluster(lab)
         add_share(lab)
-        assert "firewall" not in n0.run("ctdbctl config check").stdout
+        assert "firewall" not in n0.run("ctdbctl config check 2>&1").stdout
 
         places = n0.shell("ctdb ip")
         for disturbance in (
@@ -106,4 +106,4 @@ def test_a_cluster_serves_under_firewalld_and_networkmanager(image):
         assert sorted(n0.shell("ctdb ip").split()) == sorted(places.split())
 
         n0.shell("firewall-cmd --remove-port=4379/udp")
-        assert "firewall-cmd --permanent --add-port" in n0.run("ctdbctl config check --local").stdout
+        assert "firewall-cmd --permanent --add-port" in n0.run("ctdbctl config check --local 2>&1").stdout

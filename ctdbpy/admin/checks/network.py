@@ -26,6 +26,7 @@ _MANAGERS: Final = {
     "ufw": "ufw allow {port}",
 }
 _FAMILIES: Final = ("ip", "ip6", "inet")
+_OTHER_TRANSPORTS: Final = ("icmp", "icmpv6", "igmp", "sctp", "dccp", "udplite", "esp", "ah")
 #: Stands for the port of a connection's other end, which Linux chooses from 32768 to 60999.
 _EPHEMERAL_PORT: Final = 45000
 
@@ -234,13 +235,15 @@ def _match(match: Mapping[str, Any], packet: Packet) -> bool | None:
                 return False
             matches = _matches_ip_header(payload["field"], right, packet)
         else:
-            matches = None
+            return False if payload["protocol"] in _OTHER_TRANSPORTS else None
     elif (meta := left.get("meta")) is not None and meta["key"] == "l4proto":
         matches = _contains(right, packet.protocol)
     elif (meta := left.get("meta")) is not None and meta["key"] in ("iif", "iifname"):
         matches = _matches_interface(right, packet.interface)
     elif (ct := left.get("ct")) is not None and ct["key"] == "state":
         matches = _contains(right, "established" if packet.is_reply else "new")
+    elif (ct := left.get("ct")) is not None and ct["key"] == "status" and right == "dnat":
+        matches = False
     else:
         matches = None
     if matches is None:

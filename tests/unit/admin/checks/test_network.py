@@ -87,6 +87,8 @@ def test_a_firewall_that_accepts_nodes_is_not_reported(rules: list[Expressions])
         ([[port({"set": [1, {"range": [4000, 5000]}]}, "th"), DROP]], "handle 5 "),
         ([[OLD, ACCEPT], [{"jump": {"target": "more"}}]], "handle 99 of chain 'inet filter more' drops it"),
         ([[OLD, ACCEPT], [port(22, op="!="), {"goto": {"target": "more"}}]], "handle 99 "),
+        ([[match({"ct": {"key": "status"}}, "dnat", "in"), ACCEPT], [REJECT]], "handle 6 "),
+        ([[match({"payload": {"protocol": "icmpv6", "field": "type"}}, 136), ACCEPT], [REJECT]], "handle 6 "),
     ],
 )
 def test_the_blocking_rule_is_named_with_a_repair(rules: list[Expressions], named: str) -> None:
