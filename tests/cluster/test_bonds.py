@@ -51,7 +51,7 @@ def test_the_address_outlives_one_cable_and_the_node_notices_the_loss_of_both():
         lab.shell(
             "n0",
             f"""
-            mkdir -p /etc/ctdbpy /etc/ctdb/events/legacy; cd {ROOT}/eventscripts
+            rm -rf /etc/ctdb; mkdir -p /etc/ctdbpy /etc/ctdb/events/legacy; cd {ROOT}/eventscripts
             cp functions /etc/ctdb; cp 10.interface.script /etc/ctdb/events/legacy
             printf '%s\\n' CTDBPY_PYTHON={sys.executable} PYTHONPATH={ROOT} >/etc/ctdb/script.options
             """,
