@@ -24,7 +24,7 @@ from tests.releases import LAST_RELEASE, RELEASE_WITHOUT_TERMS, build_release
 pytestmark = [pytest.mark.long, pytest.mark.timeout(3600)]
 
 ROOT = Path(__file__).resolve().parents[2]
-#: The way of docs/how-to/upgrade.md for a release that lacks the command.
+#: The way of docs/how-to/upgrade.md for 0.1.0, and for 0.2.0 in a domain.
 UNPACKED = "PYTHONPATH=new/usr/lib/python3/dist-packages new/usr/bin/ctdbctl"
 SMB_CONF = "[global]\nclustering = yes\nnetbios name = NAS\n[docs]\npath = /clusterfs/docs\nread only = no\n"
 #: Writes numbered blocks to an open file, and prints each number when the server has acknowledged it.
@@ -211,6 +211,7 @@ def test_an_upgrade_stops_at_a_failure_goes_on_and_loses_no_acknowledged_write(t
 def go_back(node):
     """The steps of the changelog."""
     node.shell("ctdbctl node drain --wait --yes")
+    node.shell("systemctl kill -s KILL winbind")
     node.shell("apt-get install --allow-downgrades ./old.deb; systemctl restart ctdbpyd ctdbpy-exporter")
     node.wait_for("ctdb runstate RUNNING")
     node.shell("ctdbctl node resume --wait")
@@ -253,7 +254,8 @@ def test_the_last_release_with_shares_exports_and_a_domain_is_upgraded_and_goes_
 
         check_serves(old_version := Path(old).name.split("_")[1].partition("-")[0])
         shutil.copy(new, n0.path("/root/new.deb"))
-        upgrade(n0, "ctdbctl", "new.deb --yes", 0)
+        n0.shell("dpkg-deb -x new.deb new")
+        upgrade(n0, UNPACKED, "new.deb --yes", 0)
         check_serves(__version__)
         dump = ctdbctl(lab, "dump")
         assert all(word in dump for word in ("/clusterfs/docs", "comment: old", "/clusterfs/data"))

@@ -11,7 +11,7 @@ import json
 import re
 import select
 import subprocess
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -122,11 +122,16 @@ class Host:
         return f"node {self.pnn}"
 
     @contextmanager
-    def locked(self) -> Iterator[None]:
-        """Exclude other upgrades. The lock ends with this process, and the staged package is then removed."""
+    def locked(self) -> Iterator[Callable[[], None]]:
+        """Exclude other upgrades. The lock ends with this process, and the staged package is then removed.
+
+        Yields a function that kills winbindd without a new login. On a drained node, winbindd waits for
+        frozen databases, and each login waits for winbindd.
+        """
         script = (
             f"exec 9>{_LOCK}; flock -w 5 9 || {{ echo 'another upgrade is running' >&2; exit 1; }}; "
-            f"echo locked; cat >/dev/null; rm -rf {_STAGE}"
+            "while echo ready && read -r _; do systemctl kill -s KILL winbind 2>/dev/null || true; done; "
+            f"rm -rf {_STAGE}"
         )
         pipe = subprocess.PIPE
         try:
@@ -135,16 +140,26 @@ class Host:
             )
         except OSError as error:
             raise ClientError(f"cannot run '{error.filename}': {error.strerror}") from None
-        try:
+
+        def wait_ready(what: str) -> None:
             assert process.stdout and process.stderr
             line = None
-            while line != b"locked\n":  # The login may print other lines first.
+            while line != b"ready\n":  # The login may print other lines first.
                 if not select.select([process.stdout], [], [], ssh.QUERY_TIMEOUT_S)[0]:
                     raise ClientError(f"cannot log in on {self.title}: it does not answer")
                 if not (line := process.stdout.readline()):
                     why = ssh.extract_error(process.stderr.read().decode(errors="replace"), self.address)
-                    raise ClientError(f"cannot begin on {self.title}: {why}")
-            yield
+                    raise ClientError(f"cannot {what} on {self.title}: {why}")
+
+        def kill_winbindd() -> None:
+            assert process.stdin
+            with suppress(BrokenPipeError):
+                process.stdin.write(b"\n")
+            wait_ready("stop winbindd")
+
+        try:
+            wait_ready("begin")
+            yield kill_winbindd
         finally:
             try:
                 process.communicate(timeout=ssh.QUERY_TIMEOUT_S)

@@ -75,6 +75,7 @@ class RollingUpgrade:
         self._samba = samba
         self._own_pnn: int | None = None
         self._reboot = reboot
+        self._kill_winbindd: dict[Host, Callable[[], None]] = {}
         #: This host, if it is drained and only its reboot is left. That ends this process, so the caller
         #: begins it.
         self.own_reboot: Host | None = None
@@ -93,7 +94,7 @@ class RollingUpgrade:
                 if not each.flags & NodeFlag.DELETED
             ]
             for host in hosts:
-                locks.enter_context(host.locked())
+                self._kill_winbindd[host] = locks.enter_context(host.locked())
             found = {host: host.inspect() for host in hosts}
             # If an earlier run has rebooted some hosts, only the others are left.
             goes_on = any(each.is_reboot_due for each in found.values())
@@ -232,6 +233,7 @@ class RollingUpgrade:
             if pnn in connected(cluster.nodes()):
                 self._progress(f"{prefix}: draining")
                 drain.drain(cluster.connection, pnn, force=self._force, by="ctdbctl cluster upgrade")
+                self._kill_winbindd[host]()
         if self._package and not self._has_package(host.inspect()):
             self._progress(f"{prefix}: installing {self._package.version}")
             host.install()
