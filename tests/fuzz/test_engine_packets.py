@@ -12,6 +12,8 @@ import random
 from collections.abc import Iterator
 from pathlib import Path
 
+import pytest
+
 from ctdbpy.engine import engine as upcalls
 from ctdbpy.engine.engine import Engine
 from ctdbpy.store.tdb import Tdb
@@ -140,6 +142,7 @@ class Target:
         self.engine.pop_deletions(DB, 1 << 20)
 
 
+@pytest.mark.release
 def test_a_million_bad_packets_do_no_harm() -> None:
     chance = random.Random(SEED)
     target = Target()

@@ -15,6 +15,7 @@ from tests.unit.cli.test_config import start_all, tunable
 from tests.unit.daemon.conftest import Cluster
 
 
+@pytest.mark.release
 def test_a_value_is_stored_and_used_on_every_node(make: Cluster, run: Run) -> None:
     first, _second = daemons = make(2)
     set_ = partial(run, "config", "set", socket=first.socket, CTDB_TEST_MODE="1", CTDB_BASE=str(first.base))
