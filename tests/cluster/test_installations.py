@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import shlex
+import shutil
 import subprocess
 import sys
 
@@ -21,7 +22,7 @@ pytestmark = [pytest.mark.release(large=True), pytest.mark.timeout(1800)]
 def image():
     """Of this machine's release of Debian, because the RPM is built for this machine's Python."""
     return booted.image(
-        "4.17" if sys.version_info < (3, 12) else "4.22", packages=("firewalld", "network-manager")
+        "4.17" if sys.version_info < (3, 12) else "4.22", packages=("firewalld", "network-manager", "rpm")
     )
 
 
@@ -49,8 +50,8 @@ def test_nodes_from_pip_and_from_the_rpm_serve_and_are_removed_without_a_trace(i
             "find /usr/bin /usr/sbin /usr/libexec /usr/lib/systemd /usr/share/ctdb* -iname '*ctdb*' || true"
         )
         before = lab.on_nodes(listing)
-        rpm = ["rpm", "--root", by_rpm.path("/"), "--dbpath", "/var/lib/rpm", "--nodeps"]
-        subprocess.run([*rpm, "--install", package], check=True)
+        shutil.copy(package, by_rpm.path("/root/ctdbpy.rpm"))
+        by_rpm.shell("rpm --install --nodeps ctdbpy.rpm", timeout_s=600)
         # What pip has put into the RPM's environment.
         unpack = f"rpm2cpio {shlex.quote(package)} | cpio --quiet -id './opt/*'"
         subprocess.run(["sh", "-ec", unpack], cwd=by_pip.path("/"), check=True)
@@ -65,8 +66,7 @@ def test_nodes_from_pip_and_from_the_rpm_serve_and_are_removed_without_a_trace(i
             assert (done := share_test(node)).returncode == 0, done.stdout + done.stderr
         assert "nothing" in by_rpm.run("ctdbctl system uninstall --yes").stderr
 
-        by_rpm.shell("systemctl disable --now ctdbpyd ctdbpy-exporter")
-        subprocess.run([*rpm, "--erase", "ctdbpy"], check=True)
+        by_rpm.shell("rpm --erase ctdbpy", timeout_s=600)
         by_pip.shell("ctdbctl system uninstall --yes")
         assert lab.on_nodes(listing) == before
         lab.on_nodes(
