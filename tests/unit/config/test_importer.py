@@ -156,6 +156,9 @@ options = st.fixed_dictionaries(
 @pytest.mark.release
 @given(options)
 def test_every_setting_has_the_same_meaning_afterwards(chosen: dict[tuple[str, str], str]) -> None:
+    if ("cluster", "arbiter") in chosen:
+        # Any other quorum is refused beside an arbiter.
+        chosen = {**chosen, ("cluster", "quorum"): "majority"}
     with TemporaryDirectory() as place:
         lines = [f"[{section}]\n{option} = {value}\n" for (section, option), value in chosen.items()]
         paths = directory(Path(place), **{"ctdb.conf": "".join(lines)})
