@@ -36,7 +36,7 @@ class Tier:
     limit_s: int
 
 
-GATE = Tier((), "about 12 minutes", 3000)
+GATE = Tier((), "about 13 minutes", 3000)
 RELEASE = Tier(("--release",), "about two hours", 14400)
 LONG = Tier(("--long",), "about ten hours", 43200)
 
