@@ -17,6 +17,18 @@ from tests.releases import ROOT
 
 pytestmark = [pytest.mark.release(large=True), pytest.mark.timeout(1800)]
 
+UNITS_AS_ON_RHEL = """
+    systemctl disable --now smbd nmbd
+    cd /lib/systemd/system
+    for name in smb nmb; do
+        rm -f $name.service
+        grep -v ^Alias ${name}d.service >$name.service
+        rm ${name}d.service
+    done
+    systemctl daemon-reload
+    systemctl enable --now smb nmb
+    """
+
 
 @pytest.fixture
 def image():
@@ -74,7 +86,7 @@ def test_nodes_from_pip_and_from_the_rpm_serve_and_are_removed_without_a_trace(i
         )
 
 
-def test_a_cluster_serves_under_firewalld_and_networkmanager(image):
+def test_a_cluster_serves_with_firewalld_networkmanager_and_the_units_of_rhel(image):
     with booted.BootedLab(image, nodes=2) as lab:
         n0 = lab.nodes[0]
         for node in lab.nodes:
@@ -89,8 +101,10 @@ def test_a_cluster_serves_under_firewalld_and_networkmanager(image):
             firewall-cmd --permanent --add-service=samba
             firewall-cmd --reload
             """)
+        n0.shell(UNITS_AS_ON_RHEL)
         init_cluster(lab)
         add_share(lab)
+        assert n0.run("systemctl is-enabled smb nmb").stdout.split() == ["disabled", "disabled"]
         assert "firewall" not in n0.run("ctdbctl config check 2>&1").stdout
 
         places = n0.shell("ctdb ip")

@@ -14,12 +14,15 @@ from ctdbpy.services.runtime import commands, configured, event_scripts, service
 from ctdbpy.services.runtime.actions import action
 from ctdbpy.services.runtime.event import ScriptEvent
 
+#: Units by their names on Debian, and on RHEL and SLES. systemd does not call an alias "enabled".
+_NMBD: Final = ("nmbd", "nmb")
+_TGTD: Final = ("tgt", "tgtd")
 #: The units that would start a script's service at boot, before the cluster and its file system are ready.
 _UNITS: Final = {
     "49.winbind": ("winbind",),
-    "50.samba": ("smbd", "nmbd"),
+    "50.samba": ("smbd", "smb", *_NMBD),
     "60.nfs": ("nfs-ganesha", "nfs-server"),
-    "70.iscsi": ("tgt",),
+    "70.iscsi": _TGTD,
 }
 _SHOW_TARGETS: Final = ("tgtadm", "--mode", "target", "--op", "show")
 _TIMEOUT_S: Final = 30
@@ -61,13 +64,15 @@ def disable_units(event: ScriptEvent, script: str) -> None:
     if enabled := [unit for unit in units if _systemctl("is-enabled", unit, check=False) == "enabled"]:
         state.write(_units_file(event, script), enabled)
         _systemctl("disable", "--no-reload", *enabled)
-    if "nmbd" in enabled and not event.is_enabled("48.netbios"):
-        _systemctl("stop", "nmbd")  # Each node would claim the cluster's name for its own address.
-    if (
-        "tgt" in enabled
-        and "Target" not in commands.run(_SHOW_TARGETS, timeout_s=_TIMEOUT_S, check=False).output
-    ):
-        _systemctl("stop", "tgt")  # It serves nothing, but has port 3260 of every address.
+    for unit in enabled:
+        if unit in _NMBD and not event.is_enabled("48.netbios"):
+            _systemctl("stop", unit)  # Each node would claim the cluster's name for its own address.
+        if unit in _TGTD and not _has_targets():
+            _systemctl("stop", unit)  # It serves nothing, but has port 3260 of every address.
+
+
+def _has_targets() -> bool:
+    return "Target" in commands.run(_SHOW_TARGETS, timeout_s=_TIMEOUT_S, check=False).output
 
 
 def is_set_up(event: ScriptEvent, script: str) -> bool:
