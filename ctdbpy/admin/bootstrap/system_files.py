@@ -31,6 +31,8 @@ _UPSTREAM_NAMES: Final = {
     "ctdbpy-ctdbd": "/usr/sbin/ctdbd",
     **{f"ctdbpy-{name}": f"/usr/bin/{name}" for name in ("ctdb", "onnode", "ltdbtool", "ping_pong")},
 }
+#: The environment may have the pages of other packages, too.
+_MAN_PAGES: Final = ("ctdb*", "cluster.yaml.5", "onnode.1", "ltdbtool.1", "ping_pong.1")
 #: Files below the environment's share/ctdbpy: their pattern, directory and mode.
 _COPIES: Final = (
     ("events/legacy/*.script", f"{_DATA}/events/legacy", 0o755),
@@ -140,7 +142,7 @@ class SystemFiles:
         yield "/etc/logrotate.d/ctdbpy", ((share / "ctdbpy/etc/logrotate").read_bytes(), 0o644)
         for name in ("functions", "statd-callout"):
             yield f"/etc/ctdb/{name}", f"{_DATA}/{name}"
-        for page in (*share.glob("man/man?/ctdb*"), *share.glob("man/man5/cluster.yaml.5")):
+        for page in (page for pattern in _MAN_PAGES for page in share.glob(f"man/man?/{pattern}")):
             yield f"/usr/share/{page.relative_to(share)}", (page.read_bytes(), 0o644)
 
     def _listed(self) -> set[tuple[str, str]]:

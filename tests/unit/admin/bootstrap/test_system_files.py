@@ -41,6 +41,13 @@ def test_units_and_links_lead_to_the_environment(system):
     assert "/opt/ctdbpy/bin/python" in (system.root / "usr/share/ctdb/functions").read_text()
 
 
+def test_every_man_page_is_installed(system):
+    system.install()
+    assert {page.name for page in files(system, "usr/share/man")} == {
+        page.name for page in ROOT.glob("docs/man/*")
+    }
+
+
 def test_an_upgrade_drops_old_files_and_keeps_the_choice_of_scripts(system):
     system.install()
     (system.root / "etc/ctdb/events/legacy/05.system.script").unlink()
