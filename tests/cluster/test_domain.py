@@ -108,7 +108,7 @@ def test_a_join_that_fails_leaves_nothing_behind(standalone: BootedLab) -> None:
     assert "dc.lab.test is another computer" in refusal(lab, JOIN.replace("nas", "dc"))
     last.shell("mv /usr/sbin/winbindd /root")
     try:
-        assert "(n2): packages are missing: apt-get install winbind" in refusal(lab, JOIN)
+        assert "(n2): packages are missing; on Debian: apt-get install winbind" in refusal(lab, JOIN)
         # This join fails late, when the account exists and the other nodes run winbindd.
         last.shell("cp /bin/false /usr/sbin/winbindd")
         assert "49.winbind" in refusal(lab, JOIN)

@@ -85,7 +85,7 @@ def require_packages() -> None:
     except OSError:
         missing.append("libnss-winbind")
     if missing:
-        raise ServiceError(f"packages are missing: apt-get install {' '.join(missing)}")
+        raise ServiceError(f"packages are missing; on Debian: apt-get install {' '.join(missing)}")
 
 
 def apply(event: ScriptEvent, record: Membership, *, enable: Iterable[str] = ()) -> None:
