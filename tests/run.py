@@ -180,6 +180,7 @@ class Run:
             f"--numprocesses={0 if is_one_file else stage.workers}",
             "--dist=loadfile",
             "--durations=10",
+            f"--junit-xml={ROOT}/.dev/results/{stage.name}.xml",
             *stage.options,
         ]
         if self._request.wants_coverage:
