@@ -54,7 +54,7 @@ def new_hosts(file_system: str, samba: str = "4.22") -> Iterator[booted.BootedLa
         lab.on_nodes("mount --bind /proc/sys/net /proc/sys/net; mount -o remount,bind,rw /proc/sys/net")
         lab.controller.shell(
             f"""
-            samba-tool user add dan {PASSWORD}
+            samba-tool user add dan {PASSWORD}; samba-tool user add erik {PASSWORD}
             samba-tool group add sales; samba-tool group addmembers sales clara
             samba-tool group add audit; samba-tool group addmembers audit dan
             """

@@ -146,6 +146,11 @@ def test_permissions_are_kept_as_set_and_bind_all_nodes_also_after_a_failover(la
     refusal = lab.nodes[0].run(r"ctdbctl share set hr --write 'LAB\sales'").stderr
     assert r"write '@LAB\sales'" in refusal
 
+    lab.nodes[0].shell(r"""net conf setparm hr 'invalid users' '@"LAB\Domain Admins"' """)
+    ctl(lab, "share set hr --comment private")
+    assert smbclient(lab, "hr", "Administrator", "ls") == "ACCESS_DENIED"
+    assert works(lab, "hr", USER, "ls")
+
 
 def test_domain_admins_can_set_the_permissions_of_a_directory_that_had_files(lab):
     lab.nodes[0].shell("mkdir -m 750 /clusterfs/old; touch /clusterfs/old/file")
