@@ -65,4 +65,6 @@ def cache_binding() -> list[Extension]:
     return runpy.run_path("ctdbpy/cache/shell/native_build.py")["extensions"]()
 
 
-setup(ext_modules=compiled() + cache_binding(), options={"build_ext": {"parallel": PARALLEL}})
+# From Python 3.14 on, each of Cython's worker processes imports this file.
+if __name__ == "__main__":
+    setup(ext_modules=compiled() + cache_binding(), options={"build_ext": {"parallel": PARALLEL}})
