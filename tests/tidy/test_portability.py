@@ -1,13 +1,14 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The compiled modules pass the compilers of RHEL 9 and of arm64. Nothing is linked or run.
+"""Other systems: the compiled modules pass the compiler of RHEL 9, and two daemons run on an emulated arm64.
 
-The headers of the C library and the kernel are the target's. So are libfuse's for RHEL 9. Those of other
-libraries are this machine's.
+For RHEL 9, nothing is linked or run. The headers of the C library, the kernel and libfuse are the target's.
+Those of other libraries are this machine's.
 """
 
 from __future__ import annotations
 
 import os
+import platform
 import shutil
 import subprocess
 import sys
@@ -26,6 +27,14 @@ pytestmark = [
 ]
 
 _RHEL_9 = ["sysroot_linux-64=2.34", "gxx_impl_linux-64=11", "libfuse=3.10"]
+_ARM64_PACKAGES = "python3-dev,libtdb-dev,libssl-dev,libfuse3-dev,libnfs-dev,libstdc++6"
+#: Two daemons with their guards and workers, and the compiled modules by themselves.
+_ARM64_TESTS = [
+    "tests/unit/daemon/test_nodes.py::test_a_killed_peer_is_noticed_named_and_taken_back",
+    "tests/unit/daemon/test_nodes.py::test_a_pushed_record_is_on_every_node_when_the_push_returns",
+    "tests/unit/engine/test_calls.py",
+    "tests/unit/host/test_atomics.py",
+]
 _SYSTEM = Path("/usr/include")
 _MULTIARCH = _SYSTEM / "x86_64-linux-gnu"
 _CACHE_BUILD = tree.ROOT / "ctdbpy/cache/shell/native_build.py"
@@ -48,7 +57,7 @@ def run(*argv, cwd=tree.ROOT, **environ):
     done = subprocess.run(
         argv, cwd=cwd, env=os.environ | environ, capture_output=True, text=True, check=False
     )
-    assert done.returncode == 0, done.stderr
+    assert done.returncode == 0, done.stdout + done.stderr
     return done
 
 
@@ -59,9 +68,13 @@ def library_flags(directory, fuse):
         (directory / source.name).symlink_to(source)
     for parent in (_SYSTEM, _MULTIARCH):
         shutil.copytree(parent / "openssl", directory / "openssl", dirs_exist_ok=True)
-    for machine in ("x86_64", "aarch64"):
-        (directory / f"{machine}-linux-gnu").symlink_to(_MULTIARCH)  # for Debian's pyconfig.h
+    (directory / _MULTIARCH.name).symlink_to(_MULTIARCH)  # for Debian's pyconfig.h
     return [f"-I{directory}", f"-I{sysconfig.get_path('include')}"]
+
+
+def translate(directory):
+    """Have Cython generate C++ for the modules that have changed, and compile nothing."""
+    run(sys.executable, "setup.py", "--version", "build_ext", "--inplace", cwd=directory)
 
 
 def compile_all(prefix, fuse, scratch):
@@ -73,9 +86,7 @@ def compile_all(prefix, fuse, scratch):
     run(f"{prefix}gcc", *flags, "-Werror=implicit-function-declaration", *arguments, cwd=scratch)
     (scratch / "lab.cpp").write_text(_LAB_NUMBERS)
     run(f"{prefix}g++", *flags, scratch / "lab.cpp")
-    run(
-        sys.executable, "setup.py", "--version", "build_ext", "--inplace"
-    )  # translates the modules that have changed
+    translate(tree.ROOT)
     for source in (tree.ROOT / "ctdbpy").rglob("*.pyx"):
         generated = "build/cython" / source.relative_to(tree.ROOT).with_suffix(".cpp")
         run(f"{prefix}g++", *flags, f"-I{source.parent}", "-Ictdbpy/engine", generated)
@@ -91,8 +102,40 @@ def test_the_modules_compile_for_rhel_9(tmp_path):
     compile_all(tools / "bin/x86_64-conda-linux-gnu-", tools / "include/fuse3", tmp_path)
 
 
-def test_the_modules_compile_for_arm64(tmp_path):
-    compile_all("aarch64-linux-gnu-", _SYSTEM / "fuse3", tmp_path)
+def arm64_python(root):
+    """Debian's Python for arm64 with our libraries, as a script that starts it in qemu."""
+    python = root / "env/bin/python"
+    if python.exists():
+        return python
+    shutil.rmtree(root, ignore_errors=True)
+    suite = platform.freedesktop_os_release()["VERSION_CODENAME"]
+    run("mmdebstrap", "--variant=extract", "--arch=arm64", f"--include={_ARM64_PACKAGES}", suite, root)
+    for link in root.glob("usr/lib/*/*.so"):
+        if link.is_symlink() and (target := link.readlink()).is_absolute():
+            link.unlink()
+            link.symlink_to(root / target.relative_to("/"))
+    name = f"python{sysconfig.get_python_version()}"
+    run(
+        *(sys.executable, "-m", "pip", "install", "-r", "requirements-dev.txt", "--only-binary=:all:"),
+        *("--platform=manylinux2014_aarch64", "--platform=manylinux_2_28_aarch64"),
+        f"--target={root}/env/lib/{name}/site-packages",
+    )
+    (root / "env/pyvenv.cfg").write_text(f"home = {root}/usr/bin\ninclude-system-site-packages = false\n")
+    python.parent.mkdir()
+    python.write_text(f'#!/bin/sh\nexec qemu-aarch64 -L "{root}" -0 "$0" "{root}/usr/bin/{name}" "$@"\n')
+    python.chmod(0o755)
+    return python
+
+
+def test_two_daemons_run_on_arm64(tmp_path):
+    root = tree.ROOT / ".dev/arm64"
+    python = arm64_python(root)
+    run("cp", "--parents", *tree.files(), tmp_path)
+    translate(tmp_path)  # That would take long in the emulator.
+    flags = dict.fromkeys(("CPPFLAGS", "LDFLAGS"), f"--sysroot={root}")
+    run(python, "setup.py", "build_ext", "--inplace", cwd=tmp_path, CC="aarch64-linux-gnu-gcc", **flags)
+    run(python, "-c", "import ctdbpy.cache.shell.native", cwd=tmp_path)
+    print(run(python, "-m", "pytest", "--release", *_ARM64_TESTS, cwd=tmp_path).stdout)
 
 
 def test_a_build_without_the_headers_of_the_cache_says_so(tmp_path):
