@@ -48,7 +48,7 @@ def scene() -> Iterator[Scene]:
 
 @pytest.mark.release(large=True)
 @pytest.mark.parametrize(("what", "limit_s"), [("", 2.0), ("meta l4proto tcp", 20.0)], ids=["all", "tcp"])
-@pytest.mark.parametrize("end", ["leader", "follower"])
+@pytest.mark.parametrize("end", ["leader", pytest.param("follower", marks=pytest.mark.long)])
 def test_two_nodes_go_on_and_the_link_is_named(scene: Scene, end: str, what: str, limit_s: float) -> None:
     lab, leader = scene.lab, scene.leader()
     stays, leaves = scene.others(leader)

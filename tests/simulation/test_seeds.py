@@ -101,9 +101,10 @@ def share(request: pytest.FixtureRequest) -> slice:
     return slice(None, None, 1 if request.config.getoption("--long") else STRIDE)
 
 
-def _every_third(names):
-    """Parameters of which the gate has every third, and --long all."""
-    return [pytest.param(name, marks=pytest.mark.long) if at % 3 else name for at, name in enumerate(names)]
+def _every_third(cases):
+    """Parameters of which --release has the first and then every third, and --long all."""
+    rows = (case if isinstance(case, tuple) else (case,) for case in cases)
+    return [pytest.param(*row, marks=[pytest.mark.long] if at % 3 else []) for at, row in enumerate(rows)]
 
 
 def _replay(wanted: runs.RunSpec) -> None:
@@ -112,7 +113,7 @@ def _replay(wanted: runs.RunSpec) -> None:
 
 
 @pytest.mark.release
-@pytest.mark.parametrize("block", range(4))
+@pytest.mark.parametrize("block", _every_third(range(4)))
 def test_three_nodes_lose_nothing(block: int, share: slice) -> None:
     for seed in range(1 + block, 1 + SEEDS, 4)[share]:
         _replay(runs.RunSpec(seed, 3))
@@ -126,28 +127,28 @@ def test_clusters_of_other_sizes_lose_nothing(nodes: int, share: slice) -> None:
 
 
 @pytest.mark.release
-@pytest.mark.parametrize("nodes", [2, 3, 5])
+@pytest.mark.parametrize("nodes", _every_third([3, 2, 5]))
 def test_clusters_with_addresses_have_each_in_one_place(nodes: int, share: slice) -> None:
     for seed in range(3000, 3000 + max(2, SEEDS // 10))[share]:
         _replay(runs.RunSpec(seed, nodes, addresses=6))
 
 
 @pytest.mark.release
-@pytest.mark.parametrize("nodes", [2, 3, 5])
+@pytest.mark.parametrize("nodes", _every_third([3, 2, 5]))
 def test_clusters_with_a_fence_command_never_continue_beside_a_lost_node(nodes: int, share: slice) -> None:
     for seed in range(4000, 4000 + max(4, SEEDS // 5))[share]:
         _replay(runs.RunSpec(seed, nodes, addresses=6 if seed % 4 == 0 else 0, fencing=True))
 
 
 @pytest.mark.release
-@pytest.mark.parametrize(("nodes", "remote"), [(2, 0), (3, 0), (4, 1)])
+@pytest.mark.parametrize(("nodes", "remote"), _every_third([(4, 1), (2, 0), (3, 0)]))
 def test_programs_that_hold_one_record_and_need_another_go_on(nodes: int, remote: int, share: slice) -> None:
     for seed in range(9000, 9000 + max(4, SEEDS // 5))[share]:
         _replay(runs.RunSpec(seed, nodes, fencing=seed % 2 == 0, remote=remote, nesting=True))
 
 
 @pytest.mark.release
-@pytest.mark.parametrize(("nodes", "remote"), [(2, 0), (3, 0), (4, 1)])
+@pytest.mark.parametrize(("nodes", "remote"), _every_third([(4, 1), (2, 0), (3, 0)]))
 def test_no_acknowledged_push_or_commit_of_handles_is_lost(nodes, remote, share, monkeypatch):
     monkeypatch.setattr("ctdbpy.core.records.pushes.HANDLE_BACKUP_SUFFIX", ".tdb")
     for seed in range(9500, 9500 + max(4, SEEDS // 5))[share]:
@@ -155,7 +156,7 @@ def test_no_acknowledged_push_or_commit_of_handles_is_lost(nodes, remote, share,
 
 
 @pytest.mark.release
-@pytest.mark.parametrize(("nodes", "remote"), [(2, 0), (3, 0), (4, 1)])
+@pytest.mark.parametrize(("nodes", "remote"), _every_third([(4, 1), (2, 0), (3, 0)]))
 def test_nodes_that_compete_for_ranges_of_files_lose_nothing(nodes, remote, share):
     for seed in range(9700, 9700 + max(4, SEEDS // 5))[share]:
         _replay(runs.RunSpec(seed, nodes, 6, remote=remote, files=True))
@@ -167,14 +168,14 @@ def test_two_nodes_with_an_arbiter_lose_nothing(share):
 
 
 @pytest.mark.release
-@pytest.mark.parametrize("nodes", [3, 5])
+@pytest.mark.parametrize("nodes", _every_third([3, 5]))
 def test_clusters_with_watchdogs_never_continue_beside_a_lost_node(nodes: int, share: slice) -> None:
     for seed in range(7000, 7000 + max(4, SEEDS // 5))[share]:
         _replay(runs.RunSpec(seed, nodes, addresses=6 if seed % 4 == 0 else 0, watchdogs=True))
 
 
 @pytest.mark.release
-@pytest.mark.parametrize("nodes", [2, 3, 5])
+@pytest.mark.parametrize("nodes", _every_third([3, 2, 5]))
 def test_clusters_with_a_shared_disk_never_continue_beside_a_node_that_serves(
     nodes: int, share: slice
 ) -> None:
@@ -195,14 +196,14 @@ def test_a_node_that_is_cut_off_is_asked_and_not_shot(who: str) -> None:
 
 
 @pytest.mark.release
-@pytest.mark.parametrize("nodes", [2, 3, 5])
+@pytest.mark.parametrize("nodes", _every_third([3, 2, 5]))
 def test_nothing_is_lost_where_nodes_are_only_stopped(nodes: int, share: slice) -> None:
     for seed in range(6000, 6000 + max(3, SEEDS // 8))[share]:
         _replay(runs.RunSpec(seed, nodes, only=("recover", "revive", "slow", "stop")))
 
 
 @pytest.mark.release
-@pytest.mark.parametrize("nodes", [2, 3, 5])
+@pytest.mark.parametrize("nodes", _every_third([3, 2, 5]))
 def test_nothing_is_lost_where_nodes_are_only_shut_down(nodes: int, share: slice) -> None:
     assert {"leave", "revive"} <= LOSSLESS_FAULTS
     for seed in range(6500, 6500 + max(3, SEEDS // 8))[share]:

@@ -303,7 +303,7 @@ ODD: dict[int, tuple[Any, ...]] = {
 
 
 @pytest.mark.release
-@pytest.mark.parametrize("choice", range(3))
+@pytest.mark.parametrize("choice", [0, *(pytest.param(each, marks=pytest.mark.long) for each in (1, 2))])
 def test_whatever_a_request_has_the_error_is_clear(api: Api, choice: int) -> None:
     told = {}
     with grpc.insecure_channel(api.unix) as channel:
