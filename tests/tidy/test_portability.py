@@ -131,7 +131,9 @@ def test_two_daemons_run_on_arm64(tmp_path):
     root = tree.ROOT / ".dev/arm64"
     python = arm64_python(root)
     run("cp", "--parents", *tree.files(), tmp_path)
-    translate(tmp_path)  # That would take long in the emulator.
+    # These two steps would take long in the emulator.
+    translate(tmp_path)
+    run(sys.executable, "-m", "compileall", "-q", tmp_path / "ctdbpy", *root.glob("usr/lib/python3.*"))
     flags = dict.fromkeys(("CPPFLAGS", "LDFLAGS"), f"--sysroot={root}")
     run(python, "setup.py", "build_ext", "--inplace", cwd=tmp_path, CC="aarch64-linux-gnu-gcc", **flags)
     run(python, "-c", "import ctdbpy.cache.shell.native", cwd=tmp_path)
