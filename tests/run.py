@@ -107,15 +107,14 @@ def plan(request: Request, cores: int) -> list[Stage]:
     labs = [path for path in paths if path.startswith(_LAB_SECTIONS)]
     others = [path for path in paths if path not in labs]
     stages = [Stage("unit", 2 * cores, others, request.tier.options, needs_root=False)]
-    # Emulated guests and booted hosts need two cores for each lab. With less, even ctdbd fails to start.
-    large_labs = (cores + 1) // 2
     if request.tier is GATE:
         stages.append(Stage("labs", 2 * cores + 1, labs, ()))
     elif request.tier is RELEASE:
         stages.append(Stage("labs", 2 * cores, labs, (*RELEASE.options, "-m", f"not {_LARGE}")))
-        stages.append(Stage("large", large_labs, labs, (*RELEASE.options, "-m", _LARGE)))
+        stages.append(Stage("large", cores, labs, (*RELEASE.options, "-m", _LARGE)))
     else:
-        stages.append(Stage("labs", large_labs, labs, LONG.options))
+        # Some labs have several emulated guests. With less than two cores, even ctdbd fails to start there.
+        stages.append(Stage("labs", (cores + 1) // 2, labs, LONG.options))
     return [stage for stage in stages if stage.paths]
 
 
