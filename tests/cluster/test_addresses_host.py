@@ -282,6 +282,7 @@ def _source(stage: Stage, host: str) -> str:
     return words[words.index("src") + 1]
 
 
+@pytest.mark.release
 def test_a_public_ipv6_address_serves_clients_but_is_not_the_source_of_connections(stage: Stage) -> None:
     stage.run("n0", "ip addr add fd00:78::1/64 dev pub0 nodad")
     holder, server = stage.hold("n0"), stage.serve("n0")
@@ -630,6 +631,7 @@ def _wait_for_filter(holder: Holder) -> None:
         assert holder.do("remove", "10.78.1.1") == ""
 
 
+@pytest.mark.release
 def test_nodes_of_two_clusters_on_one_host_silence_only_their_own_addresses(stage: Stage) -> None:
     addresses = (IPV4, "10.78.0.201")
     holders = []

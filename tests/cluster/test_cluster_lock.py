@@ -140,6 +140,7 @@ def test_only_the_leader_holds_the_lock(trio: Stand) -> None:
     assert re.search(r"reclock_recd .* out of [1-9]", latency), latency
 
 
+@pytest.mark.release
 def test_another_node_takes_the_lock_of_a_leader_that_is_killed(trio: Stand) -> None:
     old = trio.wait_one_cluster(trio.lab.nodes)
     trio.cluster.kill(old)

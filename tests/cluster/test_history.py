@@ -204,6 +204,7 @@ def test_a_client_whose_node_owns_all_records_ends_with_its_daemon(cluster: Clus
     assert max(change.begin_ns for change in run.changes()) < killed_ns
 
 
+@pytest.mark.release
 def test_clients_that_do_not_check_the_owner_are_caught(cluster: Cluster) -> None:
     run = Run(cluster, "careless.tdb", keys=2)
     run.start_everywhere(1, 3_000, "--careless")

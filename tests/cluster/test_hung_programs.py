@@ -23,6 +23,7 @@ except ProgramTimeout:
 """
 
 
+@pytest.mark.release
 @pytest.mark.skipif(not os.path.exists("/dev/fuse"), reason="needs /dev/fuse")
 def test_the_caller_goes_on_and_its_output_ends():
     calls = (

@@ -430,6 +430,7 @@ def test_a_killed_keeper_takes_the_lab_with_it_and_sweep_removes_the_rest() -> N
         assert not place.root.exists()
 
 
+@pytest.mark.release
 def test_a_lab_from_the_command_line_stays_up_until_it_is_taken_down() -> None:
     name = f"shell-{os.getpid()}"
 

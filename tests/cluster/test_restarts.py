@@ -43,6 +43,7 @@ def lab() -> Iterator[Lab]:
         yield lab
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("name", ["smbd", pytest.param("winbindd", marks=pytest.mark.long)])
 def test_a_crash_loop_makes_the_node_unhealthy_only_after_the_last_restart(lab: Lab, name: str) -> None:
     service = Service(lab, name)

@@ -90,6 +90,7 @@ def test_the_tool_prints_the_same_about_three_nodes(trio, transcripts):
     check_same(*transcripts(trio, talk))
 
 
+@pytest.mark.release
 def test_the_tool_bans_and_unbans_with_the_same_output(pytestconfig, transcripts):
     with pair_of(pytestconfig, nodes=3) as both:
         check_same(*transcripts(both, lambda stand: masked(stand.converse(BANS))))
@@ -175,6 +176,7 @@ def test_smbstatus_on_any_node_lists_the_sessions_of_all(trio: Pair) -> None:
         holder.kill()
 
 
+@pytest.mark.release
 def test_every_samba_process_of_the_cluster_answers_a_ping(trio: Pair) -> None:
     stand = trio.ours
     said = stand.lab.run("n1", ["smbcontrol", "all", "ping"], timeout_s=60).stdout

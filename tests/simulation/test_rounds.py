@@ -29,6 +29,7 @@ def round_trips(nodes: int) -> int:
     return round(float(took_s) / (2 * ONE_WAY_S))
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("nodes", [12, pytest.param(64, marks=[pytest.mark.long, pytest.mark.timeout(900)])])
 def test_many_nodes_recover_in_as_many_rounds_as_three(nodes: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(network, "DELAY_S", (ONE_WAY_S, ONE_WAY_S))

@@ -13,9 +13,21 @@ import pytest
 from ctdbpy.sim import scenarios
 
 FILES = sorted((Path(__file__).parent / "scenarios").glob("*.txt"))
+_SLOW = {
+    "daemon-stalls",
+    "fence-command-fails",
+    "frozen-and-fenced",
+    "mesh",
+    "node-added",
+    "one-way-partition",
+}
 
 
-@pytest.mark.parametrize("file", FILES, ids=lambda file: file.stem)
+@pytest.mark.parametrize(
+    "file",
+    [pytest.param(file, marks=[pytest.mark.release] if file.stem in _SLOW else []) for file in FILES],
+    ids=lambda file: file.stem,
+)
 def test_a_scenario_has_the_recorded_log(file: Path) -> None:
     text = file.read_text()
     played = scenarios.play(text)

@@ -89,6 +89,7 @@ class Reader(SimClient):
             )
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(("owner", "reader"), [(0, 2), (2, 0)])
 def test_both_sites_share_a_record_read_only_until_the_line_is_cut(owner: int, reader: int) -> None:
     cluster, db_id = working(), db_id_of(DATABASE)
@@ -180,6 +181,7 @@ def test_an_empty_record_that_is_used_again_stays_at_the_remote_site_until_a_ful
     assert not remaining()
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(("key_bytes", "searches"), [(24, False), (1000, True)])
 def test_records_are_back_soon_after_a_cut(
     key_bytes: int, searches: bool, monkeypatch: pytest.MonkeyPatch

@@ -113,6 +113,7 @@ def _pytest_below(folder: Path, test: str) -> subprocess.Popen[str]:
     )
 
 
+@pytest.mark.release
 def test_a_run_that_leaves_a_process_behind_fails_and_ends_it(tmp_path: Path) -> None:
     run = _pytest_below(
         tmp_path,

@@ -60,6 +60,7 @@ def rename_once(source, who, old, new, _handle):
     return source.rename(who, old, new)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("checker", "workload", "owner", "name", "mutant"),
     [

@@ -10,6 +10,7 @@ import pytest
 from tests.unit.cli.conftest import Run
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("words", "code", "said"),
     [

@@ -71,6 +71,7 @@ def test_a_worker_in_an_endless_loop_does_not_keep_a_suspended_daemon_running(cl
     assert has_exited(cluster, slow.pnn)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("place", [0, 1], ids=["leader", "follower"])
 @pytest.mark.parametrize("kind", [JobKind.FREEZE, JobKind.WIPE, JobKind.COMMIT])
 def test_a_recovery_waits_for_a_node_whose_workers_make_progress(

@@ -92,6 +92,7 @@ def read_device(recipe: str) -> FenceDevice:
     return read_cluster(text, "fencing.md").nodes[0].fences[0][0]
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("recipe", RECIPES, ids=lambda recipe: recipe.split(",")[0][8:])
 def test_a_documented_recipe_has_all_that_its_agent_needs(recipe: str, tmp_path: Path) -> None:
     device = read_device(recipe)

@@ -5,6 +5,8 @@ from __future__ import annotations
 
 import json
 
+import pytest
+
 from ctdbpy.wire.controls import Control
 from tests.unit.daemon.conftest import Cluster, Daemon, wait_until
 
@@ -19,6 +21,7 @@ def _recoveries(daemon: Daemon) -> dict[str, list[str]]:
     return found
 
 
+@pytest.mark.release
 def test_a_recovery_has_one_incident_on_all_nodes_and_the_next_has_another(make: Cluster) -> None:
     one, other = make(2, "quorum = none\n[logging]\nformat = json\n")
     one.start()

@@ -90,6 +90,7 @@ def message(connection: Connection) -> packets.Packet:
     return packets.ReqMessage(0, connection.pnn, connection.pnn, 0, 0x4711, b"nobody")
 
 
+@pytest.mark.release
 def test_timers_are_on_time_while_packets_never_pause(make: Cluster, tmp_path: Path) -> None:
     address = tmp_path / "notify"
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:

@@ -22,6 +22,7 @@ def test_no_increment_is_lost_and_every_record_has_one_dmaster(seed: int) -> Non
     assert [node.complaints for node in network.nodes] == [[], [], []]
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("seed", range(6))
 def test_without_fetch_collapse_nothing_is_lost_either(seed: int) -> None:
     network = Network(1000 + seed, count=4)

@@ -155,6 +155,7 @@ def test_a_reply_round_trips(control: Control, draw: st.DataObject) -> None:
     assert decode_reply(int(control), encode_reply(control, value)) == value
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("control", LIVE, ids=lambda control: control.name)
 @given(st.data())
 def test_damaged_data_decodes_or_is_refused(control: Control, draw: st.DataObject) -> None:

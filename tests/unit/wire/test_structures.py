@@ -99,6 +99,7 @@ def test_a_structure_round_trips(kind: type[Structure], draw: st.DataObject) -> 
     assert kind.SIZE in (None, len(packed))
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     "kind", [kind for kind in KINDS if kind not in _OPEN_ENDED], ids=lambda kind: kind.__name__
 )
@@ -110,6 +111,7 @@ def test_bytes_after_a_structure_are_padding(
     assert kind.unpack(memoryview(value.pack() + slack)) == value
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("kind", KINDS, ids=lambda kind: kind.__name__)
 @settings(max_examples=20)
 @given(st.data())
@@ -127,6 +129,7 @@ def test_a_structure_cut_short_is_refused(kind: type[Structure], draw: st.DataOb
             kind.unpack(packed[:length])
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("kind", KINDS, ids=lambda kind: kind.__name__)
 @given(st.data())
 def test_a_damaged_structure_decodes_or_is_refused(kind: type[Structure], draw: st.DataObject) -> None:

@@ -125,6 +125,7 @@ def lines(harness: Harness) -> list[str]:
     return [each.text for each in of_kind(harness.effects, Log) if "heartbeats" in each.text]
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("reason", ["unsigned", "foreign", "forged", "old", "strange"])
 def test_each_kind_of_refused_heartbeats_is_one_line_an_hour(reason: str) -> None:
     harness = Harness(several_nodes(2))

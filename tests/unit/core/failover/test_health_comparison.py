@@ -74,6 +74,7 @@ def end_check(cluster: Addressed, pnn: int, *verdict: object) -> None:
     cluster.give(pnn, EventEnded(monitors(harness)[-1], *verdict))
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("algorithm", [0, 1, 2])
 @pytest.mark.parametrize("first", ALL)
 def test_a_fault_that_all_nodes_share_moves_nothing_when_it_begins_or_ends(

@@ -60,6 +60,7 @@ def test_a_bystander_gives_an_address_if_balance_needs_it(algorithm: Algorithm) 
     assert run_to_end(allocate(addresses, Rules(2, algorithm, no_failback=True, owners=owners))).moves() == ()
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("algorithm", ALGORITHMS)
 @pytest.mark.parametrize("count", [3, 12])
 def test_each_restarted_node_gets_its_own_addresses_back(algorithm: Algorithm, count: int) -> None:

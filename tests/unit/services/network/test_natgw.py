@@ -210,6 +210,7 @@ def test_a_follower_needs_no_address(stand: Natgw) -> None:
     assert "cannot use CTDB_NATGW_PUBLIC_IP='' of" in done.said
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("option", "value"),
     [

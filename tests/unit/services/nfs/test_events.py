@@ -143,6 +143,7 @@ def test_the_kernels_server_is_restarted_when_its_grace_period_gets_old(
     assert kernel.incarnation() == life, "another life would begin another epoch, and another wait"
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("export", "rest", "blocks"),
     [
@@ -285,6 +286,7 @@ def test_clients_of_nfsv4_may_reclaim_their_locks(nfs: Nfs) -> None:
     assert (nfs.records / "192.0.0.8" / "v4recov" / client).is_dir()
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("parameters", "reason"),
     [
@@ -448,6 +450,7 @@ def test_upstreams_check_files_cause_our_own_restarts(nfs: Nfs) -> None:
     assert nfs.units() == ["stop nfs-ganesha", "start nfs-ganesha"]
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("line", "reason"),
     [
@@ -647,6 +650,7 @@ def test_a_node_stays_healthy_if_clients_cannot_be_recorded_now(nfs: Nfs) -> Non
     assert ended.said.endswith(": clients that hold locks are recorded later\n")
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("release", "parameter", "is_told"),
     [

@@ -149,6 +149,7 @@ def test_every_port_is_checked(stage: Stage) -> None:
     assert (status, said) == (1, f"cannot reach smbd: nothing listens on TCP port {gone}\n")
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("dies", [False, True])
 def test_the_check_waits_for_a_slow_server_while_it_lives(stage: Stage, dies: bool) -> None:
     with listening() as (listener, port):
