@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import fcntl
 import os
 import subprocess
 import sys
@@ -24,8 +25,15 @@ LAST_RELEASE = RELEASE_WITHOUT_DESIRED_STATE
 def build_release(commit: str) -> Path:
     """The tree of a release, compiled once and kept."""
     kept = ROOT / ".dev" / f"release-{commit[:7]}"
-    if kept.exists():
-        return kept
+    kept.parent.mkdir(exist_ok=True)
+    with kept.with_suffix(".lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)  # Another worker may be building it.
+        if not kept.exists():
+            _build(commit, kept)
+    return kept
+
+
+def _build(commit: str, kept: Path) -> None:
     draft = kept.with_suffix(f".{os.getpid()}")
     draft.mkdir(parents=True)
     archive = subprocess.run(["git", "archive", commit], cwd=ROOT, stdout=subprocess.PIPE, check=False)
@@ -37,4 +45,3 @@ def build_release(commit: str) -> Path:
         build = [sys.executable, "setup.py", "build_ext", "--inplace"]
         subprocess.run(build, cwd=draft, stdout=log, stderr=log, check=True)
     draft.rename(kept)
-    return kept
