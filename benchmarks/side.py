@@ -106,7 +106,13 @@ class Side:
         self.flavour = f"{flavour}, secure links" if secure else flavour
         self.lab = Lab(nodes=nodes, clients=clients, on_disk=on_disk, disk="directory")
         self.cluster = Cluster(
-            self.lab, flavour, log_level="NOTICE", priority=True, secure=secure, public_addresses=addresses
+            self.lab,
+            flavour,
+            log_level="NOTICE",
+            priority=True,
+            secure=secure,
+            public_addresses=addresses,
+            tolerates_pauses=True,
         )
         self.nodes: list[Node] = []
 

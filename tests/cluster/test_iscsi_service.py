@@ -126,6 +126,7 @@ class Stage:
             tunables={"MonitorInterval": 2},
             cluster_lock=False,
             patient=patient,
+            tolerates_pauses=not patient,
         )
         self._initiators: list[Initiator] = []
 
