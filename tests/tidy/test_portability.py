@@ -137,7 +137,7 @@ def test_two_daemons_run_on_arm64(tmp_path):
     flags = dict.fromkeys(("CPPFLAGS", "LDFLAGS"), f"--sysroot={root}")
     run(python, "setup.py", "build_ext", "--inplace", cwd=tmp_path, CC="aarch64-linux-gnu-gcc", **flags)
     run(python, "-c", "import ctdbpy.cache.shell.native", cwd=tmp_path)
-    print(run(python, "-m", "pytest", "--release", *_ARM64_TESTS, cwd=tmp_path).stdout)
+    run(python, "-m", "pytest", "--release", f"--basetemp={tmp_path}/tmp", *_ARM64_TESTS, cwd=tmp_path)
 
 
 def test_a_build_without_the_headers_of_the_cache_says_so(tmp_path):
