@@ -86,8 +86,7 @@ def test_a_node_that_loses_its_power_ends_the_run_with_a_verdict(tmp_path: Path)
         assert [*lab.path("n0", "/cluster").glob(f"{PREFIX}*")] == []
 
 
-@pytest.mark.release(large=True)
-def test_glusterfs_is_refused_until_it_is_coherent(pytestconfig) -> None:
+def test_glusterfs_is_refused_until_it_is_coherent() -> None:
     with Lab(nodes=3, clients=0) as lab:
         start_gluster(lab)
         report = look(lab)
@@ -113,8 +112,7 @@ def test_glusterfs_is_refused_until_it_is_coherent(pytestconfig) -> None:
         assert names(report, CheckOutcome.FAILED) == set()
         assert names(report, CheckOutcome.LIMITED) == {"data.mapped", *FUSE_LACKS}
         assert report.verdict is QualifyVerdict.QUALIFIED
-        if pytestconfig.getoption("--long"):  # Only there does a lab have two cores to itself.
-            assert report.seconds < QUICK_S
+        assert report.seconds < QUICK_S
 
 
 def test_ceph_fuse_loses_appended_lines_and_keeps_the_locks_of_a_lost_node():
