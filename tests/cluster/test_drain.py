@@ -137,7 +137,10 @@ def drained() -> Iterator[Drained]:
 )
 def test_a_drained_node_is_stopped_without_addresses_and_clients(drained: Drained, asked: str) -> None:
     program = drained.serve("n1", min(drained.carried("n1")), "smbd")
+    leader = drained.cluster.leader("n0")
     drained.drain(1, asked=asked)
+    log = drained.cluster.log(leader).read_text()
+    assert f"recovery begins: node {leader[1:]} asks for a recovery" in log, "it waits for no poll"
     assert program.wait(timeout_s=LIMIT_S) == 0
     assert drained.steps() == [Step.CHECKED, Step.ADDRESSES, Step.CLIENTS, Step.STOPPING, Step.DONE]
     assert [len(drained.carried(host)) for host in drained.lab.nodes] == [3, 0, 3]
