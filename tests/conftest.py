@@ -78,6 +78,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption(
         "--long", action="store_true", help="also slow tests, all seeds, random examples, live ctdbd"
     )
+    parser.addoption("--slow-first", action="store_true", help="start with the files that have long timeouts")
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
@@ -88,6 +89,8 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     wanted = max((tier for name, tier in _TIERS.items() if config.getoption(name)), default=0)
     config.hook.pytest_deselected(items=[item for item in items if _tier(item) > wanted])
     items[:] = [item for item in items if _tier(item) <= wanted]
+    if config.getoption("--slow-first"):
+        _sort_slow_first(items)
     here = Path(__file__).parent
     for item in items:
         section = item.path.relative_to(here).parts[0] if item.path.is_relative_to(here) else ""
@@ -100,6 +103,12 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         raise pytest.UsageError(f"cannot run {len(needing_root)} tests with CI=true: they need root")
     for item in needing_root:
         item.add_marker(pytest.mark.skip(reason="needs root"))
+
+
+def _sort_slow_first(items: list[pytest.Item]) -> None:
+    """A slow file that starts last keeps one worker busy long after the others have finished."""
+    timeouts = {item.path: mark.args[0] for item in items if (mark := item.get_closest_marker("timeout"))}
+    items.sort(key=lambda item: -timeouts.get(item.path, 0))
 
 
 def _tier(item: pytest.Item) -> int:

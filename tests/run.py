@@ -21,6 +21,7 @@ from tests.checks import PYTHON, ROOT, complain, say
 SECTIONS = ("tidy", "unit", "simulation", "cluster", "interop", "fuzz")
 _LAB_SECTIONS = ("tests/cluster", "tests/interop")
 _LARGE = "release(large=True)"
+_ALONE = "release(alone=True)"
 #: pytest's exit code if no test was chosen.
 _NO_TESTS = 5
 #: Each child is told to end when this program is killed outright.
@@ -108,10 +109,11 @@ def plan(request: Request, cores: int) -> list[Stage]:
     others = [path for path in paths if path not in labs]
     stages = [Stage("unit", 2 * cores, others, request.tier.options, needs_root=False)]
     if request.tier is GATE:
-        stages.append(Stage("labs", 2 * cores + 1, labs, ()))
+        stages.append(Stage("labs", 2 * cores + 1, labs, ("--slow-first", "--no-loadscope-reorder")))
     elif request.tier is RELEASE:
-        stages.append(Stage("labs", 2 * cores, labs, (*RELEASE.options, "-m", f"not {_LARGE}")))
+        stages.append(Stage("labs", 2 * cores, labs, (*RELEASE.options, "-m", f"not ({_LARGE} or {_ALONE})")))
         stages.append(Stage("large", cores, labs, (*RELEASE.options, "-m", _LARGE)))
+        stages.append(Stage("alone", 0, labs, (*RELEASE.options, "-m", _ALONE)))
     else:
         # Some labs have several emulated guests. With less than two cores, even ctdbd fails to start there.
         stages.append(Stage("labs", (cores + 1) // 2, labs, LONG.options))
@@ -132,7 +134,8 @@ class Run:
         began_s = time.monotonic()
         codes = []
         if self._request.is_whole:
-            failed = checks.run()
+            with _compile_tests():
+                failed = checks.run()
             self._record("check", f"FAILED: {' '.join(failed)}" if failed else "ok", began_s)
             codes.append(1 if failed else _NO_TESTS)
         for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
@@ -200,6 +203,16 @@ class Run:
 
     def _record(self, name: str, verdict: str, began_s: float) -> None:
         self._summary.append(f"  {name:8} {verdict} ({time.monotonic() - began_s:.0f} s)")
+
+
+def _compile_tests() -> subprocess.Popen[bytes]:
+    """Let pytest store its bytecode of the tests, or each worker would compile them all again.
+
+    This runs on the core that mypy leaves idle. If it fails, the stages report why.
+    """
+    environ = {**os.environ, "PYTHONDONTWRITEBYTECODE": "", leftovers.MARK_VARIABLE: f"{os.getpid()}-compile"}
+    command = [*_TIED, PYTHON, "-m", "pytest", "--collect-only", "-qqq"]
+    return subprocess.Popen(command, env=environ, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
 
 
 def _remove_orphaned_labs() -> None:

@@ -86,6 +86,7 @@ def test_a_node_that_loses_its_power_ends_the_run_with_a_verdict(tmp_path: Path)
         assert [*lab.path("n0", "/cluster").glob(f"{PREFIX}*")] == []
 
 
+@pytest.mark.release(alone=True)
 def test_glusterfs_is_refused_until_it_is_coherent() -> None:
     with Lab(nodes=3, clients=0) as lab:
         start_gluster(lab)

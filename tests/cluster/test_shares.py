@@ -128,6 +128,7 @@ def check_share_test(nas: Nas) -> None:
         nas.lab.shell("n0", f"net conf setparm docs {option} {right}")
 
 
+@pytest.mark.release
 def test_one_command_shares_a_directory_on_a_new_cluster(nas: Nas) -> None:
     assert "group 'users'" in nas.ctl("share add docs /cluster/new/docs")
     nas.add_users("anna", "bert")

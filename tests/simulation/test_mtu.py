@@ -11,6 +11,8 @@ from ctdbpy.core.state import Quorum
 from ctdbpy.sim.cluster import SimCluster
 from ctdbpy.sim.machine.node import SimNode
 
+pytestmark = pytest.mark.release
+
 #: Calls for records are larger than this.
 _SMALL = 100
 
@@ -79,7 +81,6 @@ def test_of_two_nodes_the_holder_of_the_lock_goes_on() -> None:
     cluster.heal_and_verify()
 
 
-@pytest.mark.release
 def test_if_all_paths_lose_large_packets_the_holder_of_the_lock_goes_on() -> None:
     cluster, _leader = running(3, Quorum.LOCK)
     cluster.network.mtus.limit(permutations(range(3), 2), _SMALL)

@@ -16,7 +16,13 @@ FILES = sorted((Path(__file__).parent / "scenarios").glob("*.txt"))
 _SLOW = {
     "daemon-stalls",
     "fence-command-fails",
+    "follower-loses-power",
     "frozen-and-fenced",
+    "leader-isolated",
+    "leader-killed",
+    "leader-pauses",
+    "leader-shut-down",
+    "leader-stopped",
     "mesh",
     "node-added",
     "one-way-partition",

@@ -25,6 +25,8 @@ from ctdbpy.wire.records import RecordHeader, db_id_of
 from ctdbpy.wire.srvids import SRVID_LIVING
 from ctdbpy.wire.structures import DbVacuum, PidSrvid
 
+pytestmark = pytest.mark.release
+
 
 def working(nodes: int = 3, remote: int = 1) -> SimCluster:
     cluster = SimCluster(1, nodes=nodes, remote=remote, clients=2)
@@ -37,14 +39,12 @@ def generations(cluster: SimCluster) -> set[int]:
     return {node.node.state.generation for node in cluster.nodes}
 
 
-@pytest.mark.release
 @pytest.mark.parametrize(("nodes", "remote"), [(2, 1), (3, 1), (4, 1), (5, 2)])
 @pytest.mark.parametrize("seed", [1, pytest.param(2, marks=pytest.mark.long)])
 def test_all_faults_lose_nothing(seed: int, nodes: int, remote: int) -> None:
     assert run(seed, nodes=nodes, remote=remote, addresses=2, fencing=seed == 2).changes > 100
 
 
-@pytest.mark.release
 def test_a_remote_node_learns_an_agreement_that_the_leader_makes_alone() -> None:
     cluster = run(1098, nodes=3, remote=1, resizing=True)
     assert len({node.node.state.quorum_config for node in cluster.history.present}) == 1
@@ -60,12 +60,10 @@ def test_a_remote_node_that_is_not_taken_in_yet_shuts_down_at_once() -> None:
     assert cluster.world.run_until(lambda: not far.is_up, 1.0)
 
 
-@pytest.mark.release
 def test_orderly_changes_keep_even_what_only_a_remote_node_has() -> None:
     assert run(1, remote=1, only=LOSSLESS_FAULTS).history.is_lossless
 
 
-@pytest.mark.release
 @pytest.mark.parametrize(("nodes", "remote"), [(3, 1), (4, 2)])
 def test_a_line_is_cut_and_mended_without_a_recovery(nodes: int, remote: int) -> None:
     cluster = working(nodes, remote)
@@ -89,7 +87,6 @@ class Reader(SimClient):
             )
 
 
-@pytest.mark.release
 @pytest.mark.parametrize(("owner", "reader"), [(0, 2), (2, 0)])
 def test_both_sites_share_a_record_read_only_until_the_line_is_cut(owner: int, reader: int) -> None:
     cluster, db_id = working(), db_id_of(DATABASE)
@@ -181,7 +178,6 @@ def test_an_empty_record_that_is_used_again_stays_at_the_remote_site_until_a_ful
     assert not remaining()
 
 
-@pytest.mark.release
 @pytest.mark.parametrize(("key_bytes", "searches"), [(24, False), (1000, True)])
 def test_records_are_back_soon_after_a_cut(
     key_bytes: int, searches: bool, monkeypatch: pytest.MonkeyPatch
@@ -226,7 +222,6 @@ def test_a_site_that_lacks_commits_is_not_promoted_beside_a_whole_main_site() ->
     assert cluster.nodes[2].is_remote
 
 
-@pytest.mark.release
 @pytest.mark.parametrize("check_s", [0.02, 3.0])
 @pytest.mark.parametrize("restarts", [False, True])
 def test_an_old_main_site_serves_only_with_the_cluster_lock_of_the_promoted_one(
@@ -281,7 +276,6 @@ def test_time_limits_follow_the_round_trip(way_s: float, monkeypatch: pytest.Mon
     assert cluster.nodes[0].node.state.sites.extra_timeout_s == {2: pytest.approx(2.1 * way_s, abs=0.05)}
 
 
-@pytest.mark.release
 def test_a_node_without_the_lmaster_role_gets_commits() -> None:
     cluster = working(remote=0)
     cluster.send_control(cluster.nodes[2], Control.SET_LMASTERROLE, U32.pack(0))
@@ -292,7 +286,6 @@ def test_a_node_without_the_lmaster_role_gets_commits() -> None:
     assert generations(cluster) == before
 
 
-@pytest.mark.release
 def test_a_cluster_gets_sites_while_it_serves(monkeypatch: pytest.MonkeyPatch) -> None:
     cluster = working(4, 0)
     lines = cluster.nodes[0].nodes_file()

@@ -20,7 +20,11 @@ def stages(line):
 def test_sections_subjects_and_paths_go_to_their_stages():
     assert stages("tidy cluster/test_ocfs2 ./tests/interop/test_tool.py::test_x") == [
         ("unit", ["tests/tidy"], ()),
-        ("labs", ["tests/cluster/test_ocfs2.py", "tests/interop/test_tool.py::test_x"], ()),
+        (
+            "labs",
+            ["tests/cluster/test_ocfs2.py", "tests/interop/test_tool.py::test_x"],
+            ("--slow-first", "--no-loadscope-reorder"),
+        ),
     ]
 
 
@@ -38,8 +42,9 @@ def test_only_a_run_without_a_choice_is_whole():
 
 def test_the_large_labs_of_the_release_tier_run_after_the_others():
     assert stages("--release cluster") == [
-        ("labs", ["tests/cluster"], ("--release", "-m", "not release(large=True)")),
+        ("labs", ["tests/cluster"], ("--release", "-m", "not (release(large=True) or release(alone=True))")),
         ("large", ["tests/cluster"], ("--release", "-m", "release(large=True)")),
+        ("alone", ["tests/cluster"], ("--release", "-m", "release(alone=True)")),
     ]
 
 

@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import ast
 import re
 from collections.abc import Iterable
 from pathlib import Path
@@ -28,22 +27,11 @@ def test_every_source_file_names_its_licence_first() -> None:
 
 def test_every_module_has_a_docstring() -> None:
     def silent(path: Path) -> bool:
-        if path.suffix == ".py":
-            body = tree.syntax(path).body
-            return not (body and _is_text(body[0]))
         code = (line for line in tree.text(path).splitlines() if line.strip() and not line.startswith("#"))
         return not next(code, "").startswith(('"""', 'r"""'))
 
     modules = [path for path in tree.files() if path.suffix in {".py", ".pyx"}]
     _offending(f"{path}: no docstring" for path in modules if silent(path))
-
-
-def _is_text(statement: ast.stmt) -> bool:
-    return (
-        isinstance(statement, ast.Expr)
-        and isinstance(statement.value, ast.Constant)
-        and isinstance(statement.value.value, str)
-    )
 
 
 def test_programs_are_started_without_the_directory_they_are_called_in() -> None:

@@ -17,6 +17,8 @@ from ctdbpy.admin.support_bundle.masking import MASK, mask_data, mask_text
 from tests.unit.cli.conftest import Run
 from tests.unit.daemon.conftest import LIMIT_S, Daemon
 
+pytestmark = pytest.mark.release
+
 SECRET = "hunter2-Geheim"
 
 
@@ -125,7 +127,6 @@ def _files(bundle: Path) -> dict[str, str]:
         return found
 
 
-@pytest.mark.release
 def test_a_bundle_holds_answers_configuration_and_log(daemon: Daemon, run: Run, tmp_path: Path) -> None:
     base = daemon.base
     (base / "events" / "legacy").mkdir(parents=True)

@@ -34,6 +34,8 @@ from ctdbpy.services.runtime import checks
 from ctdbpy.wire import packets
 from tests.unit.services.stand import Ended, Stand
 
+pytestmark = pytest.mark.release
+
 LIMIT_S = 30.0
 ADDRESS = "127.0.0.1"
 TARGETS = """\
@@ -190,7 +192,6 @@ def test_a_tgtd_that_ends_is_started_again(iscsi: Iscsi) -> None:
     assert f"cannot serve '{ADDRESS}' without interruption: its tgtd exited" in said
 
 
-@pytest.mark.release
 def test_a_released_address_has_no_tgtd_until_it_is_taken_again(iscsi: Iscsi) -> None:
     iscsi.start()
     assert iscsi.run("releaseip", "lo", ADDRESS, "8") == Ended(0, "")
@@ -208,7 +209,6 @@ def test_a_released_address_has_no_tgtd_until_it_is_taken_again(iscsi: Iscsi) ->
     assert iscsi.tgtd
 
 
-@pytest.mark.release
 def test_a_release_works_without_a_paused_keeper(iscsi: Iscsi) -> None:
     iscsi.start()
     os.kill(iscsi.keeper, signal.SIGSTOP)
@@ -218,7 +218,6 @@ def test_a_release_works_without_a_paused_keeper(iscsi: Iscsi) -> None:
     assert (iscsi.keeper, iscsi.tgtd, supervisor_client.lock_holder(iscsi.disk)) == (0, 0, 0)
 
 
-@pytest.mark.release
 def test_monitor_ends_a_paused_keeper_and_its_tgtds(iscsi: Iscsi) -> None:
     iscsi.start()
     keeper, tgtd = iscsi.keeper, iscsi.tgtd
@@ -340,7 +339,6 @@ def test_holes_are_reported_unless_they_are_declared(iscsi: Iscsi) -> None:
     assert iscsi.run("ipreallocated") == Ended(0, "")
 
 
-@pytest.mark.release
 def test_two_names_of_one_disk_are_recognised(iscsi: Iscsi) -> None:
     second = iscsi.disk.with_name("second")
     second.hardlink_to(iscsi.disk)
@@ -372,7 +370,6 @@ def test_an_address_that_was_released_meanwhile_is_not_served(tmp_path: Path) ->
 # -- mistakes -----------------------------------------------------------------------------------------------
 
 
-@pytest.mark.release
 def test_a_mistake_in_the_file_prevents_a_start_and_ends_no_running_tgtd(iscsi: Iscsi) -> None:
     iscsi.start()
     tgtd = iscsi.tgtd
@@ -387,7 +384,6 @@ def test_a_mistake_in_the_file_prevents_a_start_and_ends_no_running_tgtd(iscsi: 
     assert done.said.startswith("cannot load the iSCSI targets: ")
 
 
-@pytest.mark.release
 def test_only_changed_targets_are_restarted(iscsi: Iscsi) -> None:
     iscsi.start()
     first = iscsi.tgtd

@@ -13,6 +13,8 @@ import pytest
 from ctdbpy.admin.backup.encryption import decrypt, encrypt, read_key
 from ctdbpy.errors import ClientError
 
+pytestmark = pytest.mark.release
+
 TEXT = b"the machine's password" * 10_000
 
 
@@ -27,7 +29,6 @@ def read_with(key: bytes, path: Path) -> bytes:
         return plain.read()
 
 
-@pytest.mark.release
 def test_sealed_data_is_opened_only_with_its_passphrase(tmp_path: Path) -> None:
     path = sealed_file(tmp_path / "sealed")
     assert TEXT[:20] not in path.read_bytes()

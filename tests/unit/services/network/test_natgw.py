@@ -11,6 +11,8 @@ import pytest
 
 from tests.unit.services.stand import Ended, Stand
 
+pytestmark = pytest.mark.release
+
 _HEADER = "|Node|IP|Disconnected|Unknown|Banned|Disabled|Unhealthy|Stopped|Inactive|PartiallyOnline|ThisNode|"
 _UP = 'echo \'[{"ifname":"eth1","flags":["UP","LOWER_UP"]}]\''
 
@@ -210,7 +212,6 @@ def test_a_follower_needs_no_address(stand: Natgw) -> None:
     assert "cannot use CTDB_NATGW_PUBLIC_IP='' of" in done.said
 
 
-@pytest.mark.release
 @pytest.mark.parametrize(
     ("option", "value"),
     [
@@ -234,7 +235,6 @@ def test_an_unreadable_group_file_is_reported(stand: Natgw) -> None:
     assert done == Ended(1, "cannot read CTDB_NATGW_NODES='/no/such': No such file or directory\n")
 
 
-@pytest.mark.release
 def test_the_tool_names_the_gateway(stand: Natgw) -> None:
     assert stand.helper("ctdb_natgw", "leader") == Ended(0, "0 192.168.1.21\n")
     assert stand.helper("ctdb_natgw", "list") == Ended(

@@ -10,6 +10,8 @@ import pytest
 
 from tests.unit.services.stand import Ended, Stand
 
+pytestmark = pytest.mark.release
+
 #: A stub of `ip` with rules and routes in files. It supports only the commands that the script needs.
 _IP = """
 case $* in
@@ -160,7 +162,6 @@ def test_startup_and_shutdown_leave_no_rule(stand: Routing) -> None:
     assert stand.rt_tables.read_text() == "# names\n255\tlocal\n1001 mine\n"
 
 
-@pytest.mark.release
 def test_existing_tables_are_reused_and_new_ones_get_free_numbers(stand: Routing) -> None:
     stand.rt_tables.parent.mkdir(parents=True)
     stand.rt_tables.write_text("# names\n1000 mine\n1001\tctdb.10.0.0.1\n")
@@ -209,7 +210,6 @@ def test_a_broken_option_gives_one_clear_line(stand: Routing, option: str, value
     assert re.fullmatch(rf"cannot use {option}='{value}' of '.*/script.options': .*\n", done.said)
 
 
-@pytest.mark.release
 def test_a_wrong_line_of_the_configuration_is_reported(stand: Routing) -> None:
     for line in (
         "10.0.0.1",

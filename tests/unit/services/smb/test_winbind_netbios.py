@@ -10,6 +10,8 @@ import pytest
 
 from tests.unit.services.stage import Stage
 
+pytestmark = pytest.mark.release
+
 # The script, its option for the service's name, the program that checks the service, and the expected call.
 WINBIND = ("49.winbind", "CTDB_SERVICE_WINBIND", "wbinfo", "wbinfo --ping")
 NETBIOS = ("48.netbios", "CTDB_SERVICE_NMB", "smbcontrol", "smbcontrol -t 3600 nmbd ping")

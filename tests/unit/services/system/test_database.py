@@ -16,6 +16,8 @@ import pytest
 from ctdbpy.store import tdb
 from tests.unit.services.stand import Ended, Stand
 
+pytestmark = pytest.mark.release
+
 KINDS = ("volatile", "persistent", "state")
 
 

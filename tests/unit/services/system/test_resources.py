@@ -12,6 +12,8 @@ import pytest
 from ctdbpy.services.runtime import checks
 from tests.unit.services.stand import Stand
 
+pytestmark = pytest.mark.release
+
 FILE_SYSTEMS = "CTDB_MONITOR_FILESYSTEM_USAGE"
 MEMORY = "CTDB_MONITOR_MEMORY_USAGE"
 LOAD = "CTDB_MONITOR_LOAD"
@@ -73,7 +75,6 @@ def test_the_biggest_processes_are_listed_once(stand: Stand) -> None:
     ]
 
 
-@pytest.mark.release
 def test_a_warning_and_its_end_are_logged_once_and_it_stays_in_the_verdict(stand: Stand) -> None:
     told = [
         stand.run("05.system", "monitor", **quiet(**{FILE_SYSTEMS: f"{stand.directory}:{limit}"}))

@@ -18,6 +18,8 @@ from ctdbpy.daemon.helpers.fencer.ipc import CancelRequest, Device, FenceAction
 from tests.unit.daemon.conftest import wait_until
 from tests.unit.daemon.helpers.fencer.conftest import EXPIRING_S, SECRET, Box, Process, free_port, ipmi
 
+pytestmark = pytest.mark.release
+
 Start = Callable[..., Process]
 
 
@@ -50,7 +52,6 @@ def test_a_host_is_switched_off_and_on(start: Start, box: Box, device: Device) -
     assert box.has_power
 
 
-@pytest.mark.release
 def test_a_device_that_accepts_the_order_and_does_nothing_is_noticed(
     start: Start, box: Box, device: Device
 ) -> None:
