@@ -27,7 +27,8 @@ EVERY_S = 0.02
 QUIET_AFTER_S = 5.0
 
 BOUNDS = (
-    Bound("16 nodes", "recovery s", 1.0),
+    # One second, and the 11 s that the default PauseTolerance adds.
+    Bound("16 nodes", "recovery s", 12.0),
     *(
         Bound(f"{nodes} nodes", metric, most)
         for nodes in (3, 8, 16)
