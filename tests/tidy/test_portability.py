@@ -127,7 +127,7 @@ def arm64_python(root):
     return python
 
 
-def test_two_daemons_run_on_arm64(tmp_path):
+def test_two_daemons_run_on_arm64(tmp_path, tmp_path_factory):
     root = tree.ROOT / ".dev/arm64"
     python = arm64_python(root)
     run("cp", "--parents", *tree.files(), tmp_path)
@@ -137,7 +137,8 @@ def test_two_daemons_run_on_arm64(tmp_path):
     flags = dict.fromkeys(("CPPFLAGS", "LDFLAGS"), f"--sysroot={root}")
     run(python, "setup.py", "build_ext", "--inplace", cwd=tmp_path, CC="aarch64-linux-gnu-gcc", **flags)
     run(python, "-c", "import ctdbpy.cache.shell.native", cwd=tmp_path)
-    run(python, "-m", "pytest", "--release", f"--basetemp={tmp_path}/tmp", *_ARM64_TESTS, cwd=tmp_path)
+    short = tmp_path_factory.mktemp("a")  # The path of a daemon's socket has at most 107 bytes.
+    run(python, "-m", "pytest", "--release", f"--basetemp={short}", *_ARM64_TESTS, cwd=tmp_path)
 
 
 def test_a_build_without_the_headers_of_the_cache_says_so(tmp_path):
