@@ -54,15 +54,15 @@ def measure(stack: Stack, fault: Fault) -> Result:
     """Run one fault on a stack that serves. Raises `LabError` if the clients cannot work before it."""
     leader = stack.cluster.leader(stack.lab.nodes[0])
     node = leader if fault.hits == "leader" else [each for each in stack.lab.nodes if each != leader][-1]
-    hit_addresses = stack.addresses if fault.hits == "all" else stack.holders()[node]
     files = {
         f"{address}-{number}": address for address in stack.addresses for number in range(CLIENTS_PER_ADDRESS)
     }
     with closing(Clients(stack, files)) as clients:
-        if not clients.wait_calm(_WARM_UP_S):
+        if not clients.wait_calm(_WARM_UP_S, stack.is_balanced):
             raise LabError(
                 f"cannot begin with '{fault.key}': the clients cannot write: {clients.finish()[-1]}"
             )
+        hit_addresses = stack.addresses if fault.hits == "all" else stack.holders()[node]
         began_s = time.monotonic()
         fault.begin(stack, node)
         if fault.end is None:
