@@ -6,9 +6,9 @@
         resume(connection, 2)
 
 The connection may be to any node of the cluster. First the clients of Samba's witness service are told to
-move, and the node is disabled. When its addresses and clients have gone, a recovery copies the records that
-the clients changed there to the other nodes. Then the node is stopped and no longer disabled, so
-`ctdb continue` is enough to bring it back.
+move, and the node is disabled. When its addresses have gone, and its clients have had time to reconnect, a
+recovery copies the records that the clients changed there to the other nodes. Then the node is stopped and no
+longer disabled, so `ctdb continue` is enough to bring it back.
 """
 
 from __future__ import annotations
@@ -46,6 +46,8 @@ HEALTH_TIMEOUT_S: Final = 90.0
 _RETRY_S: Final = 3.0
 #: A client that has moved ends its registration. Samba ends it 5 s after the notice in any case.
 _WITNESS_TIMEOUT_S: Final = 10.0
+#: Time for clients that have moved to log in and open their files. Samba does not report when they have.
+_RECONNECT_S: Final = 2.0
 _NAMES_MAX: Final = 5
 #: GET_CONNECTIONS blocks while the count equals its argument. This impossible count returns at once.
 _UNKNOWN_COUNT: Final = 0xFFFFFFFF
@@ -147,12 +149,15 @@ class Drain:
         self._report(Step.DONE, f"node {self._pnn} is stopped, out of service")
 
     def _take_out(self, node: NodeEntry, clients_limit_s: float, *, force: bool) -> None:
+        served = self._connections(_UNKNOWN_COUNT)
         was_disabled = bool(node.flags & NodeFlag.PERMANENTLY_DISABLED)
         if not was_disabled:
             self._send_control(Control.DISABLE_NODE)
         self._wait_flags(NodeFlag.PERMANENTLY_DISABLED, NodeFlag.PERMANENTLY_DISABLED)
         self._move_addresses(force=force)
         self._wait_clients(clients_limit_s, force=force)
+        if served is not None and served.count:
+            self._let_clients_reconnect()
         self._report(Step.STOPPING, f"node {self._pnn} is being stopped")
         self._replicate_records(force=force)
         self._send_control(Control.STOP_NODE)
@@ -269,6 +274,14 @@ class Drain:
             self._report(Step.CLIENTS, text)
         else:
             self._report(Step.CLIENTS, f"node {self._pnn} has no clients any more")
+
+    def _let_clients_reconnect(self) -> None:
+        """Delay the recoveries. A client that is still reconnecting would wait for the move and for them."""
+        deadline_s = time.monotonic() + _RECONNECT_S
+        while time.monotonic() < deadline_s:
+            # The node answers after a second, unless it has clients that are to be cut off.
+            if (served := self._connections(0)) is None or served.count:
+                return
 
     def _replicate_records(self, *, force: bool) -> None:
         """Start a recovery: it copies records whose newest version only this node has to all other nodes."""
