@@ -37,7 +37,7 @@ class Tier:
     limit_s: int
 
 
-GATE = Tier((), "about 13 minutes", 3000)
+GATE = Tier((), "about 11 minutes", 3000)
 RELEASE = Tier(("--release",), "about 80 minutes", 14400)
 LONG = Tier(("--long",), "about ten hours", 43200)
 
