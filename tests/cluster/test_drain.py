@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 import sys
+import time
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
@@ -64,6 +65,7 @@ class Drained:
         public = [f"{address}/24" for address in ADDRESSES]
         self.cluster = Cluster(lab, "ctdbpy", public_addresses=public, cluster_lock=False, patient=True)
         self.progress: list[Progress] = []
+        self.reported_s: dict[Step, float] = {}
 
     def begin(self) -> None:
         self.cluster.configure()
@@ -114,9 +116,13 @@ class Drained:
         return list(dict.fromkeys(each.step for each in self.progress))
 
     def drain(self, pnn: int, *, asked: str = "n0", **how: float | bool) -> None:
+        def note(progress: Progress) -> None:
+            self.progress.append(progress)
+            self.reported_s[progress.step] = time.monotonic()
+
         self.progress.clear()
         with self.connect(asked) as connection:
-            drain(connection, pnn, on_progress=self.progress.append, **how)  # type: ignore[arg-type]
+            drain(connection, pnn, on_progress=note, **how)  # type: ignore[arg-type]
 
     def resume(self, pnn: int) -> None:
         with self.connect("n0") as connection:
@@ -143,6 +149,9 @@ def test_a_drained_node_is_stopped_without_addresses_and_clients(drained: Draine
     assert f"recovery begins: node {leader[1:]} asks for a recovery" in log, "it waits for no poll"
     assert program.wait(timeout_s=LIMIT_S) == 0
     assert drained.steps() == [Step.CHECKED, Step.ADDRESSES, Step.CLIENTS, Step.STOPPING, Step.DONE]
+    assert drained.reported_s[Step.STOPPING] - drained.reported_s[Step.CLIENTS] >= 2, (
+        "clients reconnect first"
+    )
     assert [len(drained.carried(host)) for host in drained.lab.nodes] == [3, 0, 3]
     wait_until("only stopped", lambda: drained.flags(1) == NodeFlag.STOPPED, timeout_s=LIMIT_S)
     drained.resume(1)
