@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import json
+import re
 import shlex
 from collections.abc import Iterator
 from contextlib import closing
@@ -145,6 +146,43 @@ def test_one_command_shares_a_directory_on_a_new_cluster(nas: Nas) -> None:
     assert docs["is_managed"] and 0 < docs["free_bytes"] <= docs["size_bytes"] and not docs["problem"]
     assert nas.lab.path("n1", f"{SMB_CONF}.before-ctdbpy").read_bytes() == STOCK.read_bytes()
     assert nas.run("n1", "testparm", "-s", "--parameter-name=netbios name").stdout == "N0\n"
+
+
+@pytest.mark.release
+def test_local_groups_get_a_share_and_another_joins_when_it_has_files(nas: Nas, tmp_path: Path) -> None:
+    """The commands of docs/how-to/permissions.md for a cluster without a domain."""
+    allow_logins(nas.lab, tmp_path)
+    members = {"clara": "sales", "dan": "audit", "erik": "design", "boss": "admins"}
+    for number, (user, group) in enumerate(members.items(), 1):
+        nas.ctl(f"node exec all groupadd --gid 300{number} {group}")
+        nas.ctl(f"node exec all useradd --uid 200{number} --groups {group} --no-create-home {user}")
+    nas.ctl("share add sales /cluster/sales --write @sales --read @audit")
+    for user in members:
+        nas.lab.run("n0", ["smbpasswd", "-sa", user], input=f"{PASSWORD}\n" * 2, timeout_s=LIMIT_S)
+
+    def refusals(user: str, commands: str) -> list[str]:
+        done = nas.run("c0", *nas.smbclient("n1", "sales", user), "-c", commands)
+        return re.findall(r"NT_STATUS_(\w+)", done.stdout + done.stderr)
+
+    wait_until(
+        "each node has an address", lambda: set(nas.hosts_of_addresses()) == {"0", "1"}, timeout_s=LIMIT_S
+    )
+    probe = shlex.split("ctdbctl share test sales --user clara --password-file -")
+    assert "OK: " in nas.lab.run("n0", probe, input=PASSWORD, timeout_s=LIMIT_S).stdout
+    assert not refusals("clara", "mkdir old; put /etc/passwd old/offer")
+    assert refusals("dan", "get old/offer /dev/null; put /etc/passwd mine") == ["ACCESS_DENIED"]
+    assert refusals("erik", "ls") == ["ACCESS_DENIED"]
+
+    nas.lab.shell("n0", "net conf setparm sales 'admin users' @admins")
+    nas.ctl("share set sales --allow @admins")
+    assert "grant '@design' access" in nas.ctl("share set sales --write @sales --write @design")
+    assert refusals("erik", "put /etc/passwd old/offer") == ["ACCESS_DENIED"]
+    grant = ["/", "--propagate-inheritance", "--add", "ACL:Unix Group\\design:ALLOWED/OI|CI/CHANGE"]
+    done = nas.run("c0", "smbcacls", *nas.smbclient("n0", "sales", "boss")[1:], *grant)
+    assert (done.returncode, done.stdout + done.stderr) == (0, "")
+    assert not refusals("erik", "put /etc/passwd old/offer; put /etc/passwd old/plan")
+    assert not refusals("clara", "put /etc/passwd old/offer; put /etc/passwd old/plan")
+    assert refusals("dan", "get old/plan /dev/null; put /etc/passwd old/plan") == ["ACCESS_DENIED"]
 
 
 @pytest.mark.long

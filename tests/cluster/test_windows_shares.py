@@ -126,7 +126,9 @@ def test_permissions_are_kept_as_set_and_bind_all_nodes_also_after_a_failover(la
         == "ACCESS_DENIED"
     )
     assert "DENIED" in smbcacls(lab, "hr", "/", USER, r"--add 'ACL:LAB\dan:ALLOWED/0/FULL'")
-    assert not smbcacls(lab, "hr", "/", "Administrator", r"""--add "ACL:LAB\\o'hara:ALLOWED/OI|CI/CHANGE" """)
+    grant = r"""--propagate-inheritance --add "ACL:LAB\\o'hara:ALLOWED/OI|CI/CHANGE" """
+    assert not smbcacls(lab, "hr", "/", "Administrator", grant)
+    assert "o'hara:ALLOWED/I/CHANGE" in smbcacls(lab, "hr", "open/a", "Administrator")
     assert "o'hara:ALLOWED/OI|CI/CHANGE" in smbcacls(lab, "hr", "/", "Administrator", address=ADDRESSES[2])
     assert works(lab, "hr", "Administrator", "mkdir closed; put /etc/passwd closed/a")
     assert not smbcacls(lab, "hr", "closed/a", "Administrator", r"--add 'ACL:LAB\dan:DENIED/0/READ'")
