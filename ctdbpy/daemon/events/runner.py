@@ -57,7 +57,8 @@ class EventRequest:
     """An event to run.
 
     continue_on_error: run the next script even if one fails. queue_if_busy: a monitor event waits for the
-    running event instead of being refused. on_hang: called each second while a script hangs, with a report.
+    running event instead of being refused, and is not cancelled before it has started the new scripts.
+    on_hang: called each second while a script hangs, with a report.
     on_busy: called at intervals while a script runs on a CPU, or waits for one.
     """
 
@@ -104,7 +105,7 @@ class EventRun:
         self.request = request
         self.outcome: EventOutcome | None = None
         self.task: asyncio.Task[None] | None = None
-        #: True while a monitor event runs the `startup` of a new script, which must not be cancelled.
+        #: True while a monitor event must not be cancelled, because it has new scripts to find or to start.
         self.is_starting = False
         self._done = done
 
@@ -256,6 +257,8 @@ class EventRunner:
     def _run_next(self, component: _Component) -> None:
         if component.running is None and component.waiting:
             run = component.running = component.waiting.popleft()
+            if run.request.event == MONITOR and run.request.component == COMPONENT:
+                run.is_starting = run.request.queue_if_busy
             run.task = self._spawn(f"event {run.request.event}", self._execute(component, run))
 
     def _cancel(self, component: _Component, run: EventRun, reason: str) -> None:
@@ -320,7 +323,7 @@ class EventRunner:
     ) -> tuple[Script, ...]:
         """Choose the scripts for an event. A `monitor` event first starts newly enabled ones."""
         event = run.request.event
-        if event == MONITOR and (new := component.starts.refresh(scripts)):
+        if event == MONITOR and ((new := component.starts.refresh(scripts)) or run.is_starting):
             run.is_starting = True
             for script in new:
                 await self._start_script(component, script, run.request.timeout_s)

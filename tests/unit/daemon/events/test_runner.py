@@ -326,6 +326,22 @@ def test_the_next_event_does_not_interrupt_the_start_of_a_service(tmp_path: Path
     at(tmp_path, body)
 
 
+def test_a_requested_monitor_event_starts_new_scripts_although_another_event_follows(tmp_path: Path) -> None:
+    """`script enable` takes the end of its event to mean that the service has started."""
+
+    async def body(place: Place) -> None:
+        await place.run("startup")
+        script(tmp_path, "10.new.script", f"echo $1 >>{tmp_path}/seen")
+        _, requested = place.begin(place.order("monitor", queue_if_busy=True))
+        _, following = place.begin(place.order("recovered"))
+        await requested
+        assert [each.name for each in place.runner.last_run("legacy", "startup").scripts] == ["10.new"]
+        await following
+        assert (tmp_path / "seen").read_text().split() == ["startup", "recovered"]
+
+    at(tmp_path, body)
+
+
 def test_a_broken_link_is_logged_once(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     async def body(place: Place) -> None:
         (place.scripts / "06.nfs.script").symlink_to("/nowhere/06.nfs.script")
