@@ -18,6 +18,7 @@ from ctdbpy.lab.lab import DAEMON_LOG
 from ctdbpy.lab.services import Cluster
 from ctdbpy.lab.stack import images
 from ctdbpy.lab.stack.storage import FILE_SYSTEMS, CephFs
+from ctdbpy.services.nfs.servers.ganesha import WITHOUT_NFSACL
 from tests.cluster import lock_user
 from tests.cluster.guest import Guest, NodeGuest
 
@@ -116,6 +117,8 @@ class GaneshaNas(Nas):
         in_parallel(self.storage.mount, lab.nodes)
         self.cluster.configure()
         newer = "Allow_Set_Io_Flusher_Fail = true; Enable_UDP = false;" if release >= 6 else ""
+        if release >= 9:  # The backports, which may have any later release.
+            newer += f" {WITHOUT_NFSACL};"
         for host, address in ADDRESSES.items():
             etc = lab.path(host, "/etc")
             (etc / "ganesha/ganesha.conf").write_text(_GANESHA_CONF.format(newer=newer, fsal=_FSALS[fs][1]))

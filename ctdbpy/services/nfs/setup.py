@@ -11,7 +11,7 @@ from typing import Final
 
 from ctdbpy.host.files.atomic import replace_file, rewrite_file
 from ctdbpy.services.nfs.servers.base import NfsServer
-from ctdbpy.services.nfs.servers.ganesha import Ganesha
+from ctdbpy.services.nfs.servers.ganesha import WITHOUT_NFSACL, Ganesha
 from ctdbpy.services.nfs.servers.selection import configured_server
 from ctdbpy.services.runtime import commands, service_control
 from ctdbpy.services.runtime.event import ScriptEvent
@@ -56,7 +56,10 @@ def configure_if_new(event: ScriptEvent) -> None:
         if b"\nEPOCH_EXEC=" not in b"\n" + (old := options.read_bytes() if options.exists() else b""):
             replace_file(options, old + b"\n" + _EPOCH, 0o644)
     # This comes last, so that an attempt that has failed is repeated.
-    text = _SETTINGS.format(lock_port=server.lock_port, newer=_SINCE_6 if server.major_version >= 6 else "")
+    newer = _SINCE_6 if server.major_version >= 6 else ""
+    if server.major_version >= 15:
+        newer += f"\n    {WITHOUT_NFSACL};"
+    text = _SETTINGS.format(lock_port=server.lock_port, newer=newer)
     rewrite_file(server.config_file.resolve(), server.config_file.read_bytes() + text.encode())
 
 

@@ -41,6 +41,9 @@ if TYPE_CHECKING:
 
 _DBUS_TIMEOUT_S: Final = 3.0
 _RPC_TIMEOUT_S: Final = 2.0
+#: Release 15.13 ignores Enable_NFSACL, and its GETACL replies are too short. So this hides the program under
+#: a number from RPC's range for local use.
+WITHOUT_NFSACL: Final = "NFSACL_Program = 536871139"
 _BUS_NAME: Final = "org.ganesha.nfsd"
 #: NFS-Ganesha's grace event codes. _RELEASE_IP takes a part of a client's name, or
 #: in new releases an address. _TAKE_IP takes an address.
@@ -215,6 +218,11 @@ class Ganesha(NfsServer):
             found.append(
                 "NFS-Ganesha 6 answers one UDP call, then keeps a CPU busy; 'mount' for NFSv3 "
                 "makes such a call: set 'Enable_UDP = false' in the block NFS_CORE_PARAM on all nodes"
+            )
+        if not configuration.value("NFSACL_Program") and self.major_version >= 15:
+            found.append(
+                "NFS-Ganesha 15.13 sends invalid NFSACL replies, so Linux clients cannot create files by "
+                f"NFSv3: set '{WITHOUT_NFSACL}' in the block NFS_CORE_PARAM on all nodes"
             )
         return found
 

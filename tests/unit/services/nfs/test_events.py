@@ -183,6 +183,16 @@ def test_the_faults_of_the_fsal_gluster_are_named(nfs, release, versions, fault)
     assert fault in said if fault else "GLUSTER" not in said
 
 
+@pytest.mark.parametrize(
+    ("release", "setting", "is_named"),
+    [("15.13", "", True), ("15.13", "NFSACL_Program = 536871139;", False), ("9.14", "", False)],
+)
+def test_the_invalid_acl_replies_of_release_15_are_named(nfs, release, setting, is_named):
+    nfs.program("ganesha.nfsd", f"echo NFS-Ganesha Release = V{release}")
+    nfs.configure(f"NFS_CORE_PARAM {{ Protocols = 3; {setting} }}")
+    assert ("NFSACL" in nfs.event("check").said) == is_named
+
+
 def test_before_a_release_a_grace_period_begins_unless_the_lock_node_has_all_locks(nfs):
     nfs.configure("NFS_CORE_PARAM { Protocols = 3; }")
     well(nfs.event("startrelease"))
