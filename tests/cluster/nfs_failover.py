@@ -29,7 +29,7 @@ PACKAGES = ("nfs-common", "rpcbind", "conntrack", "dbus")
 SCRIPTS = ("60.nfs", "61.nlm-forward")
 
 #: Debian has each release of NFS-Ganesha beside this release of Samba.
-GANESHAS = {4: "4.17", 6: "4.22", 9: "4.25"}
+GANESHAS = {4: "4.17", 6: "4.22", 15: "4.25"}
 _FSALS = {
     "cephfs": ("nfs-ganesha-ceph", "Name = CEPH;"),
     "gluster": ("nfs-ganesha-gluster", 'Name = GLUSTER; Hostname = "localhost"; Volume = "nas";'),
@@ -117,7 +117,7 @@ class GaneshaNas(Nas):
         in_parallel(self.storage.mount, lab.nodes)
         self.cluster.configure()
         newer = "Allow_Set_Io_Flusher_Fail = true; Enable_UDP = false;" if release >= 6 else ""
-        if release >= 9:  # The backports, which may have any later release.
+        if release >= 15:
             newer += f" {WITHOUT_NFSACL};"
         for host, address in ADDRESSES.items():
             etc = lab.path(host, "/etc")

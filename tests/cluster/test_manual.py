@@ -73,6 +73,20 @@ def test_a_reader_gets_a_cluster_with_smb_a_domain_and_nfs(file_system: str) -> 
             manual.follow(lab, step)
 
 
+@pytest.mark.long
+@pytest.mark.timeout(3600)
+def test_a_reader_gets_nfs_with_the_server_of_the_backports() -> None:
+    with new_hosts("CephFS", "4.25") as lab:
+        for step in steps_for("CephFS", (PAGES[0], "how-to/nfs.md")):
+            manual.follow(lab, step)
+        for node in lab.nodes:
+            # Linux clients call the program NFSACL at port 2049, without asking rpcbind.
+            call = "rpcinfo -T tcp -a 127.0.0.1.8.1"
+            node.shell(f"{call} 100003 3")
+            assert "Program unavailable" in node.run(f"{call} 100227 3 2>&1").stdout
+            assert "NFSACL" not in node.run("ctdbctl config check").stdout
+
+
 @pytest.mark.release(large=True)
 @pytest.mark.timeout(1800)
 def test_a_reader_gets_two_nodes_and_an_arbiter_and_one_node_serves_alone() -> None:

@@ -37,8 +37,8 @@ def lose_power(nas, clients, rounds):
 @pytest.mark.parametrize(
     ("release", "fs", "contested", "rounds"),
     [
-        pytest.param(9, "cephfs", BOTH, 1, marks=pytest.mark.release(large=True)),
-        (9, "cephfs", BOTH, ROUNDS),
+        pytest.param(15, "cephfs", BOTH, 1, marks=pytest.mark.release(large=True)),
+        (15, "cephfs", BOTH, ROUNDS),
         (4, "gluster", ["3"], ROUNDS),
     ],
 )

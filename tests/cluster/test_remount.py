@@ -165,7 +165,7 @@ def test_a_fuse_process_that_dies_is_replaced(fs, client):
 @long
 def test_nfs_ganesha_gets_a_new_session_of_its_own():
     sessions = 'ceph tell mds.a session ls | grep -c \'"hostname": "n2"\''
-    with nfs_failover.ganesha_nas(9, "cephfs", {"PauseTolerance": 10}) as nas_:
+    with nfs_failover.ganesha_nas(15, "cephfs", {"PauseTolerance": 10}) as nas_:
         lab = nas_.lab
         before = lab.shell("ceph", sessions), lab.shell("n2", "pgrep -x ganesha.nfsd")
         lab.freeze("n2")
