@@ -13,7 +13,7 @@ import os
 import struct
 import time
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from typing import Final, Self
 
 from ctdbpy.client.connection import Connection, Refused, TimeUp
@@ -23,8 +23,10 @@ from ctdbpy.client.records import Locked, locked
 from ctdbpy.errors import ClientError, ProtocolError
 from ctdbpy.wire.buffers import Reader, read_entries
 from ctdbpy.wire.constants import UNKNOWN_PNN, DbFlag
-from ctdbpy.wire.misc import GLock, GLockRecord, ServerId
+from ctdbpy.wire.controls import Control
+from ctdbpy.wire.misc import GLock, GLockRecord, PidSrvid, ServerId
 from ctdbpy.wire.records import SEQNUM_KEY, RecData, RecordHeader
+from ctdbpy.wire.srvids import SRVID_TOOL_RANGE
 
 LOCK_DATABASE: Final = "g_lock.tdb"
 #: Polling interval for a lock that another process holds.
@@ -34,6 +36,8 @@ _COMMIT_TRIES: Final = 100
 #: Samba's record: number of watchers, watchers, exclusive holder, two epochs, shared holders, data.
 _WATCHER_SIZE: Final = 32
 _EPOCHS_SIZE: Final = 16
+#: A holder's unique id is a srvid with this prefix. Upstream's tool and older releases register none.
+_SRVID_HOLDER: Final = SRVID_TOOL_RANGE | 3 << 48
 
 
 class Transaction:
@@ -132,7 +136,7 @@ class Transaction:
 class ClusterMutex:
     """`with ClusterMutex(…):` excludes the processes of all nodes that use the same name.
 
-    A process loses the lock when it ends, or when its node is out of service.
+    A process loses the lock when its connection ends, or when its node is out of service.
     Raises TimeUp if another process holds the lock for longer than `limit_s`.
     """
 
@@ -150,15 +154,26 @@ class ClusterMutex:
         self._limit_s = limit_s
         self._purpose = purpose or f"take the lock '{name}'"
         self._lock_name = name.encode() + b"\0"
-        pid = os.getpid()
-        self._own_lock = GLock(not is_shared, ServerId(pid, task, connection.pnn, task << 32 | pid))
+        self._srvid = _SRVID_HOLDER | int.from_bytes(os.urandom(6))
+        self._own_lock = GLock(not is_shared, ServerId(os.getpid(), task, connection.pnn, self._srvid))
+        self._held = ExitStack()
 
     def __enter__(self) -> Self:
-        self._lock()
+        with ExitStack() as held:
+            # By its pid alone, a process that has connected again would still seem to hold the lock.
+            self._connection.listen(self._srvid)
+            held.callback(self._deregister)
+            self._lock()
+            held.callback(self._unlock)
+            self._held = held.pop_all()
         return self
 
     def __exit__(self, *_error: object) -> None:
-        self._unlock()
+        self._held.close()
+
+    def _deregister(self) -> None:
+        with suppress(ClientError):  # The daemon forgets the srvids of a connection that has ended.
+            self._connection.control(Control.DEREGISTER_SRVID, srvid=self._srvid)
 
     @contextmanager
     def _record(self) -> Iterator[Locked]:
@@ -210,8 +225,12 @@ class ClusterMutex:
 
     def _is_at_work(self, holder: ServerId) -> bool:
         """On a stopped or banned node it would wait for frozen databases, and keep the lock meanwhile."""
-        is_active = holder.vnn in active(Cluster(self._connection).nodes())
-        return is_active and process_exists(self._connection, holder.vnn, holder.pid)
+        if holder.vnn not in active(Cluster(self._connection).nodes()):
+            return False
+        if holder.unique_id >> 48 != _SRVID_HOLDER >> 48:
+            return process_exists(self._connection, holder.vnn, holder.pid)
+        process = PidSrvid(holder.pid, holder.unique_id)
+        return self._connection.control(Control.CHECK_PID_SRVID, process, destnode=holder.vnn).status == 0
 
 
 def _holders(value: bytes) -> list[GLock]:

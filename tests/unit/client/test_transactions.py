@@ -12,7 +12,7 @@ import pytest
 from ctdbpy.client.connection import Connection, TimeUp
 from ctdbpy.client.databases import Database, attach, open_file, read_all, read_locked
 from ctdbpy.client.records import locked
-from ctdbpy.client.transactions import LOCK_DATABASE, Transaction
+from ctdbpy.client.transactions import LOCK_DATABASE, ClusterMutex, Transaction
 from ctdbpy.errors import ClientError
 from ctdbpy.wire.constants import DbFlag
 from ctdbpy.wire.controls import Control
@@ -96,6 +96,17 @@ def test_a_lock_in_either_form_counts_while_its_holder_lives(
     with transaction:
         transaction.store(b"a", b"1")
     assert fetch(connection, database, b"a") == b"1"
+
+
+def test_a_lock_ends_with_its_connection_although_the_process_has_another(
+    daemon: Daemon, connection: Connection
+) -> None:
+    with daemon.connect() as lost:
+        ClusterMutex(lost, "lock", limit_s=0).__enter__()
+        with pytest.raises(TimeUp):
+            ClusterMutex(connection, "lock", limit_s=0).__enter__()
+    with ClusterMutex(connection, "lock", limit_s=10):
+        pass
 
 
 def _samba_lock(exclusive: ServerId, *shared: ServerId) -> bytes:
