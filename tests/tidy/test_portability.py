@@ -18,6 +18,7 @@ from pathlib import Path
 import pytest
 
 from ctdbpy.lab.namespaces import kernel, wan_emulator
+from tests.leftovers import MARK_VARIABLE
 from tests.tidy import tree
 
 pytestmark = [
@@ -138,7 +139,8 @@ def test_two_daemons_run_on_arm64(tmp_path, tmp_path_factory):
     run(python, "setup.py", "build_ext", "--inplace", cwd=tmp_path, CC="aarch64-linux-gnu-gcc", **flags)
     run(python, "-c", "import ctdbpy.cache.shell.native", cwd=tmp_path)
     short = tmp_path_factory.mktemp("a")  # The path of a daemon's socket has at most 107 bytes.
-    run(python, "-m", "pytest", "--release", f"--basetemp={short}", *_ARM64_TESTS, cwd=tmp_path)
+    mark = {MARK_VARIABLE: str(tmp_path)}  # At its end pytest ends all processes with its mark.
+    run(python, "-m", "pytest", "--release", f"--basetemp={short}", *_ARM64_TESTS, cwd=tmp_path, **mark)
 
 
 def test_a_build_without_the_headers_of_the_cache_says_so(tmp_path):
