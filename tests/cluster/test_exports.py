@@ -55,7 +55,10 @@ def test_exports_change_on_all_nodes_and_one_that_was_off_catches_up() -> None:
             print(url, done.stderr)
             return done.returncode == 0
 
-        nas.ctl("export add /cluster/a 10.78.0.0/24 fd00::/64 fd01::1 '*.lab.test' localhost --owner 4000")
+        said = nas.ctl(
+            "export add /cluster/a 10.78.0.0/24 fd00::/64 fd01::1 '*.lab.test' localhost --owner 4000"
+        )
+        assert "61.nlm-forward, which was not enabled: on node 0, the NFS server is not a newly" in said
         assert all(can_write(host, "/cluster/a", version) for host in lab.nodes for version in (3, 4))
         assert not can_write("n1", "/cluster/a", uid=0)
         assert "by hand" in nas.refusal("export remove /cluster/old --yes")
@@ -104,6 +107,37 @@ def test_exports_change_on_all_nodes_and_one_that_was_off_catches_up() -> None:
         nas.cluster.start("n1")
         nas.cluster.wait_healthy()
         assert can_write("n1", "/cluster/old") and "hand" in nas.ctl("export list")
+
+
+@pytest.mark.release
+@pytest.mark.timeout(600)
+def test_the_first_export_of_new_servers_gives_them_one_lock_manager() -> None:
+    with Lab(nodes=2, clients=1) as lab:
+        nas = Nas(lab, "60.nfs", "61.nlm-forward", CTDB_NFS_SERVER="ganesha")
+        prepare_ganesha(lab)
+        for host in lab.nodes:
+            lab.path(host, "/etc/ganesha/ganesha.conf").write_text("# As its package has installed it.\n")
+        lab.path("n0", "/etc/nas.yaml").write_text("exports: [{path: /cluster/a, clients: ['*']}]")
+
+        lab.shell("n1", "mount --bind /dev/null /usr/sbin/conntrack")
+        assert "61.nlm-forward" not in nas.ctl("apply /etc/nas.yaml --dry-run")
+        lab.shell("n1", "umount /usr/sbin/conntrack")
+
+        assert "61.nlm-forward is enabled" in nas.ctl("apply /etc/nas.yaml")
+        assert "nothing to change" in nas.ctl("apply /etc/nas.yaml --prune")
+        nas.cluster.wait_healthy()
+        for host in lab.nodes:
+            lab.wait_for(host, "nft list chain inet ctdb_nlm forward")
+
+        # The manual's way to enable it for servers that run.
+        for host in lab.nodes:
+            nas.ctl("script disable 61.nlm-forward", host)
+            lab.shell(host, "ctdb ipreallocate; nft delete table inet ctdb_nlm")
+        for host in lab.nodes:
+            nas.ctl("script enable 61.nlm-forward", host)
+        for host in lab.nodes:
+            lab.wait_for(host, "nft list chain inet ctdb_nlm forward")
+        nas.cluster.wait_healthy()
 
 
 @pytest.mark.long

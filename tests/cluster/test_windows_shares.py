@@ -285,7 +285,8 @@ def nfs_client(host, machine):
 
 def test_an_export_by_one_command_keeps_a_lock_against_smb_and_through_a_power_loss(lab):
     ctl(lab, "share add both /clusterfs/both")
-    assert "byte-range locks hold" in ctl(lab, "export add /clusterfs/both 192.0.2.0/24 --no-root-squash")
+    said = ctl(lab, "export add /clusterfs/both 192.0.2.0/24 --no-root-squash")
+    assert "byte-range locks hold" in said and "61.nlm-forward is enabled" in said
     assert works(lab, "both", USER, "put /etc/passwd file")
     here, there = ADDRESSES[:2]
     with nfs_client(lab.client, "holder") as holder, nfs_client(lab.ceph, "thief") as thief:

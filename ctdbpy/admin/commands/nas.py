@@ -187,10 +187,7 @@ def _differences(
     needed = {each.script for each in file.values.values()} | (
         {entries.SAMBA, entries.WINBIND} if is_member else set()
     )
-    if any(
-        isinstance(each := document.value(key), Export) and (each.fsal or {}).get("Name") == "GLUSTER"
-        for key in file.values
-    ):
+    if entries.NFS in needed:
         needed.add(entries.LOCK_FORWARDING)
     for key in document.entries.keys() - file.values.keys():
         match present := document.value(key):

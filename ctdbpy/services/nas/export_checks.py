@@ -3,12 +3,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from pathlib import PurePosixPath
 from typing import Final
 
 from ctdbpy.config.schema.storage import CEPHFS, GLUSTERFS
 from ctdbpy.services.nas.entries import NFS, Export
+from ctdbpy.services.nfs.locking import nlm_forwarding
 from ctdbpy.services.nfs.managed_exports import NfsState
 from ctdbpy.services.storage import locations, shared_directory
 
@@ -46,6 +47,18 @@ def choose_fsal(path: str, states: Collection[NfsState]) -> dict[str, str] | Non
     # The volume's servers know each other, so each node can ask its own, and needs no other to be up.
     server = "localhost" if all(each["has_glusterd"] for each in states) else place.server
     return {"Name": name, "Path": place.path, "Hostname": server, "Volume": place.name}
+
+
+def why_not_forward(states: Mapping[int, NfsState | None], addresses: Mapping[int, str]) -> str:
+    """Why the first export cannot enable 61.nlm-forward on these nodes, or "". addresses: of all nodes."""
+    for pnn, state in sorted(states.items()):
+        if (
+            reason := state.get("why_not_forward", "an older release runs")
+            if state
+            else f"{NFS} is not to run"
+        ):
+            return f"on node {pnn}, {reason}"
+    return nlm_forwarding.why_not_between(addresses)
 
 
 def fuse_warning(path: str) -> str:

@@ -45,6 +45,7 @@ from ctdbpy.services.smb import accounts, open_ids, setup
 from ctdbpy.services.smb.smb_conf import FILEID, MODULES, SambaConfiguration, split_list
 from ctdbpy.services.storage import shared_directory
 from ctdbpy.services.storage.shared_directory import DirectoryView
+from ctdbpy.wire.constants import NodeFlag
 
 _ALLOCATE_TIMEOUT_S: Final = 30
 
@@ -111,6 +112,7 @@ class _Validation:
         self._document = store.read(event)
         nodes = Cluster(connection).nodes()
         self._nodes, self._absent = active(nodes), absent(nodes)
+        self._addresses = {each.pnn: each.address.host for each in nodes if not each.flags & NodeFlag.DELETED}
         self._checks: dict[int, NodeCheck] = {}
 
     def run(self, scripts: list[str], is_strict: bool, is_dry_run: bool) -> None:
@@ -339,11 +341,11 @@ class _Validation:
                 elif fsal and fsal["Name"] == "GLUSTER":
                     self._note("clients mount it by NFSv3, because NFSv4 locks are unsafe on GlusterFS")
                     # That FSAL grants locks that GlusterFS denies, so one node has to grant all of them.
-                    if not self._document.is_on(Service(LOCK_FORWARDING)):
-                        self._changes[entries.key_of(Service(LOCK_FORWARDING))] = Service(LOCK_FORWARDING)
-                        self._note(f"{LOCK_FORWARDING} is enabled")
+                    self._forward_locks()
                 if fsal and not all(each["mounts_by_pseudo"] for each in states.values()):
                     self._note(f"NFSv3 clients mount it as {fsal['Path']!r}; see 'mount_path_pseudo'")
+        if new and not any(each["is_enabled"] for each in states.values()):
+            self._forward_locks_if_possible()
         self._result["used_ids"] = [
             e["export_id"] or 0 for state in states.values() for e in state["by_hand"]
         ]
@@ -351,6 +353,28 @@ class _Validation:
             self._result["notes"].append(
                 "the server's settings need changes for failover: see 'ctdbctl config check'"
             )
+
+    def _forward_locks_if_possible(self) -> None:
+        """Without a lock node, a request that waits in the file system for a lost node gets its locks."""
+        states = {pnn: each["nfs"] for pnn, each in self._checks.items()}
+        if self._is_forwarding() or all(each and each.get("is_forwarding") for each in states.values()):
+            return
+        if reason := export_checks.why_not_forward(states, self._addresses):
+            self._note(
+                f"WARNING: NFSv3 clients can lose locks in a failover without {LOCK_FORWARDING}, "
+                f"which was not enabled: {reason}"
+            )
+        else:
+            self._forward_locks()
+
+    def _is_forwarding(self) -> bool:
+        service = Service(LOCK_FORWARDING)
+        return self._changes.get(entries.key_of(service), self._document.find(service)) == service
+
+    def _forward_locks(self) -> None:
+        if not self._is_forwarding():
+            self._changes[entries.key_of(Service(LOCK_FORWARDING))] = Service(LOCK_FORWARDING)
+            self._note(f"{LOCK_FORWARDING} is enabled")
 
     def _describe_locks(self, views: Collection[tuple[str, str]]) -> None:
         """Say what holds between SMB and NFS, for the first new entry that both will serve."""

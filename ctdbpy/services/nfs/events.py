@@ -16,7 +16,7 @@ from ctdbpy.services.nfs.servers import ganesha_restart
 from ctdbpy.services.nfs.servers.base import NfsServer, ServerProfile
 from ctdbpy.services.nfs.servers.ganesha import Ganesha
 from ctdbpy.services.nfs.servers.selection import configured_server, custom_callout
-from ctdbpy.services.runtime import supervisor
+from ctdbpy.services.runtime import addresses, supervisor
 from ctdbpy.services.runtime.checks import tolerate_check_errors
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.storage import shares
@@ -91,6 +91,8 @@ def _configuration_warnings(event: ScriptEvent, server: NfsServer) -> Iterator[s
         )
     if not all(_can_check(server, check) for check in rpc_checks.load_checks(event)):
         yield "rquotad is not checked: rpc.rquotad is not installed, or NFS-Ganesha answers for quotas itself"
+    if is_forwarding(event) and any(":" in each for each in addresses.public(event)):
+        yield "61.nlm-forward cannot forward IPv6: NFSv3 clients that need locks have to mount by IPv4"
     yield from server.configuration_warnings()
 
 

@@ -16,7 +16,8 @@ from ctdbpy.conditions import codes
 from ctdbpy.errors import CheckError, ClientError, CtdbpyError, ServiceError, StoreError
 from ctdbpy.services.nfs import export_table, setup
 from ctdbpy.services.nfs.export_table import KEY, Export
-from ctdbpy.services.nfs.local_state import state_dir
+from ctdbpy.services.nfs.local_state import is_forwarding, state_dir
+from ctdbpy.services.nfs.locking import nlm_forwarding
 from ctdbpy.services.nfs.servers.base import ConfiguredExport, NfsServer
 from ctdbpy.services.nfs.servers.ganesha import Ganesha
 from ctdbpy.services.nfs.servers.selection import configured_server
@@ -32,6 +33,7 @@ class NfsState(TypedDict):
     """A node's NFS server and its exports. refused: the last result of `apply`.
 
     fsals: those that NFS-Ganesha has. mounts_by_pseudo: its NFSv3 clients mount the same paths as NFSv4's.
+    why_not_forward: why 61.nlm-forward must not be enabled without being asked for, or "".
     """
 
     is_ganesha: bool
@@ -42,6 +44,8 @@ class NfsState(TypedDict):
     has_glusterd: bool
     fsals: list[str]
     mounts_by_pseudo: bool
+    is_forwarding: bool
+    why_not_forward: str
     refused: dict[str, str]
     managed: list[Export]
     by_hand: list[ConfiguredExport]
@@ -66,6 +70,11 @@ def inspect(event: ScriptEvent, *, cached: bool = False) -> NfsState:
         has_glusterd=any(Path("/var/lib/glusterd/vols").glob("*")),
         fsals=ganesha.fsals if ganesha else [],
         mounts_by_pseudo=is_new or bool(ganesha and ganesha.configuration().is_on("mount_path_pseudo")),
+        is_forwarding=is_forwarding(event),
+        # Another server may have clients with locks, or listen at ports that are not forwarded.
+        why_not_forward=nlm_forwarding.why_not_on_host(addresses.public(event))
+        if is_new
+        else "the NFS server is not a newly installed NFS-Ganesha",
         refused=state.read_dict(state_dir(event) / "exports.refused"),
         managed=managed,
         by_hand=server.exports_by_hand() if is_installed else [],

@@ -13,7 +13,9 @@ All rules are in one nftables table. It is replaced atomically, so there is no m
 from __future__ import annotations
 
 import json
-from collections.abc import Sequence
+import os
+import shutil
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from ipaddress import ip_address
 from itertools import product
@@ -73,10 +75,31 @@ class LockRouting:
 
 def apply(routing: LockRouting) -> None:
     """Load the rules and routes, then flush the old conntrack entries. Raises ServiceError."""
-    _check(routing)
+    if reason := why_not_between(routing.nodes):
+        raise ServiceError(f"cannot forward lock traffic: {reason}")
     ensure_routes(routing)
     replace_rules(routing)
     flush_conntrack(routing.ports)
+
+
+def why_not_on_host(public: Sequence[str]) -> str:
+    """Why this host cannot forward the lock traffic of all these public addresses, or ""."""
+    for program, package in (("nft", "nftables"), ("conntrack", "conntrack")):
+        if not shutil.which(program):
+            return f"{package} is not installed"
+    if not os.access(_SYSCTL / "ip_forward", os.W_OK):
+        return f"'{_SYSCTL}' is read-only"
+    return next(
+        (f"public address '{each}' is not an IPv4 address" for each in public if not _is_ipv4(each)), ""
+    )
+
+
+def why_not_between(nodes: Mapping[int, str]) -> str:
+    """Why lock traffic cannot be forwarded between the nodes with these own addresses, or ""."""
+    if max(nodes, default=0) >= NODES_MAX:
+        return f"there are more than {NODES_MAX} nodes"
+    not_ipv4 = [address for address in nodes.values() if not _is_ipv4(address)]
+    return f"node address '{not_ipv4[0]}' is not an IPv4 address" if not_ipv4 else ""
 
 
 def ensure_routes(routing: LockRouting) -> bool:
@@ -220,16 +243,6 @@ def _forwarder_rules(routing: LockRouting, lock_address: str) -> list[Command]:
             ),
         ]
     return table
-
-
-def _check(routing: LockRouting) -> None:
-    if max(routing.nodes, default=0) >= NODES_MAX:
-        raise ServiceError(f"cannot forward lock traffic: there are more than {NODES_MAX} nodes")
-    not_ipv4 = [address for address in routing.nodes.values() if not _is_ipv4(address)]
-    if not_ipv4:
-        raise ServiceError(
-            f"cannot forward lock traffic: node address '{not_ipv4[0]}' is not an IPv4 address"
-        )
 
 
 def _prepare_kernel() -> None:

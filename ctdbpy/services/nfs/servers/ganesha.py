@@ -17,6 +17,7 @@ from ctdbpy.net.rpc import oncrpc
 from ctdbpy.net.rpc.oncrpc import RpcService
 from ctdbpy.programs import ProgramResult
 from ctdbpy.services.nfs.export_table import Export, format_for_ganesha
+from ctdbpy.services.nfs.local_state import is_forwarding
 from ctdbpy.services.nfs.servers import base
 from ctdbpy.services.nfs.servers.base import (
     LOCALHOST,
@@ -212,6 +213,12 @@ class Ganesha(NfsServer):
             found.append(
                 "the FSAL GLUSTER of this NFS-Ganesha grants locks that GlusterFS denies: "
                 "it needs 61.nlm-forward, and SMB clients must not lock the same files"
+            )
+        has_nlm = configuration.value("Enable_NLM").lower() not in _OFF
+        if has_nlm and configuration.uses_fsal("CEPH", 3) and not is_forwarding(self.event):
+            found.append(
+                "when a node is lost, a client of another node can get its clients' NFSv3 locks: "
+                "enable 61.nlm-forward on all nodes"
             )
         # Source: nfs-ganesha/ntirpc issue 326. Debian 13 has a library with this fault.
         if configuration.value("Enable_UDP").lower() not in _OFF and self.major_version == 6:

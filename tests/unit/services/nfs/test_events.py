@@ -193,6 +193,29 @@ def test_the_invalid_acl_replies_of_release_15_are_named(nfs, release, setting, 
     assert ("NFSACL" in nfs.event("check").said) == is_named
 
 
+@pytest.mark.parametrize(
+    ("is_forwarding", "setting", "is_named"),
+    [
+        (False, "", True),
+        (True, "", False),
+        (False, "Enable_NLM = false;", False),
+        (False, "Protocols = 4;", False),
+    ],
+)
+def test_nfsv3_locks_on_cephfs_need_a_lock_node(nfs, is_forwarding, setting, is_named):
+    nfs.configure(f"NFS_CORE_PARAM {{ {setting} }}", "EXPORT { Access_Type = RW; FSAL { Name = CEPH; } }")
+    if not is_forwarding:
+        nfs.forward.unlink()
+    assert ("enable 61.nlm-forward" in nfs.event("check").said) == is_named
+
+
+def test_lock_traffic_that_cannot_be_forwarded_is_named(nfs):
+    (nfs.base / "public_addresses").write_text("2001:db8::1/64 eth9\n")
+    assert "cannot forward IPv6" in nfs.event("check").said
+    nfs.forward.unlink()
+    well(nfs.event("check"))
+
+
 def test_before_a_release_a_grace_period_begins_unless_the_lock_node_has_all_locks(nfs):
     nfs.configure("NFS_CORE_PARAM { Protocols = 3; }")
     well(nfs.event("startrelease"))

@@ -1,0 +1,39 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""When the first export may enable 61.nlm-forward."""
+
+from __future__ import annotations
+
+import pytest
+
+from ctdbpy.services.nas.export_checks import why_not_forward
+from ctdbpy.services.nfs.locking import nlm_forwarding
+
+ABLE = {"why_not_forward": ""}
+
+
+@pytest.mark.parametrize(
+    ("state", "addresses", "reason"),
+    [
+        (ABLE, {1: "10.0.0.2"}, ""),
+        (ABLE, {1: "fd00::2"}, "node address 'fd00::2' is not an IPv4 address"),
+        (ABLE, {63: "10.0.0.64"}, "there are more than 63 nodes"),
+        (None, {}, "on node 1, 60.nfs is not to run"),
+        ({"is_ganesha": True}, {}, "on node 1, an older release runs"),
+    ],
+)
+def test_one_node_that_cannot_forward_is_a_reason(state, addresses, reason):
+    assert why_not_forward({0: ABLE, 1: state}, {0: "10.0.0.1", **addresses}) == reason
+
+
+def test_a_host_needs_writable_settings_and_public_addresses_of_ipv4(tmp_path, monkeypatch):
+    monkeypatch.setenv("PATH", str(tmp_path))
+    monkeypatch.setattr(nlm_forwarding, "_SYSCTL", tmp_path)
+    for name, reason in (
+        ("nft", "nftables is not"),
+        ("conntrack", "conntrack is not"),
+        ("ip_forward", "read-only"),
+    ):
+        assert reason in nlm_forwarding.why_not_on_host([])
+        (tmp_path / name).touch(0o755)
+    assert nlm_forwarding.why_not_on_host(["192.0.2.1"]) == ""
+    assert "'2001:db8::1' is not" in nlm_forwarding.why_not_on_host(["192.0.2.1", "2001:db8::1"])
