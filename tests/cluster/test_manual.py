@@ -50,8 +50,6 @@ def new_hosts(file_system: str, samba: str = "4.22") -> Iterator[booted.BootedLa
             host.shell("rm -rf /var/lib/apt/lists/*; sed -i /Default-Release/d /etc/apt/apt.conf.d/lab")
         lab.on_nodes("echo nameserver 127.0.0.1 >/etc/resolv.conf; sed -i 's/ winbind//' /etc/nsswitch.conf")
         lab.on_nodes("mkdir /bricks; mount -t tmpfs tmpfs /bricks")
-        # systemd-nspawn makes the settings of a host's own network read-only; 61.nlm-forward changes them.
-        lab.on_nodes("mount --bind /proc/sys/net /proc/sys/net; mount -o remount,bind,rw /proc/sys/net")
         lab.controller.shell(
             f"""
             samba-tool user add dan {PASSWORD}; samba-tool user add erik {PASSWORD}

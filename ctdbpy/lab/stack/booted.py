@@ -313,6 +313,8 @@ class BootedLab:
                 mkdir -p "$group"
                 echo 0 >"$group/cgroup.procs"
             done
+            # A host may change the settings of its own network.
+            export SYSTEMD_NSPAWN_API_VFS_WRITABLE=network
             exec {shlex.join(argv)}
             """
         console = self._directory / host.name / "console"
