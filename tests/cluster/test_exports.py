@@ -122,6 +122,10 @@ def test_the_first_export_of_new_servers_gives_them_one_lock_manager() -> None:
         lab.shell("n1", "mount --bind /dev/null /usr/sbin/conntrack")
         assert "61.nlm-forward" not in nas.ctl("apply /etc/nas.yaml --dry-run")
         lab.shell("n1", "umount /usr/sbin/conntrack")
+        routed = "{0} via {0}".format(lab.address("n1", "private"))
+        lab.shell("n0", f"ip route add {routed}")
+        assert "61.nlm-forward" not in nas.ctl("apply /etc/nas.yaml --dry-run")
+        lab.shell("n0", f"ip route del {routed}")
 
         assert "61.nlm-forward is enabled" in nas.ctl("apply /etc/nas.yaml")
         assert "nothing to change" in nas.ctl("apply /etc/nas.yaml --prune")

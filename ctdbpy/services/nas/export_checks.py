@@ -52,13 +52,11 @@ def choose_fsal(path: str, states: Collection[NfsState]) -> dict[str, str] | Non
 def why_not_forward(states: Mapping[int, NfsState | None], addresses: Mapping[int, str]) -> str:
     """Why the first export cannot enable 61.nlm-forward on these nodes, or "". addresses: of all nodes."""
     for pnn, state in sorted(states.items()):
-        if (
-            reason := state.get("why_not_forward", "an older release runs")
-            if state
-            else f"{NFS} is not to run"
-        ):
+        if state is None:
+            return f"node {pnn} does not serve NFS"
+        if reason := state.get("why_not_forward", "an older release runs"):
             return f"on node {pnn}, {reason}"
-    return nlm_forwarding.why_not_between(addresses)
+    return nlm_forwarding.why_not_between(addresses) or nlm_forwarding.why_not_on_link(addresses)
 
 
 def fuse_warning(path: str) -> str:

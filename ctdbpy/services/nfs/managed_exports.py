@@ -27,6 +27,8 @@ from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.storage import share_database
 
 SCRIPT: Final = "60.nfs"
+#: Such a server may have clients with locks, or listen at ports that are not forwarded.
+_NOT_NEW: Final = "the NFS server is not a newly installed NFS-Ganesha"
 
 
 class NfsState(TypedDict):
@@ -71,10 +73,7 @@ def inspect(event: ScriptEvent, *, cached: bool = False) -> NfsState:
         fsals=ganesha.fsals if ganesha else [],
         mounts_by_pseudo=is_new or bool(ganesha and ganesha.configuration().is_on("mount_path_pseudo")),
         is_forwarding=is_forwarding(event),
-        # Another server may have clients with locks, or listen at ports that are not forwarded.
-        why_not_forward=nlm_forwarding.why_not_on_host(addresses.public(event))
-        if is_new
-        else "the NFS server is not a newly installed NFS-Ganesha",
+        why_not_forward=nlm_forwarding.why_not_on_host(addresses.public(event)) if is_new else _NOT_NEW,
         refused=state.read_dict(state_dir(event) / "exports.refused"),
         managed=managed,
         by_hand=server.exports_by_hand() if is_installed else [],

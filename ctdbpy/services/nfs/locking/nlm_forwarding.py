@@ -16,6 +16,7 @@ import json
 import os
 import shutil
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from ipaddress import ip_address
 from itertools import product
@@ -89,9 +90,8 @@ def why_not_on_host(public: Sequence[str]) -> str:
             return f"{package} is not installed"
     if not os.access(_SYSCTL / "ip_forward", os.W_OK):
         return f"'{_SYSCTL}' is read-only"
-    return next(
-        (f"public address '{each}' is not an IPv4 address" for each in public if not _is_ipv4(each)), ""
-    )
+    not_ipv4 = [address for address in public if not _is_ipv4(address)]
+    return f"public address '{not_ipv4[0]}' is not an IPv4 address" if not_ipv4 else ""
 
 
 def why_not_between(nodes: Mapping[int, str]) -> str:
@@ -100,6 +100,15 @@ def why_not_between(nodes: Mapping[int, str]) -> str:
         return f"there are more than {NODES_MAX} nodes"
     not_ipv4 = [address for address in nodes.values() if not _is_ipv4(address)]
     return f"node address '{not_ipv4[0]}' is not an IPv4 address" if not_ipv4 else ""
+
+
+def why_not_on_link(nodes: Mapping[int, str]) -> str:
+    """Why these nodes cannot be this host's gateways, as forwarders are for the lock node, or ""."""
+    for pnn, address in nodes.items():
+        with suppress(ServiceError):  # A node without any route is not in service.
+            if "gateway" in _query_ip("route", "get", address)[0]:
+                return f"node {pnn} is behind a router"
+    return ""
 
 
 def ensure_routes(routing: LockRouting) -> bool:

@@ -14,15 +14,15 @@ ABLE = {"why_not_forward": ""}
 @pytest.mark.parametrize(
     ("state", "addresses", "reason"),
     [
-        (ABLE, {1: "10.0.0.2"}, ""),
+        (ABLE, {1: "127.0.0.2"}, ""),
         (ABLE, {1: "fd00::2"}, "node address 'fd00::2' is not an IPv4 address"),
-        (ABLE, {63: "10.0.0.64"}, "there are more than 63 nodes"),
-        (None, {}, "on node 1, 60.nfs is not to run"),
+        (ABLE, {63: "127.0.0.64"}, "there are more than 63 nodes"),
+        (None, {}, "node 1 does not serve NFS"),
         ({"is_ganesha": True}, {}, "on node 1, an older release runs"),
     ],
 )
 def test_one_node_that_cannot_forward_is_a_reason(state, addresses, reason):
-    assert why_not_forward({0: ABLE, 1: state}, {0: "10.0.0.1", **addresses}) == reason
+    assert why_not_forward({0: ABLE, 1: state}, {0: "127.0.0.1", **addresses}) == reason
 
 
 def test_a_host_needs_writable_settings_and_public_addresses_of_ipv4(tmp_path, monkeypatch):
