@@ -127,16 +127,29 @@ def test_the_first_export_of_new_servers_gives_them_one_lock_manager() -> None:
         assert "61.nlm-forward" not in nas.ctl("apply /etc/nas.yaml --dry-run")
         lab.shell("n0", f"ip route del {routed}")
 
+        nas.cluster.stop("n1")
+        nas.cluster.wait_healthy(["n0"])
         assert "61.nlm-forward is enabled" in nas.ctl("apply /etc/nas.yaml")
-        assert "nothing to change" in nas.ctl("apply /etc/nas.yaml --prune")
+        lab.shell("n1", "mount --bind /dev/null /usr/sbin/conntrack")
+        nas.cluster.start("n1")
+        lab.wait_for("n0", "ctdbctl why | grep 'install conntrack'")
+        lab.shell("n0", "ctdb nodestatus 1 | grep UNHEALTHY")
+        lab.shell("n1", "umount /usr/sbin/conntrack")
         nas.cluster.wait_healthy()
+        assert "nothing to change" in nas.ctl("apply /etc/nas.yaml --prune")
+
+        lab.path("n0", "/etc/none.yaml").write_text("exports: []")
+        assert "disable the service 61.nlm-forward" in nas.ctl("apply /etc/none.yaml --prune")
+        assert "61.nlm-forward is enabled" in nas.ctl("apply /etc/nas.yaml")
         for host in lab.nodes:
             lab.wait_for(host, "nft list chain inet ctdb_nlm forward")
 
-        # The manual's way to enable it for servers that run.
+        # A server that starts without it gets lock traffic. The script can then be enabled by hand.
         for host in lab.nodes:
             nas.ctl("script disable 61.nlm-forward", host)
-            lab.shell(host, "ctdb ipreallocate; nft delete table inet ctdb_nlm")
+            nas.cluster.stop(host)
+            nas.cluster.start(host)
+            lab.wait_for(host, "nft list tables >/tmp/tables && ! grep ctdb_nlm /tmp/tables")
         for host in lab.nodes:
             nas.ctl("script enable 61.nlm-forward", host)
         for host in lab.nodes:

@@ -15,8 +15,7 @@ from ctdbpy.lab import Lab
 from ctdbpy.lab.services import USER, Cluster
 from ctdbpy.lab.stack import booted
 from ctdbpy.lab.stack.booted import ADDRESSES, BootedLab
-from tests.cluster.nfs_stage import for_this_release
-from tests.cluster.test_cluster_upgrade import GANESHA, check_blocks, start_writers, wait_for_writes
+from tests.cluster.test_cluster_upgrade import check_blocks, start_writers, wait_for_writes
 from tests.cluster.test_domain import JOIN, ctdbctl, init_cluster, refusal, write_with_kerberos
 from tests.cluster.test_iscsi_service import INITIATOR
 
@@ -85,7 +84,8 @@ def check_serves_everything(lab, node):
     ctdbctl(lab, f"ip move {ADDRESSES[0]} {node.name}")
     node.shell(f"ip address | grep -F {ADDRESSES[0]}/; ! systemctl is-enabled smbd winbind tgt nfs-ganesha")
     write_with_kerberos(lab, ADDRESSES[0])
-    lab.client.shell(f"nfs-cp /etc/hostname nfs://{ADDRESSES[0]}/clusterfs/data/{node.name}")
+    # The move has begun a grace period. `nfs-cp` overwrites no file, so each try takes a new name.
+    lab.client.wait_for(f"nfs-cp /etc/hostname nfs://{ADDRESSES[0]}/clusterfs/data/$(date +%s%N)")
     use_disk(lab, "read 0 8 first", f"write 8 8 {node.name}")
     assert node.shell("ctdbctl dump") == ctdbctl(lab, "dump")
 
@@ -93,22 +93,26 @@ def check_serves_everything(lab, node):
 @pytest.mark.long
 @pytest.mark.timeout(3600)
 def test_in_a_domain_one_command_adds_a_node_and_one_replaces_a_node_while_clients_write(tmp_path):
-    image = booted.image("4.17", packages=["tgt", "nfs-ganesha", "nfs-ganesha-vfs", "libnfs-utils"])
+    nfs = ["nfs-ganesha", "nfs-ganesha-vfs", "libnfs-utils", "nftables", "conntrack"]
+    image = booted.image("4.17", packages=["tgt", *nfs])
     with BootedLab(image, nodes=3, domain=True) as lab, ExitStack() as stack:
         n0, n1, n2 = lab.nodes
         init_cluster(lab, 2)
-        for node in (n0, n1):
-            node.path("/etc/ganesha/ganesha.conf").write_text(for_this_release(GANESHA))
         ctdbctl(lab, "config set CTDB_NFS_SERVER ganesha --script 60.nfs --yes")
         ctdbctl(lab, JOIN)
-        n0.shell("ctdbctl apply -", stdin=NAS, timeout_s=600)
+        assert "61.nlm-forward is enabled" in n0.shell("ctdbctl apply -", stdin=NAS, timeout_s=600)
         use_disk(lab, "write 0 8 first")
         blocks = start_writers(lab, stack, tmp_path, f"LAB\\{USER}")
         wait_for_writes(blocks)
 
-        n2.shell("mv /usr/sbin/tgtd /root")
-        assert "install tgt there" in refusal(lab, f"node add {n2.private} --yes")
-        n2.shell("mv /root/tgtd /usr/sbin; test ! -e /etc/ctdbpy/cluster.yaml")
+        n0.shell(f"ip route add {n2.private} via {n2.private}")
+        assert "is behind a router" in refusal(lab, f"node add {n2.private} --yes")
+        n0.shell(f"ip route del {n2.private}")
+        for program, package in (("tgtd", "tgt"), ("conntrack", "conntrack")):
+            n2.shell(f"mv /usr/sbin/{program} /root")
+            assert f"install {package} there" in refusal(lab, f"node add {n2.private} --yes")
+            n2.shell(f"mv /root/{program} /usr/sbin")
+        n2.shell("test ! -e /etc/ctdbpy/cluster.yaml")
         print(ctdbctl(lab, f"node add {n2.private} --dry-run"))
         assert "node 2 'n2' is in service" in ctdbctl(lab, f"node add {n2.private} --yes").replace(
             " (n2)", ""

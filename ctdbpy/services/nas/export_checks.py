@@ -56,7 +56,7 @@ def why_not_forward(states: Mapping[int, NfsState | None], addresses: Mapping[in
             return f"node {pnn} does not serve NFS"
         if reason := state.get("why_not_forward", "an older release runs"):
             return f"on node {pnn}, {reason}"
-    return nlm_forwarding.why_not_between(addresses) or nlm_forwarding.why_not_on_link(addresses)
+    return nlm_forwarding.why_not_between(addresses) or nlm_forwarding.why_not_on_link(addresses.values())
 
 
 def fuse_warning(path: str) -> str:

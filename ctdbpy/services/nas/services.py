@@ -12,9 +12,10 @@ from ctdbpy.errors import ServiceError
 from ctdbpy.services.domain import membership
 from ctdbpy.services.domain import node as domain
 from ctdbpy.services.nas import entries
-from ctdbpy.services.nas.entries import ISCSI, NFS, SAMBA, WINBIND, SambaSetup, Service
+from ctdbpy.services.nas.entries import ISCSI, LOCK_FORWARDING, NFS, SAMBA, WINBIND, SambaSetup, Service
 from ctdbpy.services.nas.run import Run
 from ctdbpy.services.nfs import setup as nfs_setup
+from ctdbpy.services.nfs.locking import nlm_forwarding
 from ctdbpy.services.runtime import configured, event_scripts, script_setup
 from ctdbpy.services.runtime.actions import script_options
 from ctdbpy.services.runtime.event import ScriptEvent
@@ -77,6 +78,8 @@ def require_server(event: ScriptEvent, script: str) -> bool:
 
 def missing_package(script: str) -> str:
     """What has to be installed on this host for a script, or ""."""
+    if script == LOCK_FORWARDING:
+        return nlm_forwarding.missing_package()
     package, programs = _SERVERS.get(script, ("", ()))
     return "" if any(map(shutil.which, programs)) else package
 

@@ -67,7 +67,10 @@ def run(event: ScriptEvent) -> None:
 def _start(event: ScriptEvent, server: NfsServer) -> None:
     # Imported here, because it would delay the events of a failover.
     from ctdbpy.services.nfs import managed_exports
+    from ctdbpy.services.nfs.locking import nlm_forwarding
 
+    if not is_forwarding(event):
+        nlm_forwarding.remove_rules()  # A disabled 61.nlm-forward leaves rules that drop all lock traffic.
     state = state_dir(event)
     rpc_checks.reset_counters(state)
     for name in grace_requests.active_holds(event):  # Their deadlines may be from before a reboot.

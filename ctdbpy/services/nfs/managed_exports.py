@@ -63,6 +63,7 @@ def inspect(event: ScriptEvent, *, cached: bool = False) -> NfsState:
     server = configured_server(event)
     is_installed = bool(shutil.which("ganesha.nfsd" if isinstance(server, Ganesha) else "exportfs"))
     ganesha, is_new = server if isinstance(server, Ganesha) and is_installed else None, setup.is_new(server)
+    is_ours = setup.is_ours_to_start(server)
     return NfsState(
         is_ganesha=isinstance(server, Ganesha),
         is_installed=is_installed,
@@ -73,7 +74,7 @@ def inspect(event: ScriptEvent, *, cached: bool = False) -> NfsState:
         fsals=ganesha.fsals if ganesha else [],
         mounts_by_pseudo=is_new or bool(ganesha and ganesha.configuration().is_on("mount_path_pseudo")),
         is_forwarding=is_forwarding(event),
-        why_not_forward=nlm_forwarding.why_not_on_host(addresses.public(event)) if is_new else _NOT_NEW,
+        why_not_forward=nlm_forwarding.why_not_on_host(addresses.public(event)) if is_ours else _NOT_NEW,
         refused=state.read_dict(state_dir(event) / "exports.refused"),
         managed=managed,
         by_hand=server.exports_by_hand() if is_installed else [],

@@ -16,8 +16,9 @@ from ctdbpy.services.nfs.servers.selection import configured_server
 from ctdbpy.services.runtime import commands, service_control
 from ctdbpy.services.runtime.event import ScriptEvent
 
+_MARKER: Final = "# Added by ctdbctl."
 _SETTINGS: Final = """
-# Added by ctdbctl. All nodes need the same ports and the same Server_Scope.
+{marker} All nodes need the same ports and the same Server_Scope.
 NFS_CORE_PARAM {{
     Protocols = 3, 4; mount_path_pseudo = true;
     Enable_NLM = true; NLM_Port = {lock_port}; MNT_Port = 597;{newer}
@@ -40,6 +41,16 @@ def is_new(server: NfsServer) -> bool:
     )
 
 
+def is_ours_to_start(server: NfsServer) -> bool:
+    """Whether this is an NFS-Ganesha out of service that `configure_if_new` will configure, or has."""
+    return is_new(server) or (
+        isinstance(server, Ganesha)
+        and not server.event.is_enabled("60.nfs")
+        and server.config_file.exists()
+        and _MARKER.encode() in server.config_file.read_bytes()
+    )
+
+
 def configure_if_new(event: ScriptEvent) -> None:
     """Configure such a server, and rpc.statd. Raises ServiceError and OSError."""
     server = configured_server(event)
@@ -59,7 +70,7 @@ def configure_if_new(event: ScriptEvent) -> None:
     newer = _SINCE_6 if server.major_version >= 6 else ""
     if server.major_version >= 15:
         newer += f"\n    {WITHOUT_NFSACL};"
-    text = _SETTINGS.format(lock_port=server.lock_port, newer=newer)
+    text = _SETTINGS.format(marker=_MARKER, lock_port=server.lock_port, newer=newer)
     rewrite_file(server.config_file.resolve(), server.config_file.read_bytes() + text.encode())
 
 

@@ -15,7 +15,7 @@ from __future__ import annotations
 import json
 import os
 import shutil
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from ipaddress import ip_address
@@ -83,11 +83,22 @@ def apply(routing: LockRouting) -> None:
     flush_conntrack(routing.ports)
 
 
+def remove_rules() -> None:
+    """Delete the nftables table, if there is one. Raises ServiceError."""
+    if shutil.which("nft") and is_applied():
+        nftables.load(commands.run, nftables.delete_table(f"{FAMILY} {TABLE}"))
+
+
+def missing_package() -> str:
+    """A package that has to be installed on this host for forwarding, or ""."""
+    programs = {"nftables": "nft", "conntrack": "conntrack"}
+    return next((package for package, program in programs.items() if not shutil.which(program)), "")
+
+
 def why_not_on_host(public: Sequence[str]) -> str:
     """Why this host cannot forward the lock traffic of all these public addresses, or ""."""
-    for program, package in (("nft", "nftables"), ("conntrack", "conntrack")):
-        if not shutil.which(program):
-            return f"{package} is not installed"
+    if package := missing_package():
+        return f"{package} is not installed"
     if not os.access(_SYSCTL / "ip_forward", os.W_OK):
         return f"'{_SYSCTL}' is read-only"
     not_ipv4 = [address for address in public if not _is_ipv4(address)]
@@ -102,12 +113,12 @@ def why_not_between(nodes: Mapping[int, str]) -> str:
     return f"node address '{not_ipv4[0]}' is not an IPv4 address" if not_ipv4 else ""
 
 
-def why_not_on_link(nodes: Mapping[int, str]) -> str:
-    """Why these nodes cannot be this host's gateways, as forwarders are for the lock node, or ""."""
-    for pnn, address in nodes.items():
+def why_not_on_link(nodes: Iterable[str]) -> str:
+    """Why the nodes at these addresses cannot be gateways of this host, as forwarders are, or ""."""
+    for address in nodes:
         with suppress(ServiceError):  # A node without any route is not in service.
             if "gateway" in _query_ip("route", "get", address)[0]:
-                return f"node {pnn} is behind a router"
+                return f"node address '{address}' is behind a router"
     return ""
 
 
