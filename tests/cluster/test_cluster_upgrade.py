@@ -56,7 +56,8 @@ while [ ! -e /clusterfs/stop ]; do
 done
 """
 GANESHA = (
-    "NFS_CORE_PARAM { Protocols = 3, 4; MNT_Port = 597; NLM_Port = 599; }\nNFSv4 { Graceless = true; }\n"
+    "NFS_CORE_PARAM { Protocols = 3, 4; MNT_Port = 597; NLM_Port = 599; Rquota_Port = 598; }\n"
+    "NFSv4 { Graceless = true; }\n"
 )
 #: Writes a file by NFS through each address in turn, and notes those that were acknowledged.
 NFS_WRITER = f"""

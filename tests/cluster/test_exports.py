@@ -18,7 +18,8 @@ from tests.cluster.nfs_failover import KERNEL_FILES, PACKAGES
 from tests.cluster.nfs_stage import NfsClient, for_this_release
 from tests.cluster.test_shares import LIMIT_S, Nas
 
-CONFIGURATION = """NFS_CORE_PARAM { Protocols = 3, 4; MNT_Port = 597; NLM_Port = 599; }
+#: Older releases run with this, too. They cannot start the server if rpc.statd has taken the port 875.
+CONFIGURATION = """NFS_CORE_PARAM { Protocols = 3, 4; MNT_Port = 597; NLM_Port = 599; Rquota_Port = 598; }
 NFSv4 { Graceless = true; RecoveryRoot = /var/lib/ctdb/ganesha; }
 export { export_id = 1000; Path = /cluster/old; Pseudo = /old; Access_Type = RW; FSAL { Name = VFS; } }"""
 KERNEL_START = f"""set -e

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import random
 import re
+import socket
 from contextlib import suppress
 from dataclasses import replace
 from functools import cached_property
@@ -59,6 +60,8 @@ _OFF: Final = ("false", "no", "off")
 _RESTARTED_STATE: Final = 2
 _LOCK_MANAGER: Final = RpcService("the lock manager", oncrpc.LOCK_MANAGER, 4)
 _PRIVATE: Final = b"\0" * 16
+#: The settings of ports that rpc.statd may have taken, with their defaults.
+_UDP_PORTS: Final = {"Rquota_Port": "875", "NLM_Port": "", "MNT_Port": ""}
 
 
 class Ganesha(NfsServer):
@@ -81,7 +84,22 @@ class Ganesha(NfsServer):
 
     def start_nfs(self) -> None:
         self._log.parent.mkdir(parents=True, exist_ok=True)
+        if self._is_a_port_taken():
+            self.event.warnings.append("a port of NFS-Ganesha is in use at 127.0.0.1; rpc.statd is restarted")
+            service_control.restart(self.event, self._statd)
         service_control.start(self.event, self.daemon)
+
+    def _is_a_port_taken(self) -> bool:
+        """rpc.statd binds the UDP port 600 + pid % 424 at 127.0.0.1. NFS-Ganesha exits if it needs it."""
+        try:
+            configuration = self.configuration()
+            rows = Path("/proc/net/udp").read_text(encoding="ascii").splitlines()
+        except (ServiceError, OSError):
+            return False
+        ports = (configuration.value(name, default) for name, default in _UDP_PORTS.items())
+        loopback = socket.htonl(socket.INADDR_LOOPBACK)
+        wanted = {f"{loopback:08X}:{int(port):04X}" for port in ports if port.isdecimal()}
+        return any(row.split()[1] in wanted for row in rows)
 
     def stop_nfs(self) -> None:
         service_control.stop(self.event, self.daemon)

@@ -108,6 +108,14 @@ def test_startup_restarts_everything_and_clears_statds_list_of_clients(nfs: Nfs)
     assert not known.exists()
 
 
+def test_statd_is_restarted_if_it_has_taken_a_port_of_ganesha(nfs: Nfs) -> None:
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as taken:
+        taken.bind(("127.0.0.1", 0))
+        nfs.configure(f"NFS_CORE_PARAM {{ Protocols = 3; Rquota_Port = {taken.getsockname()[1]}; }}")
+        assert "rpc.statd is restarted" in nfs.event("startup").said
+    assert nfs.units()[-4:] == ["start rpc-statd", "stop rpc-statd", "start rpc-statd", "start nfs-ganesha"]
+
+
 def test_the_kernels_server_gets_its_ports_before_it_starts(nfs: Nfs) -> None:
     nfs.program("modprobe", "exit 1")  # As with a kernel without modules.
     well(nfs.event("startup", CTDB_NFS_SERVER="kernel", CTDB_NFS_LOCK_PORT="4001"))
