@@ -280,12 +280,14 @@ def test_monitor_does_not_wait_for_a_backup(stand: Stand) -> None:
     turn = stand.directory / "turn"
     os.mkfifo(turn)
     stand.program(
-        "ctdb", _TOOL.format(pnn=1, bad="none").replace("backupdb*)", f"backupdb*) echo now >{turn};")
+        "ctdb", _TOOL.format(pnn=1, bad="none").replace("backupdb*)", f"backupdb*) echo $2 >{turn};")
     )
-    # The backup waits for this test. Meanwhile no second one is begun.
+    # The backup waits until this test opens the FIFO. Meanwhile no second one is begun.
     for _ in range(2):
         assert stand.run("95.database", "monitor", **options(stand)) == Ended(0, "")
-    assert [turn.read_text() for _ in range(2)] == ["now\n", "now\n"]
+    # As a writer, too, the test gets no end of file between the two databases.
+    with turn.open("r+b", buffering=0) as copied:
+        assert [copied.readline() for _ in range(2)] == [b"one.tdb\n", b"two.tdb\n"]
     with (stand.state / "backup" / "lock").open() as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
     assert len(backups(stand)) == 1
