@@ -83,6 +83,8 @@ def use_disk(lab, *commands):
 def check_serves_everything(lab, node):
     ctdbctl(lab, f"ip move {ADDRESSES[0]} {node.name}")
     node.shell(f"ip address | grep -F {ADDRESSES[0]}/; ! systemctl is-enabled smbd winbind tgt nfs-ganesha")
+    for unit in ("rpc-statd-notify", "nfs-ganesha-lock"):
+        assert node.shell(f"systemctl show --value -p LoadState {unit}").strip() == "masked"
     write_with_kerberos(lab, ADDRESSES[0])
     # The move has begun a grace period. `nfs-cp` overwrites no file, so each try takes a new name.
     lab.client.wait_for(f"nfs-cp /etc/hostname nfs://{ADDRESSES[0]}/clusterfs/data/$(date +%s%N)")

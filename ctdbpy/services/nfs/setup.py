@@ -52,13 +52,20 @@ def is_ours_to_start(server: NfsServer) -> bool:
 
 
 def configure_if_new(event: ScriptEvent) -> None:
-    """Configure such a server, and rpc.statd. Raises ServiceError and OSError."""
+    """Configure such a server, and rpc.statd. Raises ServiceError and OSError.
+
+    A node that was added later has another node's files already, and only has to mask the units.
+    """
     server = configured_server(event)
-    if not (isinstance(server, Ganesha) and is_new(server)):
+    if not (isinstance(server, Ganesha) and is_ours_to_start(server)):
         return
-    if service_control.is_systemd(server.event):
+    is_systemd = service_control.is_systemd(server.event)
+    if is_systemd:
         # These units would tell clients to reclaim their locks, in the name of the node's own address.
         _run("systemctl", "mask", "rpc-statd-notify", "nfs-ganesha-lock")
+    if not is_new(server):
+        return
+    if is_systemd:
         _run("nfsconf", "--set", "statd", "port", str(server.status_port))
         _run("nfsconf", "--set", "statd", "ha-callout", str(server.event.base / "statd-callout"))
         options = Path(
