@@ -186,9 +186,9 @@ def add(
         comment: The description that clients see.
         read_only: Clients cannot write.
         browseable: Clients see it in the list of shares.
-        allow: Only these users or @groups may connect.
+        allow: A user or @group who may connect. With --allow, --read or --write, other users may not.
         module: A VFS module, beside those of [global] and fileid.
-        read: A user or @group who may read. Only these, those of --write and Domain Admins may connect.
+        read: A user or @group who may read. With --read or --write, Domain Admins may connect, too.
         write: A user or @group who may write.
         acls: Keep Windows ACLs and streams.
         homes: Give each user a private directory below the path. Name the share 'homes' for that.
@@ -262,7 +262,7 @@ def set_(
         comment: The description that clients see.
         read_only: Clients cannot write.
         browseable: Clients see it in the list of shares.
-        allow: Only these users or @groups may connect. Replaces the list.
+        allow: A user or @group who may connect. Replaces the list.
         allow_all: All users may connect.
         module: A VFS module, beside those of [global] and fileid. Replaces the list.
         no_modules: It has no VFS modules of its own.
