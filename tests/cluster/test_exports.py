@@ -114,7 +114,7 @@ def test_exports_change_on_all_nodes_and_one_that_was_off_catches_up() -> None:
 @pytest.mark.timeout(600)
 def test_the_first_export_of_new_servers_gives_them_one_lock_manager() -> None:
     with Lab(nodes=2, clients=1) as lab:
-        nas = Nas(lab, "60.nfs", "61.nlm-forward", CTDB_NFS_SERVER="ganesha")
+        nas = Nas(lab, "60.nfs", "61.nlm-forward", cluster_file=True, CTDB_NFS_SERVER="ganesha")
         prepare_ganesha(lab)
         for host in lab.nodes:
             lab.path(host, "/etc/ganesha/ganesha.conf").write_text("# As its package has installed it.\n")
@@ -156,6 +156,8 @@ def test_the_first_export_of_new_servers_gives_them_one_lock_manager() -> None:
         for host in lab.nodes:
             lab.wait_for(host, "nft list chain inet ctdb_nlm forward")
         nas.cluster.wait_healthy()
+
+        assert "cannot forward IPv6" in nas.ctl("--json ip add fd00:78::200/64 --interface pub0")
 
 
 @pytest.mark.long

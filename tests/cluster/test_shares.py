@@ -27,7 +27,7 @@ LIMIT_S = 180
 class Nas:
     """Nodes on which event scripts are installed, but not enabled."""
 
-    def __init__(self, lab: Lab, *scripts: str, **options: str) -> None:
+    def __init__(self, lab: Lab, *scripts: str, cluster_file: bool = False, **options: str) -> None:
         self.lab = lab
         addresses = [f"{each}/24" for each in ADDRESSES]
         self.cluster = Cluster(
@@ -36,6 +36,7 @@ class Nas:
             scripts=["00.ctdb", *scripts],
             options=options,
             public_addresses=addresses,
+            cluster_file=cluster_file,
             patient=True,
             secure=True,
         )

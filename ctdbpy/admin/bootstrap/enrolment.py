@@ -8,7 +8,6 @@ step is idempotent, so repeating the command goes on after a failure.
 from __future__ import annotations
 
 import base64
-import os
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -31,6 +30,7 @@ from ctdbpy.config.schema.cluster_file import ClusterFile, ClusterNode
 from ctdbpy.errors import ClientError, InvalidArgument, NotFound
 from ctdbpy.services.nas.entries import LOCK_FORWARDING, Service
 from ctdbpy.services.nfs.locking import nlm_forwarding
+from ctdbpy.services.runtime import event_scripts
 from ctdbpy.wire.cluster_keys import keys_text
 from ctdbpy.wire.controls import Control
 
@@ -145,7 +145,7 @@ def _checked(cluster: Cluster, paths: Paths, enrolment: Enrolment, lock: str, *,
     enrolment.files = list(_files(paths, wanted, enrolment.warnings, copies=copies))
     enrolment.warnings += enrolment.plan.warnings if enrolment.plan else ()
     prefix = _prefix(enrolment.node.address)
-    if not os.access(paths.etc / "events" / "legacy" / f"{LOCK_FORWARDING}.script", os.X_OK):
+    if not event_scripts.is_enabled(LOCK_FORWARDING):
         wanted = [each for each in wanted if each != LOCK_FORWARDING]
     elif reason := nlm_forwarding.why_not_on_link([enrolment.node.address]):
         raise ClientError(f"{prefix}{reason}, so {LOCK_FORWARDING} would fail; first disable it on all nodes")

@@ -11,7 +11,7 @@ from ctdbpy.config.services.nfs_checks import NfsCheck
 from ctdbpy.errors import CtdbpyError, ServiceError
 from ctdbpy.services.nfs import grace_requests, rpc_checks
 from ctdbpy.services.nfs.grace import takeover
-from ctdbpy.services.nfs.local_state import is_forwarding, state_dir
+from ctdbpy.services.nfs.local_state import IPV6_WARNING, is_forwarding, state_dir
 from ctdbpy.services.nfs.servers import ganesha_restart
 from ctdbpy.services.nfs.servers.base import NfsServer, ServerProfile
 from ctdbpy.services.nfs.servers.ganesha import Ganesha
@@ -95,7 +95,7 @@ def _configuration_warnings(event: ScriptEvent, server: NfsServer) -> Iterator[s
     if not all(_can_check(server, check) for check in rpc_checks.load_checks(event)):
         yield "rquotad is not checked: rpc.rquotad is not installed, or NFS-Ganesha answers for quotas itself"
     if is_forwarding(event) and any(":" in each for each in addresses.public(event)):
-        yield "61.nlm-forward cannot forward IPv6: NFSv3 clients that need locks have to mount by IPv4"
+        yield IPV6_WARNING
     yield from server.configuration_warnings()
 
 

@@ -36,6 +36,11 @@ def list_all() -> list[tuple[str, bool, bool]]:
     return [(name, enabled.get(name, False), name in packaged) for name in sorted({*packaged, *enabled})]
 
 
+def is_enabled(script: str) -> bool:
+    """Whether this host runs a script."""
+    return os.access(_directory() / f"{script}.script", os.X_OK)
+
+
 def enable(connect: Callable[[], Connection], script: str) -> None:
     """Enable a script, and run its `startup` if the daemon runs. If that fails, disable it again."""
     if (script, False) in (each[:2] for each in list_all()):
