@@ -220,8 +220,9 @@ def test_a_cluster_keeps_what_it_has_stored_and_answers_as_before(tmp_path):
         assert "quorum.0" not in site.cluster.log("n0").read_text()
         metrics = site.metrics()
         for name, label_sets in old_metrics.items():
-            # Some have samples only at times, such as that of hot records.
-            assert label_sets <= metrics[name] if name in metrics else f"{name} gauge" in metrics, name
+            # Some have samples only at times: gauges such as that of hot records, and one counter.
+            kind = "counter" if name == "ctdbpy_heartbeats_refused_total" else "gauge"
+            assert label_sets <= metrics[name] if name in metrics else f"{name} {kind}" in metrics, name
         for before, now in zip(old_answers, site.survey(old), strict=True):
             assert {line: code for line, (code, _) in now.items()} == {
                 line: code for line, (code, _) in before.items()
