@@ -184,7 +184,8 @@ def test_a_deleted_file_comes_back_and_the_cluster_keeps_one_series_of_snapshots
     ctl(lab, r"share add past /clusterfs/past --write '@LAB\sales' --snapshots monthly=2")
     for node in lab.nodes:
         node.wait_for("test -e /var/lib/ctdb/scripts/nas/snapshots")
-    first.wait_for(f"test ! -e /clusterfs/past/.snap/{old[0]}")
+    # ceph-fuse may still find a snapshot by name that another node has deleted. Samba goes by the listing.
+    first.wait_for(f"! ls /clusterfs/past/.snap | grep {old[0]}")
     names = first.shell("ls /clusterfs/past/.snap").split()
     assert (len(names), names[0], names[2]) == (3, *old[1:])
 
