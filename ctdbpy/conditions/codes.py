@@ -1151,6 +1151,21 @@ EXPORT_REFUSED: Final = _code(
 EXPORTS_NOT_APPLIED: Final = _code(
     "exports_not_applied", _WARNING, "{error}", "The node cannot apply the cluster's managed exports."
 )
+NFS_CACHE_ON: Final = _code(
+    "nfs_cache_on",
+    _WARNING,
+    "NFS clients can overwrite what was written through other nodes, even under a lock, because NFS-Ganesha "
+    "answers from its own cache: it lacks {settings}",
+    "An export or a setting that was made by hand leaves the server's cache of sizes or names on.",
+    "set that in ganesha.conf; then drain each node in turn, restart its ctdbpyd, and resume it",
+)
+NFS_CACHE_NEEDS_RESTART: Final = _code(
+    "nfs_cache_needs_restart",
+    _WARNING,
+    "NFS clients can see old names and sizes, and lose writes, until NFS-Ganesha is restarted",
+    "The server's own cache is off in its configuration, but was on when the server started.",
+    "drain each such node in turn, restart its ctdbpyd, and resume it",
+)
 NFS_LOCKS_AT_RISK: Final = _code(
     "nfs_locks_at_risk",
     _WARNING,

@@ -21,6 +21,7 @@ from tests.cluster.test_shares import LIMIT_S, Nas
 #: Older releases run with this, too. They cannot start the server if rpc.statd has taken the port 875.
 CONFIGURATION = """NFS_CORE_PARAM { Protocols = 3, 4; MNT_Port = 597; NLM_Port = 599; Rquota_Port = 598; }
 NFSv4 { Graceless = true; RecoveryRoot = /var/lib/ctdb/ganesha; }
+EXPORT_DEFAULTS { Attr_Expiration_Time = 0; }
 export { export_id = 1000; Path = /cluster/old; Pseudo = /old; Access_Type = RW; FSAL { Name = VFS; } }"""
 KERNEL_START = f"""set -e
 rm -f /etc/ctdb/events/legacy/0[1-5].* /etc/ctdb/events/legacy/9*

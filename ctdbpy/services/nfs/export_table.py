@@ -15,6 +15,8 @@ from ctdbpy.services.storage.shared_directory import normalize
 KEY: Final = b"exports"
 #: Lower ids are left to exports that are made by hand. NFS-Ganesha's ids have 16 bits.
 IDS: Final = range(1000, 1 << 16)
+#: Raise this when an unchanged export gets another text, so that running servers are updated.
+FORMAT: Final = 1
 _HEADER: Final = (
     "# Written from the cluster's database. Use 'ctdbctl export': changes here are overwritten.\n"
 )
@@ -104,6 +106,8 @@ def format_for_ganesha(exports: Iterable[Export]) -> str:
             f"Export_Id = {number}; Filesystem_Id = {number}.0;",
             f'Path = "{inner_path}"; Pseudo = "{path}";',
             f"Access_Type = None; Squash = {squash};",
+            # With a cached size, a client appends over what a client of another node has written.
+            "Attr_Expiration_Time = 0;",
         ]
         if name == "GLUSTER":
             # With NFSv4, clients of two nodes could get the same lock.

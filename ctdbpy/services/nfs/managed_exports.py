@@ -18,6 +18,7 @@ from ctdbpy.services.nfs import export_table, setup
 from ctdbpy.services.nfs.export_table import KEY, Export
 from ctdbpy.services.nfs.local_state import is_forwarding, state_dir
 from ctdbpy.services.nfs.locking import nlm_forwarding
+from ctdbpy.services.nfs.servers import ganesha_cache
 from ctdbpy.services.nfs.servers.base import ConfiguredExport, NfsServer
 from ctdbpy.services.nfs.servers.ganesha import Ganesha
 from ctdbpy.services.nfs.servers.selection import configured_server
@@ -105,6 +106,8 @@ def monitor(event: ScriptEvent, server: NfsServer) -> None:
     try:
         for path, reason in _apply(event, server).items():
             event.conditions.append(codes.EXPORT_REFUSED(path=path, error=reason))
+        if isinstance(server, Ganesha):
+            event.conditions.extend(ganesha_cache.conditions(server))
     except (CtdbpyError, OSError) as error:
         event.conditions.append(codes.EXPORTS_NOT_APPLIED(error=error))
 
@@ -126,6 +129,8 @@ def _apply(event: ScriptEvent, server: NfsServer) -> dict[str, str]:
 
 def _write_file(event: ScriptEvent, server: NfsServer) -> list[Export] | None:
     """Returns the exports, or None if the cluster has never had any."""
+    if isinstance(server, Ganesha):
+        ganesha_cache.record(server)
     try:
         record = share_database.fetch(event, KEY)[KEY]
     except (ClientError, StoreError) as error:
@@ -135,14 +140,17 @@ def _write_file(event: ScriptEvent, server: NfsServer) -> list[Export] | None:
     exports = export_table.decode(record)["exports"]
     written_file = state_dir(event) / "exports.written"
     written = state.read(written_file) or []
-    if written != exports:
+    format_file = state_dir(event) / "exports.format"
+    is_upgraded = state.read(format_file) != export_table.FORMAT
+    if written != exports or is_upgraded:
         changed = {
             str(each["export_id"]): each["path"]
             for each in written + exports
-            if each not in written or each not in exports
+            if is_upgraded or each not in written or each not in exports
         }
         state.write(_pending_file(event), state.read_dict(_pending_file(event)) | changed)
         state.write(written_file, exports)
+        state.write(format_file, export_table.FORMAT)
     server.write_exports(exports)
     return exports
 

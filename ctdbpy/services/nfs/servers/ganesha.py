@@ -359,7 +359,8 @@ class Ganesha(NfsServer):
         return sorted({each.stem.removeprefix("libfsal").upper() for each in found})
 
     def write_exports(self, exports: list[Export]) -> None:
-        base.write_if_changed(self._exports_file, format_for_ganesha(exports))
+        cache_block = self.configuration_by_hand().turn_directory_cache_off()
+        base.write_if_changed(self._exports_file, format_for_ganesha(exports) + cache_block)
         if not self.configuration().includes(self._exports_file):
             include = f'\n%include "{self._exports_file}"\n'.encode()
             rewrite_file(self.config_file.resolve(), self.config_file.read_bytes() + include)

@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Final
 
 from ctdbpy.errors import CheckError, ServiceError
+from ctdbpy.host.files.atomic import rewrite_file
 from ctdbpy.services.nfs.servers.base import ConfiguredExport
 from ctdbpy.services.storage.shares import Share
 
@@ -38,6 +39,7 @@ _COMMENT: Final = re.compile(rf"({_QUOTED})|#.*")
 _LOCAL_FSALS: Final = frozenset({"VFS", "XFS", "GPFS", "LUSTRE"})
 #: These FSALs need no storage, so they never wait for one.
 _MEMORY_FSALS: Final = frozenset({"MEM", "PSEUDO"})
+_CACHE_BLOCK: Final = "(?:MDCACHE|CacheInode)"
 
 
 class GaneshaConfiguration:
@@ -45,6 +47,7 @@ class GaneshaConfiguration:
 
     def __init__(self, path: Path, *, without: Path | None = None) -> None:
         """without: an included file to skip. Raises CheckError if the file cannot be read."""
+        self._path = path
         self._included: set[str] = set()
         self._includes = 0
         self._text = self._read(path, (os.path.realpath(without),) if without else ())
@@ -140,20 +143,53 @@ class GaneshaConfiguration:
 
     def stale_cache_warnings(self, watched: Iterable[str]) -> list[str]:
         """Settings that give old answers to a branch cache after a reported change in these directories."""
-        directories, fixes = [Path(each) for each in watched], []
+        directories = [Path(each) for each in watched]
+        fixes: list[str] = []
         for export in _blocks(self._text, "EXPORT"):
             path = Path(next(iter(_values(export, "Path")), "."))
             # It is unknown where a node has mounted the storage of another FSAL.
             is_remote = not _is_local(export) and _fsals(export) - _MEMORY_FSALS
             if any(is_remote or path.is_relative_to(d) or d.is_relative_to(path) for d in directories):
-                own = _values(export, "Attr_Expiration_Time")
-                if (own or _values(self._defaults, "Attr_Expiration_Time")) != ["0"]:
-                    block = f"the export of '{path}'" if own else "the block EXPORT_DEFAULTS"
-                    fixes.append(f"'Attr_Expiration_Time = 0' in {block}")
-                if self.value("Dir_Chunk") != "0":
-                    fixes.append("'Dir_Chunk = 0' in the block MDCACHE")
+                fixes += self._cache_fixes(export)
         effect = "branch caches can show old data for an hour, because NFS-Ganesha answers from its own cache"
         return [f"{effect}: set {each}" for each in dict.fromkeys(fixes)]
+
+    def cache_fixes(self) -> list[str]:
+        """The settings without which it answers for a writable export from its own cache."""
+        exports = (each for each in _blocks(self._text, "EXPORT") if self._is_writable(each))
+        on_file_systems = (each for each in exports if not _fsals(each) & {*_MEMORY_FSALS, "RGW"})
+        return list(dict.fromkeys(fix for each in on_file_systems for fix in self._cache_fixes(each)))
+
+    @property
+    def caches_directories(self) -> bool:
+        """Whether it caches the names in directories. That holds for all exports, and from its start."""
+        return self.value("Dir_Chunk") != "0"
+
+    def turn_directory_cache_off(self) -> str:
+        """Add that setting to the block MDCACHE. Without such a block, return one: only the first counts.
+
+        A value that the administrator has chosen stays. The FSAL RGW needs the cache. Raises OSError.
+        """
+        if self.value("Dir_Chunk") or "RGW" in _fsals(self._text):
+            return ""
+        if not list(_blocks(self._text, _CACHE_BLOCK)):
+            return "MDCACHE { Dir_Chunk = 0; }\n"
+        opening = rf"(?i){_QUOTED}|#.*|(\b{_CACHE_BLOCK}(?:\s|#.*\n)*\{{)".encode()
+        for file in (self._path.resolve(), *map(Path, self._included)):
+            old = file.read_bytes()
+            new = re.sub(opening, lambda found: found[0] + b" Dir_Chunk = 0;" * bool(found[1]), old)
+            if new != old:
+                rewrite_file(file, new)
+        return ""
+
+    def _cache_fixes(self, export: str) -> Iterator[str]:
+        own = _values(export, "Attr_Expiration_Time")
+        if (own or _values(self._defaults, "Attr_Expiration_Time")) != ["0"]:
+            path = next(iter(_values(export, "Path")), "")
+            block = f"the export of '{path}'" if own else "the block EXPORT_DEFAULTS"
+            yield f"'Attr_Expiration_Time = 0' in {block}"
+        if self.caches_directories:
+            yield "'Dir_Chunk = 0' in the block MDCACHE"
 
     def _v4_warnings(self) -> list[str]:
         found = []

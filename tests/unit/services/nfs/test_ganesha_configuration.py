@@ -158,3 +158,22 @@ def test_a_directory_with_many_exports_hides_no_later_file(tmp_path: Path) -> No
     (tmp_path / "core.conf").write_text("NFS_CORE_PARAM { Protocols = 4; }")
     found = configuration(tmp_path, "%dir exports\n%include core.conf\n")
     assert (len(found.exports()), found.versions) == (150, (4,))
+
+
+@pytest.mark.parametrize(
+    ("own", "is_off"),
+    [
+        ("# MDCACHE { }", True),
+        ("# it's MDCACHE {\nmdcache # {\n{ Entries_HWMark = 5; }", True),
+        ("CacheInode {}", True),
+        ("MDCACHE { Dir_Chunk = 64; }", False),
+        ("EXPORT { FSAL { Name = RGW; } }", False),
+    ],
+)
+def test_the_directory_cache_is_turned_off_without_a_second_block(tmp_path, own, is_off):
+    (tmp_path / "own.conf").write_text(own)
+    (main := tmp_path / "ganesha.conf").write_text("%include own.conf\n")
+    block = GaneshaConfiguration(main).turn_directory_cache_off()
+    assert bool(block) == (own == "# MDCACHE { }")
+    main.write_text(main.read_text() + block)
+    assert GaneshaConfiguration(main).caches_directories != is_off

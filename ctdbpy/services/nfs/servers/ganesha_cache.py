@@ -1,0 +1,41 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Reports an NFS-Ganesha that answers from its own cache, which misses the changes made on other nodes.
+
+Only a restart turns that cache off completely. The server reads `Dir_Chunk` once. UpdateExport does change
+`Attr_Expiration_Time`, but release 4 keeps the old value for each file that it has cached already.
+
+Source: nfs-ganesha 4.3, 6.5 and 15.13, src/FSAL/Stackable_FSALs/FSAL_MDCACHE/.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from ctdbpy.conditions import codes
+from ctdbpy.conditions.condition import Condition
+from ctdbpy.services.nfs.local_state import state_dir
+from ctdbpy.services.nfs.servers.ganesha import Ganesha
+from ctdbpy.services.runtime import state
+
+
+def record(server: Ganesha) -> None:
+    """Remember the running process if it caches. Call this before the configuration changes."""
+    configuration = server.configuration()
+    if configuration.caches_directories or configuration.cache_fixes():
+        process = server.incarnation()
+        if process and process != state.read(_process_file(server)):
+            state.write(_process_file(server), process)
+
+
+def conditions(server: Ganesha) -> list[Condition]:
+    """What is missing: settings, or the restart after them. Raises ServiceError."""
+    configuration = server.configuration()
+    if fixes := configuration.cache_fixes():
+        return [codes.NFS_CACHE_ON(settings=" and ".join(fixes))]
+    if not configuration.caches_directories and state.read(_process_file(server)) == server.incarnation():
+        return [codes.NFS_CACHE_NEEDS_RESTART()]
+    return []
+
+
+def _process_file(server: Ganesha) -> Path:
+    return state_dir(server.event) / "caching-process"
