@@ -19,16 +19,19 @@ import re
 import select
 import signal
 import socket
+import struct
 import subprocess
 import sys
 import time
 
 #: Events. An end is STOPPED if a request has caused it.
 STARTED, ENDED, STOPPED, START_LIMIT = "started", "ended", "stopped", "start-limit"
-#: Requests, which stand for `systemctl kill --signal=KILL` and `systemctl restart`. They are datagrams to
+#: Requests, which stand for `systemctl kill --signal=KILL`, `restart` and `stop`. They are datagrams to
 #: NOTIFY_SOCKET, so they can be sent from outside the host.
-KILL, RESTART = "LAB_KILL=1", "LAB_RESTART=1"
+KILL, RESTART, STOP = "LAB_KILL=1", "LAB_RESTART=1", "LAB_STOP=1"
 NOTIFY_SOCKET = "/run/lab-notify"
+#: struct ucred: pid, uid and gid.
+_SENDER = struct.Struct("iII")
 _WATCHDOG = "watchdog"
 #: With `Restart=on-failure`, a daemon stays down after these exit codes.
 _CLEAN = (0, -signal.SIGHUP, -signal.SIGINT, -signal.SIGTERM, -signal.SIGPIPE)
@@ -49,12 +52,10 @@ def main() -> int:
             _report(START_LIMIT, burst)
             return 1
         code, cause = _run(sys.argv[2:], unit)
-        _report(
-            STOPPED
-            if (cause, code) in ((KILL, -signal.SIGKILL), (RESTART, 0), (RESTART, -signal.SIGTERM))
-            else ENDED,
-            code,
-        )
+        expected = {KILL: (-signal.SIGKILL,), RESTART: (0, -signal.SIGTERM), STOP: (0, -signal.SIGTERM)}
+        _report(STOPPED if code in expected.get(cause, ()) else ENDED, code)
+        if cause == STOP:
+            return int(code not in _CLEAN)
         if cause == RESTART:
             continue
         is_clean = code in _CLEAN and cause != _WATCHDOG
@@ -73,6 +74,12 @@ def read_events(output: str) -> list[tuple[float, str, int]]:
     return [(float(at_s), kind, int(number)) for at_s, kind, number in lines]
 
 
+def send_request(notify_socket: os.PathLike[str], request: str) -> None:
+    """Send a request to a unit. Raises OSError if its daemon does not run, or is stopping."""
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK) as sender:
+        sender.sendto(request.encode(), os.fspath(notify_socket))
+
+
 def _run(argv: list[str], unit: dict[str, str]) -> tuple[int, str]:
     """Run the daemon once. Returns its exit code, and why it was told to end: "" if it was not."""
     watchdog_s = _seconds(unit.get("WatchdogSec", "0"))
@@ -82,20 +89,22 @@ def _run(argv: list[str], unit: dict[str, str]) -> tuple[int, str]:
     if os.path.exists(NOTIFY_SOCKET):
         os.unlink(NOTIFY_SOCKET)
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as notices:
+        notices.setsockopt(socket.SOL_SOCKET, socket.SO_PASSCRED, 1)
         notices.bind(NOTIFY_SOCKET)
         daemon = subprocess.Popen(argv, env=environment, start_new_session=True)
         _report(STARTED, daemon.pid)
         with open(os.pidfd_open(daemon.pid), "rb") as end:
-            cause = _watch(notices, end.fileno(), watchdog_s)
-    if cause in (_WATCHDOG, RESTART):
-        daemon.send_signal(signal.SIGTERM if cause == RESTART else signal.SIGABRT)
+            cause = _watch(notices, daemon.pid, end.fileno(), watchdog_s)
+    if cause in (_WATCHDOG, RESTART, STOP):
+        is_hung = cause == _WATCHDOG
+        daemon.send_signal(signal.SIGABRT if is_hung else signal.SIGTERM)
         with contextlib.suppress(subprocess.TimeoutExpired):
-            daemon.wait(_seconds(unit.get("TimeoutStopSec" if cause == RESTART else "TimeoutAbortSec", "90")))
+            daemon.wait(_seconds(unit.get("TimeoutAbortSec" if is_hung else "TimeoutStopSec", "90")))
     daemon.kill()
     return daemon.wait(), cause
 
 
-def _watch(notices: socket.socket, end: int, watchdog_s: float) -> str:
+def _watch(notices: socket.socket, pid: int, end: int, watchdog_s: float) -> str:
     """Wait for the daemon's end, the watchdog's timeout, or a request. Returns the cause for `_run`."""
     is_watched, fed_s = False, time.monotonic()
     while True:
@@ -103,9 +112,12 @@ def _watch(notices: socket.socket, end: int, watchdog_s: float) -> str:
         ready = select.select([notices.fileno(), end], [], [], left_s)[0]
         if end in ready or not ready:
             return "" if ready else _WATCHDOG
-        for line in notices.recv(4096).decode(errors="replace").splitlines():
-            if line in (KILL, RESTART):
+        message, ancillary, _flags, _address = notices.recvmsg(4096, socket.CMSG_SPACE(_SENDER.size))
+        for line in message.decode(errors="replace").splitlines():
+            if line in (KILL, RESTART, STOP):
                 return line
+            if _SENDER.unpack(ancillary[0][2])[0] != pid:
+                continue  # NotifyAccess=main. An smbd that the daemon has started says READY, too.
             name, _equals, value = line.partition("=")
             if name == "WATCHDOG_USEC":
                 watchdog_s = int(value) / 1e6

@@ -42,3 +42,10 @@ def test_a_daemon_is_restarted_after_a_failure_up_to_the_start_limit(lab, progra
     events = unit.read_events(lab.run("n0", argv, timeout_s=60, check=False).stdout)
     assert [number for _at_s, kind, number in events if kind == unit.ENDED] == codes
     assert (events[-1][1] == unit.START_LIMIT) == (len(codes) == 3)
+
+
+def test_only_the_main_process_arms_the_watchdog(lab):
+    child = HANG.replace("signal.pause()", "import time; time.sleep(0.5)")
+    daemon = ["sh", "-c", '"$@"; exit 0', "sh", sys.executable, "-c", child]
+    done = lab.run("n0", [sys.executable, "-IS", unit.__file__, "/etc/unit", *daemon], timeout_s=60)
+    assert [number for _at_s, kind, number in unit.read_events(done.stdout) if kind == unit.ENDED] == [0]
