@@ -8,6 +8,7 @@ import itertools
 import json
 import os
 import select
+import shutil
 import signal
 import socket
 import subprocess
@@ -352,6 +353,12 @@ class Lab:
         raise LabError(
             f"cannot find '{inside}' on the disk of '{host}': it is the machine's own, not the host's"
         )
+
+    def save_logs(self, directory: Path) -> None:
+        """Copy /var/log of each node and server to a directory with its name, also if it has no power."""
+        for host in (*self.nodes, *self.layout.servers):
+            with contextlib.suppress(shutil.Error):  # Sockets cannot be copied, and files come and go.
+                shutil.copytree(self.path(host, "/var/log"), directory / host, dirs_exist_ok=True)
 
     def power(self, host: str) -> str:
         """Return the state of the host's power: on, off or frozen."""

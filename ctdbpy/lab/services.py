@@ -33,6 +33,8 @@ DAEMON_OUTPUT = "/var/log/ctdb/ctdbpyd.out"
 #: Debian's ctdbd uses the second directory from 4.25 on.
 RUN_DIRECTORIES = ("/run/ctdb", "/run/samba/ctdb")
 _FENCE_PROGRAM = "/etc/ctdb/power.py"
+#: The lab's power switch, as a fence device in cluster.yaml.
+FENCE_DEVICE = {"command": _FENCE_PROGRAM, "trust status": "yes"}
 _UNIT_PROGRAM = "/etc/lab/unit.py"
 _UNIT_FILE = "/etc/lab/ctdbpyd.service"
 _TREE = Path(__file__).resolve().parents[2]
@@ -148,20 +150,22 @@ class Cluster:
                 self._write_cluster_file(host)
             if self._secure:
                 self._make_key(host)
-            if self._fencing:
-                program = self.lab.path(host, _FENCE_PROGRAM)
-                program.write_text(
-                    f"#!{self._python} -IS\n{Path(power.__file__).read_text('utf-8')}", "utf-8"
-                )
-                program.chmod(0o755)
-            self.lab.path(host, _UNIT_PROGRAM).parent.mkdir(exist_ok=True)
-            shutil.copy(unit.__file__, self.lab.path(host, _UNIT_PROGRAM))
-            shutil.copy(_TREE / "etc/ctdbpyd.service", self.lab.path(host, _UNIT_FILE))
+            self.install_programs(host)
             if not self._events:
                 for script in etc.glob("events/legacy/*"):
                     script.unlink()
             if self._scripts:
                 self._install_scripts(etc)
+
+    def install_programs(self, host: str) -> None:
+        """Give a node the daemon's unit and, with `fencing`, the program of `FENCE_DEVICE`."""
+        if self._fencing:
+            program = self.lab.path(host, _FENCE_PROGRAM)
+            program.write_text(f"#!{self._python} -IS\n{Path(power.__file__).read_text('utf-8')}", "utf-8")
+            program.chmod(0o755)
+        self.lab.path(host, _UNIT_PROGRAM).parent.mkdir(exist_ok=True)
+        shutil.copy(unit.__file__, self.lab.path(host, _UNIT_PROGRAM))
+        shutil.copy(_TREE / "etc/ctdbpyd.service", self.lab.path(host, _UNIT_FILE))
 
     def _write_cluster_file(self, host: str) -> None:
         """Convert the files in /etc/ctdb into a cluster file. Only that format supports sites."""
@@ -175,7 +179,7 @@ class Cluster:
                     "number": number,
                     "address": self.lab.address(node, "private"),
                     **({"site": "branch" if node in self._remote else "home"} if self._remote else {}),
-                    **({"fence": [{"command": _FENCE_PROGRAM, "trust status": "yes"}]} if has_switch else {}),
+                    **({"fence": [FENCE_DEVICE]} if has_switch else {}),
                 }
                 for number, node in enumerate(self.hosts)
             ],

@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 from ctdbpy.lab import Lab, wait_until
+from ctdbpy.lab.logins import allow_logins
 from ctdbpy.lab.services import Cluster, Samba
-from tests.cluster.logins import allow_logins
 
 LIMIT_S = 60.0
 MANUAL = Path(__file__).resolve().parents[2] / "docs/how-to/backup.md"

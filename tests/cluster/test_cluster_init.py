@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from ctdbpy.lab import Lab, wait_until
-from tests.cluster.logins import allow_logins
+from ctdbpy.lab.logins import allow_logins
 
 LIMIT_S = 100.0
 PUBLIC = "10.78.0.201"

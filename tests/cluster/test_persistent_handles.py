@@ -9,9 +9,9 @@ from functools import partial
 import pytest
 
 from ctdbpy.lab.clients import smb
+from ctdbpy.lab.logins import allow_logins
 from ctdbpy.lab.stack import Stack, StackSpec
 from ctdbpy.services.smb import defaults
-from tests.cluster.logins import allow_logins
 from tests.cluster.sambas import NEWEST, OLDEST
 from tests.cluster.transparent import (
     Bystander,

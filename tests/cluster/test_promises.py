@@ -12,9 +12,9 @@ import sys
 import pytest
 
 from ctdbpy.lab import Lab, wait_until
+from ctdbpy.lab.logins import allow_logins
 from ctdbpy.lab.services import Cluster
 from tests.cluster.cache_stage import OFFICE, PLACE, Stage
-from tests.cluster.logins import allow_logins
 from tests.releases import LAST_RELEASE, ROOT, build_release
 
 pytestmark = [pytest.mark.release, pytest.mark.timeout(1500)]

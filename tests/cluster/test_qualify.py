@@ -19,8 +19,8 @@ from ctdbpy.admin.qualify.pool import WorkerPool
 from ctdbpy.admin.qualify.report import CheckOutcome, CheckResult, QualifyVerdict, Report
 from ctdbpy.admin.qualify.run import PREFIX, run
 from ctdbpy.lab import Lab, wait_until
+from ctdbpy.lab.logins import allow_logins
 from tests.cluster.file_systems import PLACE, mount_broken, shell
-from tests.cluster.logins import allow_logins
 
 PACE = Pace("test", seconds=0.4, agents_per_node=2, pause_s=0, rounds=20, files=120, timeout_s=0.8)
 #: Tests of the file system that other tests below prove: a configuration breaks them, or every FUSE file

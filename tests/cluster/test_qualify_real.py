@@ -18,6 +18,7 @@ from ctdbpy.admin.qualify.context import QUICK, QualifyOptions
 from ctdbpy.admin.qualify.report import CheckOutcome, QualifyVerdict, Report
 from ctdbpy.admin.qualify.run import PREFIX, run
 from ctdbpy.lab import Lab, wait_until
+from ctdbpy.lab.logins import allow_logins
 from ctdbpy.lab.services import Cluster, Samba
 from ctdbpy.lab.stack import Stack, StackSpec, images
 from ctdbpy.lab.stack.storage import GLUSTER_COHERENT, GLUSTER_MOUNT, CephFs
@@ -31,7 +32,6 @@ from tests.cluster.file_systems import (
     start_moosefs,
 )
 from tests.cluster.guest import Guest
-from tests.cluster.logins import allow_logins
 from tests.cluster.sambas import NEWEST, OLDEST
 from tests.cluster.test_qualify import start
 from tests.interop.stand import LOGIN, Stand

@@ -14,9 +14,9 @@ import pytest
 
 from ctdbpy.lab import Lab, wait_until
 from ctdbpy.lab.clients import smb
+from ctdbpy.lab.logins import allow_logins
 from ctdbpy.lab.services import PASSWORD, Cluster, Samba
 from ctdbpy.lab.stack import booted
-from tests.cluster.logins import allow_logins
 
 ADDRESSES = ("10.78.0.201", "10.78.0.202")
 SMB_CONF = "/etc/samba/smb.conf"

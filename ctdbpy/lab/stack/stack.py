@@ -31,6 +31,14 @@ _COPY_TIMEOUT_S: Final = 600.0
 _CONTINUOUS: Final = {**GLOBAL_SETTINGS, **SHARE_SETTINGS}
 
 
+def check_size(spec: StackSpec) -> None:
+    """Raise `LabError` if a stack cannot have that number of nodes."""
+    if not 1 <= spec.nodes <= _NODES_MAX:
+        raise LabError(f"cannot build a stack of {spec.nodes} nodes: give 1 to {_NODES_MAX}")
+    if spec.arbiter and spec.nodes != 2:
+        raise LabError(f"cannot give {spec.nodes} nodes an arbiter: it is for two")
+
+
 class Stack:
     """Nodes with a public address each, which serve one share to one user.
 
@@ -65,10 +73,7 @@ class Stack:
         environ: Mapping[str, str] | None = None,
         can_stall: bool = True,
     ) -> None:
-        if not 1 <= spec.nodes <= _NODES_MAX:
-            raise LabError(f"cannot build a stack of {spec.nodes} nodes: give 1 to {_NODES_MAX}")
-        if spec.arbiter and spec.nodes != 2:
-            raise LabError(f"cannot give {spec.nodes} nodes an arbiter: it is for two")
+        check_size(spec)
         kind = FILE_SYSTEMS[spec.fs]
         image = images.prepare(
             spec.samba, flavour, [*kind.packages, *(domain.PACKAGES if spec.domain else ()), *packages]

@@ -48,6 +48,9 @@ class ClusterFileSystem(ABC):
     #: The setting `storage driver` for it.
     driver: ClassVar[str] = ""
     packages: ClassVar[Sequence[str]] = ()
+    #: NFS-Ganesha's module for it, and the versions of NFS that `export add` offers on it.
+    fsal_package: ClassVar[str] = "nfs-ganesha-vfs"
+    nfs_versions: ClassVar[Sequence[int]] = (4, 3)
     servers: ClassVar[Sequence[str]] = ()
     cluster: ClassVar[ClusterMount] = "empty"
 
@@ -152,6 +155,7 @@ class CephFs(ClusterFileSystem):
     title = "CephFS"
     driver = "cephfs user=ctdbpy"
     packages = ("ceph-fuse", "ceph-mon", "ceph-osd", "ceph-mds", "ceph-common")
+    fsal_package = "nfs-ganesha-ceph"
     servers = ("ceph",)
 
     def create(self) -> None:
@@ -188,6 +192,8 @@ class Gluster(ClusterFileSystem):
     title = "GlusterFS"
     driver = "glusterfs"
     packages = ("glusterfs-server",)
+    fsal_package = "nfs-ganesha-gluster"
+    nfs_versions = (3,)
 
     @property
     def _brick_hosts(self) -> Sequence[str]:

@@ -1,0 +1,362 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The test bed: the product as it is shipped, set up by the commands of the manual.
+
+    with Bed(StackSpec(3, "4.25", "cephfs"), services=["nfs"]) as bed:
+        bed.ctl("node drain 1 --yes")
+
+It has no settings of its own. `ctdbctl cluster init` decides the cluster file, and `share add`, `export add`
+and `lun add` configure the servers. The lab only does what a distribution does: it mounts, and starts D-Bus,
+sshd and the daemon's unit at each boot.
+"""
+
+from __future__ import annotations
+
+import compileall
+import json
+import re
+import shlex
+import shutil
+import tempfile
+from collections.abc import Callable, Collection, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from types import TracebackType
+from typing import Final, Self, TypeVar
+
+from ctdbpy.admin.configuration.cluster_keys import generate_key
+from ctdbpy.config import key_file
+from ctdbpy.config.yaml.text_edits import load_as_strings, with_value
+from ctdbpy.errors import LabError
+from ctdbpy.lab import arbiter, logins, unit
+from ctdbpy.lab.lab import Lab
+from ctdbpy.lab.namespaces.state_dirs import BOOT_SCRIPT
+from ctdbpy.lab.services import DAEMON_OUTPUT, FENCE_DEVICE, PASSWORD, RUN_DIRECTORIES, USER, Cluster
+from ctdbpy.lab.stack import StackSpec, domain, images
+from ctdbpy.lab.stack.stack import NAME, check_size
+from ctdbpy.lab.stack.storage import FILE_SYSTEMS, ClusterFileSystem
+from ctdbpy.lab.waiting import wait_until
+from ctdbpy.wire.cluster_keys import keys_text
+
+SERVICES: Final = ("smb", "nfs", "iscsi")
+#: The export, the clients that it admits, and the uid and gid of its owner. That is the SMB user's uid, too.
+EXPORT, CLIENT_NETWORK, UID = "/cluster/export", "10.78.0.0/24", 2000
+#: The target is at the first public address. It has LUN 1, and admits this initiator.
+TARGET, INITIATOR = "iqn.2026-01.test.lab:disk", "iqn.2026-01.test.lab:client"
+LUN_FILE, LUN_BYTES = "/cluster/disks/lun1", 16 << 20
+GANESHA_PID_FILE: Final = "/run/ganesha.pid"
+
+_TREE: Final = Path(__file__).resolve().parents[2]
+_PACKAGES: Final = (
+    "openssh-server",
+    "nfs-ganesha",
+    "nfs-common",
+    "rpcbind",
+    "dbus",
+    "conntrack",
+    "tgt",
+    "acl",
+)
+_CLUSTER_FILE: Final = "/etc/ctdbpy/cluster.yaml"
+_TIMEOUT_S: Final = 240.0
+#: systemd waits this long for a mount, and then starts the daemon without it.
+_MOUNT_TIMEOUT_S: Final = 90
+#: Without an image, this stands in for the package's /usr/share/ctdb.
+_TREE_DATA: Final = "/var/local/ctdbpy"
+_START_HOST: Final = f"""
+test -d /var/local/nfs || cp -a /var/lib/nfs /var/local/nfs
+mount --bind /var/local/nfs /var/lib/nfs
+test ! -d {_TREE_DATA} || mount --bind {_TREE_DATA} /usr/share/ctdb
+mkdir -p /run/dbus /run/rpcbind /run/ganesha /run/samba
+dbus-daemon --system --fork
+"""
+_GET_GRACE: Final = (
+    *("dbus-send", "--system", "--print-reply", "--reply-timeout=5000", "--dest=org.ganesha.nfsd"),
+    *("/org/ganesha/nfsd/admin", "org.ganesha.nfsd.admin.get_grace"),
+)
+
+_T = TypeVar("_T")
+
+
+class Bed:
+    """Nodes with a public address each. As a context manager, they serve inside the block.
+
+    - spec: a stack, whose image is built when the object is made. A number means so many nodes with this
+      machine's packages, this source tree, and a shared directory.
+    - services: those of `SERVICES` to add at the start. The packages of all of them are installed.
+    - init_options: more words for `cluster init`. tunables: added to its file. A test says why it needs any.
+    - fencing: the lab's power switch is each node's fence device.
+    - can_stall: a shared directory is mounted through FUSE, which NFS-Ganesha cannot export.
+    - packages: for the image. environ: for the daemon. logs: the block's end copies all logs there.
+
+    `cluster` answers questions about the daemons (`tool`, `leader`, `pid`, `log`). Methods raise `LabError`.
+    """
+
+    def __init__(
+        self,
+        spec: StackSpec | int = 3,
+        services: Collection[str] = SERVICES,
+        *,
+        name: str | None = None,
+        clients: int = 1,
+        stays_up: bool = False,
+        share: str = "share",
+        init_options: Sequence[str] = (),
+        tunables: Mapping[str, int] | None = None,
+        fencing: bool = False,
+        can_stall: bool = False,
+        packages: Sequence[str] = (),
+        environ: Mapping[str, str] | None = None,
+        logs: Path | None = None,
+    ) -> None:
+        if unknown := sorted(set(services) - set(SERVICES)):
+            raise LabError(f"cannot serve '{unknown[0]}': give some of {', '.join(SERVICES)}")
+        self._has_image = isinstance(spec, StackSpec)
+        self.spec = spec = spec if isinstance(spec, StackSpec) else StackSpec(spec, images.default_samba())
+        check_size(spec)
+        kind = FILE_SYSTEMS[spec.fs]
+        wanted = [*kind.packages, *_PACKAGES, kind.fsal_package, *domain.PACKAGES * spec.domain, *packages]
+        self.lab = Lab(
+            name,
+            spec.nodes,
+            clients,
+            stays_up=stays_up,
+            servers=[*kind.servers, *[domain.CONTROLLER] * spec.domain, *[arbiter.HOST] * spec.arbiter],
+            image=str(images.prepare(spec.samba, "ctdbpy", wanted)) if self._has_image else "/",
+            cluster="directory" if kind.cluster == "fuse" and not can_stall else kind.cluster,
+        )
+        self.storage = kind(self.lab)
+        self.cluster = Cluster(self.lab, "ctdbpy", fencing=fencing, environ=environ)
+        self.services = services
+        self.share = share
+        #: The name with which SMB clients log in. The password is `services.PASSWORD`.
+        self.user = f"{domain.WORKGROUP}\\{USER}" if spec.domain else USER
+        self.addresses = [f"10.78.0.{200 + number}" for number in range(spec.nodes)]
+        self.nfs_versions = kind.nfs_versions
+        self._init_options = init_options
+        self._tunables = tunables or {}
+        self._fencing = fencing
+        self._logs = logs
+
+    def __enter__(self) -> Self:
+        self.lab.up()
+        try:
+            self.start()
+        except BaseException as error:
+            self.__exit__(type(error), error, error.__traceback__)
+            raise
+        return self
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        try:
+            if self._logs:
+                self.lab.save_logs(self._logs)
+        finally:
+            self.lab.__exit__(kind, error, trace)
+
+    # --- setting up -------------------------------------------------------------------------------
+
+    def start(self) -> None:
+        """Set the NAS up in a lab that is up. NFS may still be in its first grace period afterwards."""
+        if not self._has_image:
+            # Hosts cannot write to the tree, so each of their commands would compile it again.
+            compileall.compile_dir(_TREE / "ctdbpy", quiet=2)
+        if self.spec.arbiter:
+            arbiter.install(self.lab)
+        with ThreadPoolExecutor() as pool, tempfile.TemporaryDirectory() as scratch:
+            jobs = [pool.submit(self.storage.create)]
+            if self.spec.domain:
+                jobs.append(pool.submit(domain.Domain(self.lab).create, USER, PASSWORD))
+            self.on_all_nodes(self._install)
+            logins.allow_logins(self.lab, Path(scratch), [arbiter.HOST] * self.spec.arbiter)
+            for job in jobs:
+                job.result()
+        self.on_all_nodes(self.storage.mount)
+        self._init_cluster()
+        self.on_all_nodes(self.start_daemon)
+        self.wait_balanced()
+        # NFS comes first, so that its grace period passes while the others are added.
+        if "nfs" in self.services:
+            self.add_export()
+        if self.spec.domain:
+            join = f"ctdbctl domain join {domain.REALM.lower()} --name {NAME} --password-file - --yes"
+            self.lab.shell("n0", f"echo {domain.ADMIN_PASSWORD} | {join}")
+        if "smb" in self.services:
+            self.add_share()
+        if "iscsi" in self.services:
+            self.add_lun()
+        if self.services:
+            self.wait_balanced()
+
+    def add_share(self) -> None:
+        """Add the share `share`, to which `user` can write."""
+        self.ctl(f"share add {self.share} /cluster/{self.share}")
+        if not self.spec.domain:
+            for host in self.lab.nodes:
+                self.lab.shell(host, f"useradd --non-unique --uid {UID} --groups users -M {USER}")
+            self.lab.shell("n0", f"printf '%s\\n' {PASSWORD} {PASSWORD} | smbpasswd -s -a {USER}")
+
+    def add_export(self) -> None:
+        """Add `EXPORT`."""
+        self.ctl(f"export add {EXPORT} {CLIENT_NETWORK} --owner {UID}")
+
+    def add_lun(self) -> None:
+        """Add `TARGET` with its LUN."""
+        portal = f"--address {self.addresses[0]} --initiator {INITIATOR}"
+        self.ctl(f"lun add {TARGET} {LUN_FILE} --size {LUN_BYTES} {portal}")
+
+    # --- what an administrator does ---------------------------------------------------------------
+
+    def ctl(self, line: str, host: str = "n0", *, check: bool = True) -> str:
+        """Run `ctdbctl` with these words, and return its output. Without `check`, also its errors."""
+        done = self.lab.run(host, ["ctdbctl", *shlex.split(line)], timeout_s=_TIMEOUT_S, check=check)
+        return done.stdout if check else done.stdout + done.stderr
+
+    def boot(self, host: str) -> None:
+        """Power a node on, unless the cluster has. It mounts, and starts its daemon, after this returns."""
+        if self.lab.power(host) == "off":
+            self.lab.power_on(host)
+
+    def start_daemon(self, host: str) -> None:
+        """As `systemctl enable --now`. The node is not healthy yet when this returns."""
+        script = f"{_START_HOST}{logins.START_SSHD}\n{boot_script(self.cluster, self.storage, host)}"
+        self.lab.path(host, BOOT_SCRIPT).write_text(script, encoding="utf-8")
+        argv = ["sh", "-c", boot_script(self.cluster, None, host)]
+        self.lab.spawn(host, argv, self.lab.path(host, DAEMON_OUTPUT), stay=True)
+
+    def stop_daemon(self, host: str) -> None:
+        """As `systemctl stop`. Returns when the daemon has ended."""
+        self._end_daemon(host, unit.STOP)
+
+    def restart_daemon(self, host: str) -> None:
+        """As `systemctl restart`. Returns when the old daemon has ended."""
+        self._end_daemon(host, unit.RESTART)
+
+    def kill_daemon(self, host: str) -> None:
+        """SIGKILL the daemon. Its unit starts it again a second later."""
+        self._end_daemon(host, unit.KILL)
+
+    def kill_nfs_server(self, host: str, signal: str = "KILL") -> None:
+        """Send a signal to NFS-Ganesha. "STOP" makes it hang."""
+        self.lab.shell(host, f"kill -{signal} $(cat {GANESHA_PID_FILE})")
+
+    def on_all_nodes(self, action: Callable[[str], _T]) -> list[_T]:
+        """Call a function for all nodes at once."""
+        with ThreadPoolExecutor(len(self.lab.nodes)) as pool:
+            return list(pool.map(action, self.lab.nodes))
+
+    # --- questions --------------------------------------------------------------------------------
+
+    def holders(self) -> dict[str, list[str]]:
+        """Return those of `addresses` that each node's kernel has. One that is off or paused has none."""
+        found: dict[str, list[str]] = {host: [] for host in self.lab.nodes}
+        for host in self._running():
+            words = self.lab.shell(host, "ip -brief -4 address show dev pub0").split()
+            found[host] = [address for address in self.addresses if f"{address}/24" in words]
+        return found
+
+    def host_of(self, address: str) -> str | None:
+        """Return the node that has a public address."""
+        return next((host for host, own in self.holders().items() if address in own), None)
+
+    def is_balanced(self) -> bool:
+        """Return whether each node has one public address, and no two have the same."""
+        return sorted(self.holders().values()) == [[address] for address in self.addresses]
+
+    def is_in_grace(self, host: str) -> bool | None:
+        """Return whether a node's NFS server is in a grace period; None if it does not answer."""
+        done = self.lab.run(host, _GET_GRACE, timeout_s=_TIMEOUT_S, check=False)
+        found = re.search(r"boolean (\w+)", done.stdout)
+        return found[1] == "true" if found else None
+
+    def wait_balanced(self, timeout_s: float = _TIMEOUT_S) -> None:
+        """Wait until each node has one address, and all are healthy."""
+        wait_until("each node has one address", self.is_balanced, timeout_s=timeout_s, pause_s=0.3)
+        self.lab.wait_for("n0", "ctdb nodestatus all", timeout_s=timeout_s)
+
+    def wait_no_grace(self, timeout_s: float = _TIMEOUT_S) -> None:
+        """Wait until the NFS server of each node that has an address grants new locks."""
+        wait_until(
+            "no NFS server is in a grace period",
+            lambda: {self.is_in_grace(host) for host, own in self.holders().items() if own} == {False},
+            timeout_s=timeout_s,
+            pause_s=0.5,
+        )
+
+    # --- private ----------------------------------------------------------------------------------
+
+    def _install(self, host: str) -> None:
+        """Make a host look as it does when the packages have just been installed."""
+        lab = self.lab
+        if not self._has_image:
+            data, scripts = lab.path(host, _TREE_DATA), _TREE / "eventscripts"
+            for pattern, place in (("*.script", "events/legacy"), ("*.sh", "scripts")):
+                (data / place).mkdir(parents=True)
+                for script in scripts.glob(pattern):
+                    shutil.copy(script, data / place)
+            for name in ("functions", "statd-callout"):
+                shutil.copy(scripts / name, data)
+            # The machine has the files of Debian's ctdb there.
+            shutil.rmtree(lab.path(host, "/etc/ctdb"), ignore_errors=True)
+            lab.path(host, "/etc/ctdb/events/legacy").mkdir(parents=True)
+            postinst = (_TREE / "packaging/debian/postinst").read_text(encoding="utf-8")
+            lab.shell(host, f"py3compile() {{ :; }}; set -- configure\n{postinst}")
+        lab.shell(host, f"{_START_HOST}mkdir -p /etc/ctdbpy")
+        lab.shell(host, "cp /usr/share/samba/smb.conf /etc/samba; mkdir /var/lib/samba/printers")
+        if lab.layout.cluster == "directory":
+            # The directory is on a tmpfs, which NFS-Ganesha 6 would refuse to export.
+            lab.shell(host, "rm -f /etc/mtab; echo cluster /cluster ext4 rw 0 0 >/etc/mtab")
+        self.cluster.install_programs(host)
+
+    def _init_cluster(self) -> None:
+        """Install the files of `cluster init`. Without systemd it would start daemons without a unit."""
+        lab = self.lab
+        words = [f"--node={host}={lab.address(host, 'private')}" for host in lab.nodes]
+        words += [f"--address={address}/24" for address in self.addresses]
+        if self.spec.arbiter:
+            words.append(f"--arbiter={lab.address(arbiter.HOST, 'private')}")
+        needs_lock = self.spec.nodes == 2 and not self.spec.arbiter
+        words += ["--lock", "/cluster/.ctdb/lock" if needs_lock else "none", *self._init_options]
+        answer = self.ctl(f"--json cluster init --dry-run --yes {shlex.join(words)}")
+        text = json.loads(answer)["cluster_file"]["text"]
+        for name, value in self._tunables.items():
+            text = with_value(text, ("tunables", name), str(value), _CLUSTER_FILE)
+        document = load_as_strings(text)
+        if self._fencing:
+            document["nodes"] = [{**node, "fence": [FENCE_DEVICE]} for node in document["nodes"]]
+            text = "".join(f"{key}: {json.dumps(value)}\n" for key, value in document.items())
+        if (lock := document.get("cluster lock", "")).startswith("/"):
+            lab.shell("n0", shlex.join(["mkdir", "-p", str(Path(lock).parent)]))
+        keys = keys_text((generate_key(()),))
+        for host in lab.nodes:
+            lab.path(host, _CLUSTER_FILE).write_text(text, encoding="utf-8")
+            key = lab.path(host, "/etc/ctdbpy/cluster.key")
+            key.touch(key_file.MODE)
+            key.write_text(keys, encoding="ascii")
+
+    def _end_daemon(self, host: str, request: str) -> None:
+        def events() -> int:
+            return len(unit.read_events(self.lab.path(host, DAEMON_OUTPUT).read_text("utf-8", "replace")))
+
+        before = events()
+        try:
+            unit.send_request(self.lab.path(host, unit.NOTIFY_SOCKET), request)
+        except OSError:
+            raise LabError(f"cannot end the daemon of '{host}': it does not run") from None
+        wait_until(f"the daemon of '{host}' has ended", lambda: events() > before, timeout_s=_TIMEOUT_S)
+
+    def _running(self) -> list[str]:
+        powered = {row["name"] for row in self.lab.status() if row["power"] == "on"}
+        return [host for host in self.lab.nodes if host in powered]
+
+
+def boot_script(cluster: Cluster, storage: ClusterFileSystem | None, host: str) -> str:
+    """Return the lines of shell by which a node mounts, and then runs its daemon under its unit."""
+    mount = shlex.join(["sh", "-ec", storage.boot_script(host)]) if storage else ":"
+    attempts = shlex.quote(f"until {mount}; do sleep 1; done")
+    return (
+        f"timeout --foreground {_MOUNT_TIMEOUT_S} sh -c {attempts}\n"
+        f"mkdir -p {' '.join(RUN_DIRECTORIES)}\n"
+        f"exec {shlex.join(cluster.service_command(host))} >>{DAEMON_OUTPUT} 2>&1\n"
+    )
