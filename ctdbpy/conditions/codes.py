@@ -1172,6 +1172,13 @@ NFS_LOCKS_AT_RISK: Final = _code(
     "{error}",
     "A helper that protects the locks of NFS clients in a failover has a problem.",
 )
+NFS_LOCK_PATH_BLOCKED: Final = _code(
+    "nfs_lock_path_blocked",
+    _WARNING,
+    "NFSv3 clients get no locks by IPv{version}: forwarded packets get no answer from node {lock_node}",
+    "The lock node answers this node, but not the lock traffic that this node forwards for its clients.",
+    "let the private network and the nodes' firewalls pass this IP version, with any address and with DSCP",
+)
 SERVER_CRASHED: Final = _code(
     "server_crashed",
     _WARNING,

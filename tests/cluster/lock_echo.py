@@ -4,40 +4,45 @@
 serve             at port 599 by TCP and UDP: answers with the host's name and the address that it sees
 ask ADDRESS [SOURCE]   for each line, "udp" or "tcp": asks there, each time from the same port or over the
 same connection; prints the answer, "silence", or "reset" (it connects again then)
-apply PNN LOCK PUBLIC NODE…   does a node's part; LOCK may be "-"; if it begins with "=", only the rules
-change. Without a NODE, the other nodes are unknown
+apply|ensure|probe|shutdown PNN LOCK PUBLIC NODE…   does a node's part; LOCK may be "-"; if it begins with
+"=", only the rules change. PUBLIC is a list with commas. Without a NODE, the other nodes are unknown
+advertise         sends a router advertisement on pub0
 """
 
 from __future__ import annotations
 
 import os
 import socket
+import struct
 import sys
 import threading
 
+from ctdbpy.host.ip import nftables
 from ctdbpy.services.nfs.locking import nlm_forwarding
+from ctdbpy.services.nfs.locking.forwarding import rules
 from ctdbpy.services.nfs.locking.nlm_forwarding import LockRouting
+from ctdbpy.services.runtime import commands
 
 PORT = 599
 _LIMIT_S = 0.5
 #: Over a connection that got no answer: the kernel repeats lost packets after pauses that double.
 _LIMIT_AGAIN_S = 10.0
-#: Linux' number for this control message. It carries: interface, address to send from, address that was
-#: asked.
-_IP_PKTINFO = 8
 
 
 def serve() -> None:
     """Answer for ever."""
     name = os.uname().nodename
-    datagrams = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
-    datagrams.setsockopt(socket.IPPROTO_IP, _IP_PKTINFO, 1)
-    datagrams.bind(("0.0.0.0", PORT))
-    listener = socket.create_server(("0.0.0.0", PORT))
+    datagrams = socket.socket(socket.AF_INET6, socket.SOCK_DGRAM)
+    datagrams.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_RECVPKTINFO, 1)
+    datagrams.bind(("::", PORT))
+    listener = socket.create_server(("::", PORT), family=socket.AF_INET6, dualstack_ipv6=True)
+
+    def answer(sender: str) -> bytes:
+        return f"{name} {sender.removeprefix('::ffff:')}".encode()
 
     def talk(connection: socket.socket, sender: str) -> None:
         while connection.recv(100):
-            connection.sendall(f"{name} {sender}".encode())
+            connection.sendall(answer(sender))
 
     def accept() -> None:
         while True:
@@ -48,10 +53,10 @@ def serve() -> None:
     print("ready", flush=True)
     while True:
         _message, ancillary, _flags, sender = datagrams.recvmsg(100, 100)
-        asked = next(data[8:12] for _level, kind, data in ancillary if kind == _IP_PKTINFO)
+        asked = next(data[:16] for _level, kind, data in ancillary if kind == socket.IPV6_PKTINFO)
         # As real servers do: the answer comes from the address that was asked.
-        place = [(socket.IPPROTO_IP, _IP_PKTINFO, bytes(4) + asked + bytes(4))]
-        datagrams.sendmsg([f"{name} {sender[0]}".encode()], place, 0, sender)
+        place = [(socket.IPPROTO_IPV6, socket.IPV6_PKTINFO, asked + bytes(4))]
+        datagrams.sendmsg([answer(sender[0])], place, 0, sender)
 
 
 def ask(address: str, source: str = "") -> None:
@@ -63,7 +68,7 @@ def ask(address: str, source: str = "") -> None:
         protocol = line.strip()
         try:
             if protocol not in open_:
-                made = socket.socket(socket.AF_INET, kinds[protocol])
+                made = socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET, kinds[protocol])
                 made.settimeout(_LIMIT_S)
                 made.bind((source, 0))
                 made.connect((address, PORT))
@@ -73,7 +78,7 @@ def ask(address: str, source: str = "") -> None:
             answer = open_[protocol].recv(100).decode() or "reset"
         except TimeoutError:
             answer = "silence"
-            if protocol == "tcp":
+            if protocol == "tcp" and protocol in open_:
                 open_[protocol].settimeout(_LIMIT_AGAIN_S)
         except ConnectionError:
             answer = "reset"
@@ -87,17 +92,34 @@ def _tell(line: str) -> None:
     os.write(0, f"{line}\n".encode())
 
 
-def apply(pnn: str, lock_node: str, public: str, *nodes: str) -> None:
+def advertise() -> None:
+    """Offer this host as a default router for ten minutes."""
+    with socket.socket(socket.AF_INET6, socket.SOCK_RAW, socket.IPPROTO_ICMPV6) as raw:
+        raw.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_MULTICAST_HOPS, 255)
+        raw.sendto(struct.pack("!B5xH8x", 134, 600), ("ff02::1", 0, 0, socket.if_nametoindex("pub0")))
+
+
+def act(verb: str, pnn: str, lock_node: str, public: str, *nodes: str) -> None:
     """Do a node's part."""
     number = lock_node.removeprefix("=")
     wanted = LockRouting(
-        int(pnn), dict(enumerate(nodes)), None if number == "-" else int(number), (public,), (PORT,)
+        int(pnn),
+        dict(enumerate(nodes)),
+        None if number == "-" else int(number),
+        tuple(public.split(",")),
+        (PORT,),
     )
-    if number != lock_node:
-        # The same steps as the module, without its last one.
-        nlm_forwarding.replace_rules(wanted)
-    else:
-        nlm_forwarding.apply(wanted)
+    match verb:
+        case "apply" if number != lock_node:
+            nftables.load(commands.run, rules.table(wanted, {}))
+        case "apply":
+            nlm_forwarding.apply(wanted)
+        case "ensure":
+            print("restored" if nlm_forwarding.ensure_routes(wanted) else "")
+        case "probe":
+            print(*nlm_forwarding.check_path(wanted))
+        case "shutdown":
+            nlm_forwarding.shut_down(wanted.ports)
 
 
 if __name__ == "__main__":
@@ -106,5 +128,7 @@ if __name__ == "__main__":
             serve()
         case ["ask", *addresses]:
             ask(*addresses)
-        case ["apply", pnn, lock_node, public, *nodes]:
-            apply(pnn, lock_node, public, *nodes)
+        case ["advertise"]:
+            advertise()
+        case words:
+            act(*words)

@@ -146,11 +146,9 @@ def test_the_first_export_of_new_servers_gives_them_one_lock_manager() -> None:
         for host in lab.nodes:
             lab.wait_for(host, "nft list chain inet ctdb_nlm forward")
 
-        # A server that starts without it gets lock traffic. The script can then be enabled by hand.
+        # Without it, each server gets its lock traffic. The script can then be enabled by hand.
         for host in lab.nodes:
             nas.ctl("script disable 61.nlm-forward", host)
-            nas.cluster.stop(host)
-            nas.cluster.start(host)
             lab.wait_for(host, "nft list tables >/tmp/tables && ! grep ctdb_nlm /tmp/tables")
         for host in lab.nodes:
             nas.ctl("script enable 61.nlm-forward", host)
@@ -158,7 +156,14 @@ def test_the_first_export_of_new_servers_gives_them_one_lock_manager() -> None:
             lab.wait_for(host, "nft list chain inet ctdb_nlm forward")
         nas.cluster.wait_healthy()
 
-        assert "cannot forward IPv6" in nas.ctl("--json ip add fd00:78::200/64 --interface pub0")
+        assert "get no locks" not in lab.shell("n0", "ctdbctl status || true")
+        switch = "type filter hook prerouting priority -500; iif priv0 ip saddr != 10.77.0.0/24 drop;"
+        for host in lab.nodes:
+            lab.shell(host, f"nft 'table ip switch {{ chain port {{ {switch} }}; }}'")
+        lab.wait_for("n0", "ctdbctl status | grep 'get no locks by IPv4'")
+
+        nas.cluster.stop("n1")
+        lab.shell("n1", "! (nft list tables; ip rule) | grep -e ctdb_nlm -e 459900")
 
 
 @pytest.mark.long

@@ -217,7 +217,7 @@ def test_routing_rules_and_routes_that_were_removed_are_restored(nfs: NfsCluster
         return sorted(line for line in said.splitlines() if " 459900" in line)
 
     before = routing()
-    assert len(before) == 4
+    assert len(before) == 6
     for line in ("ip rule del pref 9000", f"ip route flush table 4599000{held.b[1:]}"):
         nfs.lab.shell(held.lock_node, line)
         wait_until("they are back", lambda: routing() == before, timeout_s=LIMIT_S, pause_s=0.5)
@@ -358,11 +358,8 @@ def test_without_a_lock_node_locks_move_with_their_address(nfs: NfsCluster, held
     for host in nfs.lab.nodes:
         nfs.cluster.tool(host, "event", "script", "disable", "legacy", "61.nlm-forward")
     nfs.cluster.wait_healthy()
-    # This returns after the events that were under way. They still have the script, which makes the table.
-    nfs.cluster.tool(held.b, "ipreallocate")
     for host in nfs.lab.nodes:
-        nfs.lab.run(host, ["nft", "delete", "table", "inet", "ctdb_nlm"], timeout_s=LIMIT_S)
-        nfs.lab.run(host, ["conntrack", "-F"], timeout_s=LIMIT_S)
+        nfs.lab.wait_for(host, "! nft list table inet ctdb_nlm")
     nfs.cluster.wait_healthy()
     place = nfs.places()[held.address_b]
     lock = ("lock", held.address_b, held.file, 1000, 10)

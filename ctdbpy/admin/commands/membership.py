@@ -15,9 +15,6 @@ from ctdbpy.client.addresses import parse_address
 from ctdbpy.client.nodes import Cluster, connected
 from ctdbpy.errors import ClientError, ConfigError, InvalidArgument, NotFound
 from ctdbpy.services.nas import inspection
-from ctdbpy.services.nas.entries import LOCK_FORWARDING
-from ctdbpy.services.nfs.local_state import IPV6_WARNING
-from ctdbpy.services.runtime import event_scripts
 from ctdbpy.services.runtime.node_actions import require_all, run_on_node, run_on_nodes
 from ctdbpy.services.system import host
 from ctdbpy.wire.controls import Control
@@ -92,8 +89,6 @@ def create(
         raise InvalidArgument(str(error)) from None
     plan = edits.plan(cluster, file, edits.with_addresses(file, added), skip_unreachable=skip_unreachable)
     warning = edits.roll_out(cluster, plan)
-    if ":" in address and event_scripts.is_enabled(LOCK_FORWARDING):
-        warning = "; ".join(filter(None, [warning, IPV6_WARNING]))
     names = ", ".join(dict.fromkeys(name for each in added for name in each.interfaces))
     return Done(
         f"{address}/{added[0].prefix} is a public address on {names}", address=address, warning=warning

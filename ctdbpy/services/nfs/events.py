@@ -11,12 +11,12 @@ from ctdbpy.config.services.nfs_checks import NfsCheck
 from ctdbpy.errors import CtdbpyError, ServiceError
 from ctdbpy.services.nfs import grace_requests, rpc_checks
 from ctdbpy.services.nfs.grace import takeover
-from ctdbpy.services.nfs.local_state import IPV6_WARNING, is_forwarding, state_dir
+from ctdbpy.services.nfs.local_state import is_forwarding, state_dir
 from ctdbpy.services.nfs.servers import ganesha_restart
 from ctdbpy.services.nfs.servers.base import NfsServer, ServerProfile
 from ctdbpy.services.nfs.servers.ganesha import Ganesha
 from ctdbpy.services.nfs.servers.selection import configured_server, custom_callout
-from ctdbpy.services.runtime import addresses, supervisor
+from ctdbpy.services.runtime import supervisor
 from ctdbpy.services.runtime.checks import tolerate_check_errors
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.storage import shares
@@ -38,6 +38,7 @@ def run(event: ScriptEvent) -> None:
             _start(event, configured_server(event))
         case "shutdown":
             configured_server(event).stop()
+            _remove_disabled_forwarding(event, configured_server(event))
         case "startrelease":
             takeover.before_release(event, configured_server(event))
         case "startipreallocate":
@@ -67,10 +68,8 @@ def run(event: ScriptEvent) -> None:
 def _start(event: ScriptEvent, server: NfsServer) -> None:
     # Imported here, because it would delay the events of a failover.
     from ctdbpy.services.nfs import managed_exports
-    from ctdbpy.services.nfs.locking import nlm_forwarding
 
-    if not is_forwarding(event):
-        nlm_forwarding.remove_rules()  # A disabled 61.nlm-forward leaves rules that drop all lock traffic.
+    _remove_disabled_forwarding(event, server)
     state = state_dir(event)
     rpc_checks.reset_counters(state)
     for name in grace_requests.active_holds(event):  # Their deadlines may be from before a reboot.
@@ -84,6 +83,14 @@ def _start(event: ScriptEvent, server: NfsServer) -> None:
     _start_helpers(event)
 
 
+def _remove_disabled_forwarding(event: ScriptEvent, server: NfsServer) -> None:
+    """A disabled 61.nlm-forward gets no event in which it could remove its rules."""
+    if not is_forwarding(event):
+        from ctdbpy.services.nfs.locking import nlm_forwarding
+
+        nlm_forwarding.remove((server.lock_port, server.status_port))
+
+
 def _configuration_warnings(event: ScriptEvent, server: NfsServer) -> Iterator[str]:
     """Warnings about options without effect, and about settings that make clients lose their locks."""
     callout = custom_callout(event)
@@ -94,8 +101,6 @@ def _configuration_warnings(event: ScriptEvent, server: NfsServer) -> Iterator[s
         )
     if not all(_can_check(server, check) for check in rpc_checks.load_checks(event)):
         yield "rquotad is not checked: rpc.rquotad is not installed, or NFS-Ganesha answers for quotas itself"
-    if is_forwarding(event) and any(":" in each for each in addresses.public(event)):
-        yield IPV6_WARNING
     yield from server.configuration_warnings()
 
 
@@ -186,6 +191,7 @@ def _monitor(event: ScriptEvent, server: NfsServer) -> None:
     with tolerate_check_errors(event):
         server.check_grace()
     managed_exports.monitor(event, server)
+    _remove_disabled_forwarding(event, server)
     from ctdbpy.services.nfs.locking import lock_clients
     from ctdbpy.services.nfs.shared_state import SharedState
     from ctdbpy.services.runtime import connections

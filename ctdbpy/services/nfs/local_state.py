@@ -10,9 +10,6 @@ from typing import Final
 from ctdbpy.services.runtime.event import ScriptEvent
 
 FORWARDING_SCRIPT: Final = "61.nlm-forward.script"
-IPV6_WARNING: Final = (
-    "61.nlm-forward cannot forward IPv6: NFSv3 clients that need locks have to mount by IPv4"
-)
 
 
 def is_forwarding(event: ScriptEvent) -> bool:

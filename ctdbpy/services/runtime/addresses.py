@@ -35,6 +35,12 @@ def public(event: ScriptEvent) -> list[str]:
     return [address for address in found if address is not None]
 
 
+def public_of_cluster(event: ScriptEvent) -> list[str]:
+    """The public addresses of all nodes. Upstream's files name only this node's. Raises ServiceError."""
+    file = configured.cluster_file(event)
+    return public(event) if file is None else list(dict.fromkeys(each.address for each in file.addresses))
+
+
 def hosted(event: ScriptEvent, net: Path = _PROC_NET) -> list[str]:
     """The public addresses on this node's interfaces. Raises ServiceError."""
     local_addresses = local(net)

@@ -14,6 +14,7 @@ from ctdbpy.services.runtime.event import ScriptEvent
 
 if TYPE_CHECKING:
     from ctdbpy.config.configuration import Configuration
+    from ctdbpy.config.schema.cluster_file import ClusterFile
 
 
 def settings(event: ScriptEvent) -> Settings:
@@ -38,6 +39,15 @@ def public_addresses(event: ScriptEvent) -> tuple[ConfiguredAddress, ...]:
         return cluster.public_addresses if cluster else load_public_addresses(default_paths.public_addresses)
     except ConfigError as error:
         raise CheckError(str(error)) from None
+
+
+def cluster_file(event: ScriptEvent) -> ClusterFile | None:
+    """The cluster file, if there is one. Raises CheckError."""
+    try:
+        cluster = _load_cluster_file(_default_paths(event))
+    except ConfigError as error:
+        raise CheckError(str(error)) from None
+    return cluster.cluster if cluster else None
 
 
 def has_cluster_file(event: ScriptEvent) -> bool:

@@ -45,7 +45,9 @@ def run(event: ScriptEvent) -> None:
     """Handle one event of 61.nlm-forward. Raises ServiceError and ClientError."""
     node = LocalNode(event)
     match event.name:
-        case "init" | "shutdown":
+        case "shutdown":
+            node.shut_down()
+        case "init":
             node.clear_role()
             node.block_traffic()
         case "startup" | "startipreallocate" | "ipreallocated":
@@ -100,6 +102,12 @@ class LocalNode:
         (self._state / "part").unlink(missing_ok=True)
         nlm_forwarding.apply(LockRouting(0, {}, None, self._public(), self._ports))
 
+    def shut_down(self) -> None:
+        """Give up the role, and remove the rules once the server has stopped."""
+        self.clear_role()
+        (self._state / "part").unlink(missing_ok=True)
+        nlm_forwarding.shut_down(self._ports)
+
     def check_ports(self) -> None:
         """Raise ServiceError if the lock manager or the status monitor uses a port that is not forwarded."""
         for service, port, option in (
@@ -135,6 +143,8 @@ class LocalNode:
                 grace_requests.set_wanted_roles(self._event, {grace_requests.LOCK_NODE: lock_node.epoch})
             elif was_serving:
                 self._resign(lock_clients.known_clients(self._event, shared))
+        if self._event.name == "monitor":
+            self._event.conditions.extend(nlm_forwarding.check_path(forwarding))
 
     def notify_clients(self) -> None:
         """Notify the previous lock node's clients to reclaim their locks, once from each hosted address.
@@ -276,7 +286,7 @@ class LocalNode:
         self._write("part", {"forwarding": desired, "epoch": None if lock_node is None else lock_node.epoch})
 
     def _public(self) -> tuple[str, ...]:
-        return tuple(addresses.public(self._event))
+        return tuple(addresses.public_of_cluster(self._event))
 
     def _log(self, message: str) -> None:
         self._event.warnings.append(message)

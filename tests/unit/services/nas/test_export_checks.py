@@ -7,6 +7,7 @@ import pytest
 
 from ctdbpy.services.nas.export_checks import why_not_forward
 from ctdbpy.services.nfs.locking import nlm_forwarding
+from ctdbpy.services.nfs.locking.forwarding import sysctls
 
 ABLE = {"why_not_forward": ""}
 
@@ -25,15 +26,15 @@ def test_one_node_that_cannot_forward_is_a_reason(state, addresses, reason):
     assert why_not_forward({0: ABLE, 1: state}, {0: "127.0.0.1", **addresses}) == reason
 
 
-def test_a_host_needs_writable_settings_and_public_addresses_of_ipv4(tmp_path, monkeypatch):
+def test_a_host_needs_its_programs_and_writable_settings(tmp_path, monkeypatch):
     monkeypatch.setenv("PATH", str(tmp_path))
-    monkeypatch.setattr(nlm_forwarding, "_SYSCTL", tmp_path)
+    monkeypatch.setattr(sysctls, "ROOT", tmp_path)
+    (tmp_path / "ipv4").mkdir()
     for name, reason in (
         ("nft", "nftables is not"),
         ("conntrack", "conntrack is not"),
-        ("ip_forward", "read-only"),
+        ("ipv4/ip_forward", "read-only"),
     ):
-        assert reason in nlm_forwarding.why_not_on_host([])
+        assert reason in nlm_forwarding.why_not_on_host()
         (tmp_path / name).touch(0o755)
-    assert nlm_forwarding.why_not_on_host(["192.0.2.1"]) == ""
-    assert "'2001:db8::1' is not" in nlm_forwarding.why_not_on_host(["192.0.2.1", "2001:db8::1"])
+    assert nlm_forwarding.why_not_on_host() == ""

@@ -217,13 +217,6 @@ def test_nfsv3_locks_on_cephfs_need_a_lock_node(nfs, is_forwarding, setting, is_
     assert ("enable 61.nlm-forward" in nfs.event("check").said) == is_named
 
 
-def test_lock_traffic_that_cannot_be_forwarded_is_named(nfs):
-    (nfs.base / "public_addresses").write_text("2001:db8::1/64 eth9\n")
-    assert "cannot forward IPv6" in nfs.event("check").said
-    nfs.forward.unlink()
-    well(nfs.event("check"))
-
-
 def test_before_a_release_a_grace_period_begins_unless_the_lock_node_has_all_locks(nfs):
     nfs.configure("NFS_CORE_PARAM { Protocols = 3; }")
     well(nfs.event("startrelease"))

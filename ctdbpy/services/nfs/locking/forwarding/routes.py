@@ -1,0 +1,114 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The routes by which the lock node answers through forwarders, and each node's IPv6 address for that.
+
+All functions raise ServiceError.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator, Sequence
+from ipaddress import ip_address
+from typing import Any, Final
+
+from ctdbpy.services.nfs.locking.forwarding import sysctls
+from ctdbpy.services.nfs.locking.forwarding.routing import (
+    NODES_MAX,
+    NODES_NETWORK,
+    PROBE_CLIENTS,
+    LockRouting,
+    mark,
+)
+from ctdbpy.services.runtime import commands
+
+#: A routing table for each forwarder, and a last one for answers that have no mark yet.
+_TABLES: Final = [str(45990000 + number) for number in range(NODES_MAX + 1)]
+_PREFERENCE: Final = 9000
+#: systemd-networkd removes the rules and routes of other programs, except those with this protocol.
+_PROTOCOL: Final = "protocol kernel"
+_TIMEOUT_S: Final = 5.0
+
+
+def ensure(routing: LockRouting) -> bool:
+    """Add the addresses, routing rules and routes that are missing. Returns True if any was."""
+    is_lock_node = routing.lock_node == routing.pnn
+    if routing.lock_node is None or not (is_lock_node or 6 in routing.versions):
+        return False
+    interfaces = _interfaces_by_address()
+    interface = interfaces.get(routing.nodes[routing.pnn], "lo")
+    was_missing = False
+    for version in routing.versions:
+        lines = []
+        if version == 6:
+            if not sysctls.has_ipv6(interface):
+                continue  # The probe reports it, and IPv4 clients are served.
+            if (own := routing.address(routing.pnn, 6)) not in interfaces:
+                # Deprecated, so that other connections of the host do not use it as their source.
+                cidr = f"{own}/{NODES_NETWORK.prefixlen}"
+                lines.append(f"address replace {cidr} dev {interface} nodad preferred_lft 0")
+        if is_lock_node:
+            lines += _missing_routes(routing, version, interface)
+        _change(version, lines)
+        was_missing |= bool(lines)
+    return was_missing
+
+
+def remove() -> None:
+    """Remove all that `ensure` has ever added."""
+    for version in (4, 6) if sysctls.has_ipv6() else (4,):
+        lines = [f"rule del lookup {each['table']}" for each in _rules(version)]
+        lines += [f"route del default table {each['table']}" for each in _routes(version)]
+        _change(version, lines)
+    for address, interface in _interfaces_by_address().items():
+        if ip_address(address) in NODES_NETWORK:
+            _change(6, [f"address del {address}/{NODES_NETWORK.prefixlen} dev {interface}"])
+
+
+def is_behind_router(address: str) -> bool:
+    """Whether this host reaches an IPv4 address through a gateway."""
+    return "gateway" in _query("-4", "route", "get", address)[0]
+
+
+def _missing_routes(routing: LockRouting, version: int, interface: str) -> Iterator[str]:
+    """Packets with a forwarder's mark go through that forwarder: they answer what it has forwarded."""
+    wanted: list[tuple[str, str, str | None]] = [
+        (_TABLES[pnn], f"pref {_PREFERENCE} fwmark {mark(pnn)}", routing.address(pnn, version))
+        for pnn in routing.peers
+    ]
+    # The kernel needs some route for an answer before nftables can mark it. The lock node may have none to a
+    # probe's client, nor to IPv6 clients while it hosts no IPv6 address.
+    unmarked = f"to {PROBE_CLIENTS[4]}" if version == 4 else f"from {NODES_NETWORK}"
+    wanted.append((_TABLES[-1], f"pref {_PREFERENCE + 1} {unmarked}", None))
+    tables = {each["table"] for each in _rules(version)}
+    gateways = {(each["table"], each.get("gateway")) for each in _routes(version)}
+    for table, selector, gateway in wanted:
+        if table not in tables:
+            yield f"rule add {selector} lookup {table} {_PROTOCOL}"
+        if (table, gateway) not in gateways:
+            next_hop = f"via {gateway}" if gateway else f"dev {interface}"
+            yield f"route replace default {next_hop} table {table} {_PROTOCOL}"
+
+
+def _rules(version: int) -> list[dict[str, Any]]:
+    return [each for each in _query(f"-{version}", "rule", "show") if each.get("table") in _TABLES]
+
+
+def _routes(version: int) -> list[dict[str, Any]]:
+    defaults = _query(f"-{version}", "route", "show", "default", "table", "all")
+    return [each for each in defaults if each.get("table") in _TABLES]
+
+
+def _interfaces_by_address() -> dict[str, str]:
+    return {each["local"]: link["ifname"] for link in _query("address", "show") for each in link["addr_info"]}
+
+
+def _query(*args: str) -> list[dict[str, Any]]:
+    output = commands.run(["ip", "-json", "-Numeric", *args], timeout_s=_TIMEOUT_S).output
+    return list(json.loads(output or "[]"))
+
+
+def _change(version: int, lines: Sequence[str]) -> None:
+    if lines:
+        commands.run(
+            ["ip", f"-{version}", "-batch", "-"], timeout_s=_TIMEOUT_S, input="\n".join(lines) + "\n"
+        )

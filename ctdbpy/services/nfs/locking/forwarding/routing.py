@@ -1,0 +1,71 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""What a node should do with lock traffic, and the numbers and addresses on which all nodes agree."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from ipaddress import IPv4Address, IPv6Network, ip_address
+from typing import Final
+
+#: DSCP has six bits, and 0 means that the packet was not forwarded.
+NODES_MAX: Final = 63
+#: NAT cannot change the IP version. So each node gets a unique local address that ends in its IPv4 address.
+NODES_NETWORK: Final = IPv6Network("fd6e:6c6d:4e4c:4d00::/96")
+#: The client that a probe claims to be, by IP version. No host has these; RFC 7600 reserves the first.
+PROBE_CLIENTS: Final = {4: "192.0.0.8", 6: "fd6e:6c6d:4e4c:4d01::8"}
+#: The mark of a probe's socket. The marks of the forwarders follow it.
+PROBE_MARK: Final = 0x4E4C_4D00
+#: A node asks with this TTL whether the lock node answers probes.
+QUERY_TTL: Final = 1
+
+
+@dataclass(frozen=True, slots=True)
+class LockRouting:
+    """What this node should do with lock traffic.
+
+    nodes: each node's own address by pnn; empty while they are unknown.
+    lock_node: the pnn of the lock node, or None if there is none.
+    public: the addresses that clients may use.
+    ports: those of the lock manager and of the status monitor, the same on every node.
+    """
+
+    pnn: int
+    nodes: dict[int, str]
+    lock_node: int | None
+    public: tuple[str, ...]
+    ports: tuple[int, ...]
+
+    def __str__(self) -> str:
+        if self.lock_node is None:
+            return "lock traffic is dropped: there is no lock node"
+        if self.lock_node == self.pnn:
+            return "lock traffic is served by this node"
+        return f"lock traffic is forwarded to node {self.lock_node} at '{self.nodes[self.lock_node]}'"
+
+    @property
+    def versions(self) -> tuple[int, ...]:
+        """The IP versions that are set up. IPv6 is left alone unless a public address needs it."""
+        return (4, 6) if self.public_of(6) else (4,)
+
+    @property
+    def peers(self) -> list[int]:
+        """The other nodes."""
+        return [pnn for pnn in self.nodes if pnn != self.pnn]
+
+    def public_of(self, version: int) -> list[str]:
+        """The public addresses of an IP version."""
+        return [address for address in self.public if ip_address(address).version == version]
+
+    def address(self, pnn: int, version: int) -> str:
+        """A node's own address for lock traffic of an IP version."""
+        return self.nodes[pnn] if version == 4 else str(NODES_NETWORK[int(IPv4Address(self.nodes[pnn]))])
+
+
+def dscp(pnn: int) -> int:
+    """What a forwarder writes into the packets that it forwards."""
+    return pnn + 1
+
+
+def mark(pnn: int) -> int:
+    """The lock node's mark for the connections of a forwarder."""
+    return PROBE_MARK | dscp(pnn)

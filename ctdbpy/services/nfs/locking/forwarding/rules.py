@@ -1,0 +1,144 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The nftables table of lock forwarding, as commands for nft(8)."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import Final
+
+from ctdbpy.host.ip import nftables
+from ctdbpy.services.nfs.locking.forwarding.routing import (
+    NODES_NETWORK,
+    PROBE_CLIENTS,
+    PROBE_MARK,
+    QUERY_TTL,
+    LockRouting,
+    dscp,
+    mark,
+)
+
+TABLE: Final = "inet ctdb_nlm"
+#: The chain for packets that the kernel would route, and that are no lock traffic.
+TRANSIT_CHAIN: Final = "transit"
+
+#: For each IP version of which the host is no router: the interfaces that route all the same.
+Transit = Mapping[int, Sequence[str]]
+
+_IP: Final = {4: "ip", 6: "ip6"}
+_CLIENTS_MAX: Final = 65535
+
+
+def table(routing: LockRouting, transit: Transit) -> str:
+    """Commands that replace the whole table."""
+    lines = [
+        f"add table {TABLE}",
+        f"add chain {TABLE} {TRANSIT_CHAIN}",
+        _chain("early", "filter", "prerouting", -150),
+        _chain("forward", "filter", "forward", 0),
+    ]
+    if routing.pnn in routing.nodes:
+        for version in routing.versions:
+            lines += _member(routing, version)
+    else:
+        # If this node was the lock node before it lost power, other nodes may still forward to it.
+        lines.append(_rule("early", f'iifname != "lo" {_lock_ports(routing)} drop'))
+    lines.append(_rule("forward", f"jump {TRANSIT_CHAIN}"))
+    return nftables.delete_table(TABLE) + "\n".join([*lines, transit_chain(transit)])
+
+
+def transit_chain(transit: Transit) -> str:
+    """Commands that drop the packets that the host would not route without lock forwarding."""
+    lines = [f"flush chain {TABLE} {TRANSIT_CHAIN}"]
+    for version, interfaces in transit.items():
+        others = "".join(f'iifname != "{name}" ' for name in interfaces)
+        lines.append(_rule(TRANSIT_CHAIN, f"meta nfproto ipv{version} {others}drop"))
+    return "\n".join(lines) + "\n"
+
+
+def _member(routing: LockRouting, version: int) -> Iterator[str]:
+    ip = _IP[version]
+    if routing.lock_node == routing.pnn:
+        yield from _lock_node(routing, version)
+    else:
+        # A node that forwards to this one does not know yet that another node is the lock node.
+        closed = [routing.address(routing.pnn, version)]
+        if routing.lock_node is None:
+            closed += routing.public_of(version)
+        else:
+            yield from _forwarder(routing, version, routing.address(routing.lock_node, version))
+        yield _rule("early", f"{ip} daddr {_set(closed)} {_lock_ports(routing)} drop")
+    # Not even a router lets clients reach the nodes' own addresses, unless it has NAT rules for that.
+    nodes = _set(routing.address(pnn, version) for pnn in routing.nodes)
+    yield _rule("forward", f"ct state new ct status & dnat == 0 {ip} daddr {nodes} drop")
+
+
+def _lock_node(routing: LockRouting, version: int) -> Iterator[str]:
+    """The lock node remembers the forwarder of each connection and of each client.
+
+    So its own calls to a client (GRANTED: a lock that the client waited for is free) take the same route.
+    """
+    ip, own = _IP[version], routing.address(routing.pnn, version)
+    answers = f"answers{version}"
+    yield _chain(answers, "route", "output", -150)
+    for pnn in routing.peers:
+        clients, set_mark = f"clients{version}_{pnn}", f"ct mark set {mark(pnn)}"
+        forwarded = f"{ip} daddr {own} {_lock_ports(routing)} {ip} dscp {dscp(pnn)}"
+        yield _client_set(clients, version)
+        yield _rule("early", f"{forwarded} {set_mark} update @{clients} {{ {ip} saddr }}")
+        yield _rule(answers, f"{ip} saddr {own} {ip} daddr @{clients} ct state new {set_mark}")
+    for pnn in routing.peers:
+        yield _rule(answers, f"meta nfproto ipv{version} ct mark {mark(pnn)} meta mark set {mark(pnn)}")
+    if version == 4:
+        query = f"ip saddr {_set(routing.nodes.values())} ip ttl {QUERY_TTL} tcp dport {routing.ports[0]}"
+        yield _chain("queries", "filter", "input", -150)
+        yield _rule("queries", f"{query} reject with tcp reset")
+
+
+def _forwarder(routing: LockRouting, version: int, lock_address: str) -> Iterator[str]:
+    """Calls from the lock node to a client leave from the address that the client contacted."""
+    ip = _IP[version]
+    set_dscp = f"{ip} dscp set {dscp(routing.pnn)}"
+    yield _chain("send_on", "nat", "prerouting", -100)
+    # Before the masquerading of a NAT gateway, which would match the lock node's address, too.
+    yield _chain("send_back", "nat", "postrouting", 99)
+    yield _chain("own", "filter", "output", 0)
+    yield _rule("forward", f"ct status dnat ct reply {ip} saddr {lock_address} accept")
+    yield _rule("forward", f"ct status snat ct original {ip} saddr {lock_address} accept")
+    for number, address in enumerate(routing.public_of(version)):
+        clients = f"clients{version}_{number}"
+        call = f"{ip} daddr {address} {_lock_ports(routing)}"
+        callback = f"{ip} saddr {lock_address} {ip} daddr @{clients}"
+        yield _client_set(clients, version)
+        yield _rule("early", f"{call} {set_dscp} update @{clients} {{ {ip} saddr }}")
+        yield _rule("send_on", f"{call} dnat {ip} to {lock_address}")
+        yield _rule("forward", f"{callback} accept")
+        yield _rule("send_back", f"{callback} snat {ip} to {address}")
+    probe = f"meta mark {PROBE_MARK} {ip} daddr {lock_address}"
+    yield _rule("own", f"{probe} {set_dscp}")
+    yield _rule("send_back", f"{probe} snat {ip} to {PROBE_CLIENTS[version]}")
+    if version == 6:
+        # If clients and nodes share a link, a redirect would make the lock node bypass this node.
+        # IPv6 has no `send_redirects`.
+        yield _rule("own", f"ip6 daddr {NODES_NETWORK} icmpv6 type nd-redirect drop")
+
+
+def _chain(name: str, kind: str, hook: str, priority: int) -> str:
+    return f"add chain {TABLE} {name} {{ type {kind} hook {hook} priority {priority}; }}"
+
+
+def _rule(chain: str, text: str) -> str:
+    return f"add rule {TABLE} {chain} {text}"
+
+
+def _client_set(name: str, version: int) -> str:
+    """A set of client addresses that rules fill. An address stays for a day after its last packet."""
+    kind = f"type ipv{version}_addr; flags dynamic, timeout; timeout 1d; size {_CLIENTS_MAX};"
+    return f"add set {TABLE} {name} {{ {kind} }}"
+
+
+def _lock_ports(routing: LockRouting) -> str:
+    return f"meta l4proto {{ tcp, udp }} th dport {_set(routing.ports)}"
+
+
+def _set(elements: Iterable[object]) -> str:
+    return f"{{ {', '.join(map(str, elements))} }}"
