@@ -47,6 +47,7 @@ GANESHA_PID_FILE: Final = "/run/ganesha.pid"
 
 _TREE: Final = Path(__file__).resolve().parents[2]
 _PACKAGES: Final = (
+    "openssh-client",
     "openssh-server",
     "nfs-ganesha",
     "nfs-common",
