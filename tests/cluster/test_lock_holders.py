@@ -3,10 +3,11 @@
 
 from __future__ import annotations
 
+import select
 import threading
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
 
 import pytest
 
@@ -18,12 +19,17 @@ from ctdbpy.lab.stack import Stack, StackSpec
 pytestmark = pytest.mark.timeout(600)
 
 LIMIT_S = 90.0
+ADDRESSES = [f"10.78.0.{200 + number}/24" for number in range(3)]
 
 
-@pytest.fixture
-def cluster() -> Iterator[Cluster]:
+@contextmanager
+def serving(tolerance_s: int, addresses: Sequence[str] = ()) -> Iterator[Cluster]:
+    """The tolerance is shorter than the default, because each cut has to outlast it."""
     with Lab(nodes=3, clients=1) as lab:
-        cluster = Cluster(lab, "ctdbpy", tunables={"PauseTolerance": 1}, cluster_lock=False, priority=True)
+        tunables = {"PauseTolerance": tolerance_s}
+        cluster = Cluster(
+            lab, "ctdbpy", tunables=tunables, public_addresses=addresses, cluster_lock=False, priority=True
+        )
         # Without POSIX locks, only the cluster's databases keep two clients apart.
         samba = Samba(lab, options={"posix locking": "no"})
         cluster.configure()
@@ -37,8 +43,19 @@ def cluster() -> Iterator[Cluster]:
         yield cluster
 
 
+@pytest.fixture
+def cluster() -> Iterator[Cluster]:
+    with serving(1) as cluster:
+        yield cluster
+
+
+def public_addresses(lab: Lab, host: str) -> list[str]:
+    words = lab.shell(host, "ip -brief -4 address show dev pub0").split()
+    return [each.removesuffix("/24") for each in ADDRESSES if each in words]
+
+
 def connect(lab: Lab, host: str) -> smb.SmbConnection:
-    address = lab.address(host)
+    (address,) = public_addresses(lab, host) or [lab.address(host)]
     with lab.network("c0"):
         return smb.SmbConnection(address, "share", USER, PASSWORD)
 
@@ -113,6 +130,59 @@ def test_the_holder_keeps_both_through_a_switch_outage_and_loses_them_with_its_n
     with contended(lab) as granted:
         lab.power_off("n0")
         wait_until("the clients of n1 have both", lambda: len(granted) == 2, timeout_s=LIMIT_S)
+
+
+class Locker:
+    """A client of one node that has a file open."""
+
+    def __init__(self, stack: ExitStack, lab: Lab, host: str, name: str) -> None:
+        self.connection = stack.enter_context(closing(connect(lab, host)))
+        self.file = self.connection.call(smb.create(name, smb.READ_AND_WRITE, smb.OPEN_IF)).handle
+        self.lock = smb.lock(self.file, 0, 1, smb.LOCK_NOW)
+
+    def try_lock(self) -> bool:
+        with suppress(smb.SmbError):
+            self.connection.call(self.lock)
+            return True
+        return False
+
+
+@pytest.mark.parametrize(
+    "how", ["ban", *(pytest.param(each, marks=pytest.mark.release) for each in ("stop", "shutdown"))]
+)
+def test_an_address_that_leaves_while_smbd_asks_for_a_holder_ends_only_its_own_clients_locks(how) -> None:
+    with serving(3, ADDRESSES) as cluster, ExitStack() as stack:
+        lab = cluster.lab
+        wait_until(
+            "each node has one address",
+            lambda: all(len(public_addresses(lab, host)) == 1 for host in lab.nodes),
+            timeout_s=LIMIT_S,
+        )
+        leader = cluster.leader("n0")
+        # Of two nodes that cannot reach each other, the leader bans the one with the higher number.
+        staying, leaving = (host for host in lab.nodes if host != leader)
+        (address,) = public_addresses(lab, leaving)
+        holder, observer, rival = (Locker(stack, lab, host, "kept") for host in (staying, leader, leaving))
+        leaver, successor = (Locker(stack, lab, host, "freed") for host in (leaving, leader))
+        assert holder.try_lock() and leaver.try_lock()
+        assert not successor.try_lock()
+        # This brings the records to the rival's node. Its next request waits only for the question.
+        assert not rival.try_lock()
+        lab.silence(staying, leaving, "private")
+        rival.connection.send(rival.lock)
+        assert not select.select([rival.connection], [], [], 0.5)[0]
+        if how != "ban":
+            cluster.tool(leaving, how)
+        wait_until(
+            "another node has the address",
+            lambda: any(address in public_addresses(lab, host) for host in (leader, staying)),
+            timeout_s=LIMIT_S,
+        )
+        holder.connection.call(smb.write(holder.file, 0, b"x"))
+        assert not observer.try_lock()
+        holder.connection.call(smb.lock(holder.file, 0, 1, smb.UNLOCK))
+        assert observer.try_lock()
+        wait_until("the lock of the lost session is free", successor.try_lock, timeout_s=LIMIT_S)
 
 
 @pytest.mark.long

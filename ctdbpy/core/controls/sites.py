@@ -11,6 +11,7 @@ from typing import Final
 from ctdbpy.core.components import Components
 from ctdbpy.core.controls.handlers import Handler
 from ctdbpy.core.effects import JobKind
+from ctdbpy.core.failover import smbd_sessions
 from ctdbpy.core.messaging.requests import OK, ControlReply, ControlRequest, refuse
 from ctdbpy.core.records.commit_numbers import decode_commit_number
 from ctdbpy.core.records.transaction_locks import abort_transactions, record_lock_owners
@@ -44,6 +45,8 @@ async def _stand_by(components: Components, request: ControlRequest, srvid: int)
     if not srvid:
         components.cluster_lock.begin_check()
         was_left_out = state.lease.suspended or any(each.is_invalid for each in state.databases.values())
+        if components.addresses.table.is_silent:
+            smbd_sessions.kill_stale(state)
         await record_lock_owners(state, components.jobs)
         if was_left_out:
             abort_transactions(state)

@@ -258,9 +258,6 @@ class LocalAddresses:
         interface = entry.interface
         ports = self._served_ports(entry)
         if ports:
-            await smbd_sessions.prepare_release(self._state, self._runner, entry.address)
-            if entry.request_serial != request_serial:
-                return SUPERSEDED
             await self.operations.hold_replies(entry, ports)
             if entry.request_serial != request_serial:
                 return SUPERSEDED
@@ -286,13 +283,14 @@ class LocalAddresses:
     def _served_ports(self, entry: AddressEntry) -> tuple[int, ...]:
         """The ports on which local servers listen for an address, from the connections they registered.
 
-        These servers close their connections when they get the message RELEASE_IP.
+        These servers close their connections when the release is announced.
         """
         served = (each for client in self._state.clients.values() for each in client.connections)
         return tuple(sorted({each.dst.port for each in served if each.dst.host == entry.address}))
 
     def _announce_release(self, entry: AddressEntry) -> None:
         self.operations.stop_announcing(entry)
+        smbd_sessions.shut_down(self._state, entry.address)
         self._notify_clients(SRVID_RELEASE_IP, entry)
 
     async def _run_releaseip(self, entry: AddressEntry, interface: str) -> None:
@@ -459,6 +457,7 @@ class LocalAddresses:
             self.silence.begin(reason)
         if self.table.local and (reason := self._reason_to_drop()):
             self.drop_all(reason)
+        smbd_sessions.kill_if_inactive(state)
         self.silence.reconcile()
         self.relapses.reconcile()
         if self._takeip_retry_s and not state.is_recovering:

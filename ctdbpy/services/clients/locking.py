@@ -13,15 +13,12 @@ from collections.abc import Iterator
 from typing import Final
 
 from ctdbpy.services.clients.smbstatus import SmbOpen, join_path
+from ctdbpy.wire.samba_messages import MSG_SMB_CLOSE_FILE, message_header
 
 DATABASE: Final = "locking.tdb"
-_MSG_SMB_CLOSE_FILE: Final = 0x313
 #: The message changed its format between these versions. Those in between get both formats.
 _NO_NDR_UNTIL: Final = (4, 17)
 _NDR_ONLY_SINCE: Final = (4, 22)
-#: pid, task, pnn, unique id.
-_SERVER_ID: Final = struct.Struct("<QIIQ")
-_ANY_UNIQUE_ID: Final = 2**64 - 1
 #: A string in NDR: its size, the offset 0, and its size again.
 _STRING: Final = re.compile(rb"(?!\0\0)(..\0\0)\0{4}\1([^\0]+)\0", re.DOTALL)
 
@@ -48,10 +45,9 @@ def close_messages(
     match other files too. smbd ignores a message unless both the file and the handle match.
     """
     pnn, pid = map(int, handle.process.split(":"))
-    server_id = _SERVER_ID.pack(pid, 0, pnn, _ANY_UNIQUE_ID)
-    sender = _SERVER_ID.pack(0, 0, pnn, _ANY_UNIQUE_ID)
-    header = server_id + sender + struct.pack("<I", _MSG_SMB_CLOSE_FILE)
-    known = (server_id[:16], struct.pack("<I", handle.access_mask), struct.pack("<Q", handle.opened_s))
+    header = message_header(pnn, pid, MSG_SMB_CLOSE_FILE)
+    process = struct.pack("<QII", pid, 0, pnn)
+    known = (process, struct.pack("<I", handle.access_mask), struct.pack("<Q", handle.opened_s))
     entry = rb"%b.{48,80}%b.{4,12}%b.{4}(.{8})" % tuple(map(re.escape, known))
     for share_file_id in re.findall(entry, record, re.DOTALL):
         if version < _NDR_ONLY_SINCE:

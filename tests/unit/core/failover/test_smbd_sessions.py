@@ -6,19 +6,12 @@ from __future__ import annotations
 import pytest
 
 from ctdbpy.core.effects import KillProcess, SendMessage
-from ctdbpy.core.inputs import (
-    AddressesSilenced,
-    ClientConnected,
-    HeartbeatsLate,
-    Paused,
-    PeerState,
-    PeerStateChanged,
-)
+from ctdbpy.core.inputs import AddressesSilenced, ClientConnected, Paused
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.srvids import SRVID_RELEASE_IP
-from ctdbpy.wire.structures import PublicIp, SockAddr
+from ctdbpy.wire.structures import BanState, PublicIp, SockAddr
 from tests.unit.core.failover.test_addresses import alone, take
-from tests.unit.core.failover.test_connections import ONE, member, tcp
+from tests.unit.core.failover.test_connections import ONE, TWO, member, tcp
 from tests.unit.core.fakes import of_kind
 
 SMBD, PARENT, ISCSI = 101, 102, 103
@@ -27,6 +20,8 @@ SMBD, PARENT, ISCSI = 101, 102, 103
 def serve(harness):
     for pid, program in ((SMBD, "smbd[198.51.100"), (PARENT, "smbd"), (ISCSI, "python3")):
         harness.give(ClientConnected(pid, pid, 0, program))
+        for srvid in (pid, SRVID_RELEASE_IP, SRVID_RELEASE_IP):
+            harness.ask(Control.REGISTER_SRVID, srvid=srvid, client_id=pid)
     for pid in (SMBD, ISCSI):
         assert harness.ask(Control.TCP_CLIENT, tcp(pid).pack(), client_id=pid).status == 0
     return harness
@@ -36,8 +31,9 @@ def killed(harness):
     return [each.pid for each in of_kind(harness.effects, KillProcess)]
 
 
-def is_told(harness):
-    return any(each.srvid == SRVID_RELEASE_IP for each in of_kind(harness.effects, SendMessage))
+def messages_to(harness, pid):
+    records = harness.node.state.records
+    return [each.data for each in of_kind(harness.effects, SendMessage) if records.has_srvid(pid, each.srvid)]
 
 
 @pytest.mark.parametrize("is_left_out", [True, False])
@@ -50,15 +46,38 @@ def test_a_node_that_was_left_out_kills_them_even_if_they_have_begun_to_exit(is_
     assert killed(harness) == ([SMBD] if is_left_out else [])
 
 
-@pytest.mark.parametrize("is_heard_again", [True, False])
-def test_an_address_waits_for_a_silent_node_that_smbd_may_have_asked(is_heard_again):
+@pytest.mark.parametrize(
+    ("opcode", "data"),
+    [
+        (Control.RELEASE_IP, PublicIp(1, SockAddr(ONE)).pack()),
+        (Control.SET_BAN_STATE, BanState(0, 60).pack()),
+        (Control.STOP_NODE, b""),
+        (Control.SHUTDOWN, b""),
+    ],
+    ids=["move", "ban", "stop", "shutdown"],
+)
+def test_smbd_gets_sambas_shutdown_message_and_other_programs_get_release_ip(opcode, data):
     harness = serve(member())
-    harness.give(HeartbeatsLate(2, 1, 0.5))
-    harness.send(harness.connect(), Control.RELEASE_IP, PublicIp(1, SockAddr(ONE)).pack())
-    harness.advance(1)
-    assert not is_told(harness)
-    if is_heard_again:
-        harness.give(PeerStateChanged(2, PeerState.LIVE, "it is heard"))
-    harness.advance(harness.node.state.tunables.takeover_timeout)
-    assert is_told(harness)
-    assert killed(harness) == ([] if is_heard_again else [SMBD])
+    harness.send(harness.connect(), opcode, data)
+    harness.advance(0.1)
+    assert [each[48:] for each in messages_to(harness, SMBD)] == [b"\x0d\0\0\0"]
+    assert messages_to(harness, ISCSI) == messages_to(harness, PARENT) == [f"{ONE}\0".encode()]
+
+
+def test_an_smbd_at_another_address_goes_on():
+    harness = serve(member())
+    harness.ask(Control.TAKEOVER_IP, PublicIp(0, SockAddr(TWO)).pack())
+    harness.ask(Control.RELEASE_IP, PublicIp(1, SockAddr(TWO)).pack())
+    assert messages_to(harness, SMBD) == [f"{TWO}\0".encode()]
+    assert not killed(harness)
+
+
+def test_a_stopped_node_kills_them_when_its_databases_are_frozen():
+    harness = alone()
+    harness.attach()
+    take(harness)
+    serve(harness).hold_jobs = True
+    harness.ask(Control.STOP_NODE)
+    assert not killed(harness)
+    harness.release_jobs()
+    assert killed(harness) == [SMBD]
