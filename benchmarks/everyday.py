@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """`./dev bench smb everyday`: small files, listings and logins, as a share of one plain smbd's rate.
 
-Each side is a stack with public addresses, but without health checks. ctdbpyd's has the settings that
-`config check` proposes, and the others have Samba's defaults.
+Each side is a stack with public addresses, but without health checks. Both daemons have the same smb.conf,
+by default with the settings that `config check` proposes. The plain smbd has Samba's defaults.
 """
 
 from __future__ import annotations
@@ -214,13 +214,12 @@ def tables(
     rounds: int,
     delay_ms: float,
     local_ids: bool,
+    is_tuned: bool = True,
 ) -> Iterator[Table]:
     """Start the sides, and measure these of ROWS and ROUND_TRIPS. delay_ms: see `--delay`."""
     tuned = {SEARCH_ASKS: "no", CLUSTERED_OPEN_IDS: "no" if local_ids else "yes"}
     stacks = {
-        name: Stack(
-            spec, name, smb_options=tuned if name == "ctdbpy" else {}, disk="directory", can_stall=False
-        )
+        name: Stack(spec, name, smb_options=tuned if is_tuned else {}, disk="directory", can_stall=False)
         for name in flavours
     }
     stacks[LIMIT] = PlainSmbd(replace(spec, nodes=1), "debian", disk="directory", can_stall=False)

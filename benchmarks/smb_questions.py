@@ -225,6 +225,7 @@ def main() -> int:
     group.add_argument(
         "--shared-open-ids", action="store_true", help="without 'ctdbctl share local-open-ids'"
     )
+    group.add_argument("--samba-defaults", action="store_true", help="without both settings for speed")
     options = parser.parse_args()
     names = options.questions or [*QUESTIONS, "everyday"]
     if unknown := set(names) - {*QUESTIONS, *rows, "everyday"}:
@@ -241,6 +242,7 @@ def main() -> int:
             rounds=options.rounds,
             delay_ms=options.delay,
             local_ids=not options.shared_open_ids,
+            is_tuned=not options.samba_defaults,
         ):
             print(table.render(), flush=True)
     return 0

@@ -80,7 +80,7 @@ def test_every_figure_of_the_readme_was_measured() -> None:
         for number in re.findall(r"\d[\d,]*(?:\.\d+)?", tree.text(Path("docs/reference/performance.md")))
     }
     rows = re.findall(
-        r"^\| [^|]+ \| ([\d.,]+)(?: s|/s) \| ([\d.,]+)(?: s|/s) \|$", tree.text(README), re.MULTILINE
+        r"^\| [^|]+ \| ([\d.,]+)(?: s|/s)? \| ([\d.,]+)(?: s|/s)? \|$", tree.text(README), re.MULTILINE
     )
     assert len(rows) >= 5
     for figure in (figure for row in rows for figure in row):
