@@ -17,7 +17,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from typing import Final, Self
 
 from ctdbpy.client.connection import Connection, Refused, TimeUp
-from ctdbpy.client.databases import Database, attach, open_file
+from ctdbpy.client.databases import Database, attach, open_file, read_all
 from ctdbpy.client.nodes import Cluster, active, process_exists
 from ctdbpy.client.records import Locked, locked
 from ctdbpy.errors import ClientError, ProtocolError
@@ -86,6 +86,12 @@ class Transaction:
         if key in self._records:
             return self._records[key].value
         return self._read(key)[1]
+
+    def fetch_all(self) -> dict[bytes, bytes]:
+        """All values as this transaction sees them. That of a deleted record is b""."""
+        return {
+            each.key: each.value for each in (*read_all(self._database, self._tdb), *self._records.values())
+        }
 
     def store(self, key: bytes, value: bytes) -> None:
         """Store a value when the transaction commits. An empty value deletes the record."""

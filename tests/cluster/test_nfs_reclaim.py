@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""NFS-Ganesha's grace period lasts until clients can reclaim their locks, and have come to do so."""
+"""NFS-Ganesha's grace period lasts until a file system without a storage driver has freed the old locks."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import closing
 
 import pytest
@@ -73,40 +73,3 @@ def test_a_lock_outlives_a_lock_node_whose_locks_glusterfs_keeps(nfs: NfsCluster
     finally:
         thief.stop()
     assert "granted" not in thief.answers()
-
-
-def test_the_grace_period_of_all_nodes_waits_for_the_nfsv4_client_that_has_moved(nfs: NfsCluster) -> None:
-    nfs.start(SHORT_GRACE, (f"Lease_Lifetime = {GRACE_S // 2};", "Lease_Lifetime = 120;"))
-    client, address = nfs.client("c0", "mover"), nfs.address_of("n2")
-    hosts = ("n0", "n1")
-
-    def count(host: str, text: str) -> int:
-        return nfs.lab.path(host, "/var/log/ganesha/ganesha.log").read_text().count(text)
-
-    def wait(what: str, condition: Callable[[], object]) -> None:
-        wait_until(what, condition, timeout_s=LIMIT_S, pause_s=0.5)
-
-    def takeovers() -> int:
-        return sum(nfs.log(host).count(f"takes {address}/") for host in hosts)
-
-    def connect() -> None:
-        wait("the client is connected", lambda: client.ask("connect_4", address) is True)
-
-    def check(move: Callable[[], object], name: str) -> None:
-        before = takeovers()
-        move()
-        wait("the address has moved", lambda: takeovers() > before)
-        # The server checks every 10 s whether its grace period is over.
-        checks, ends = (
-            {host: count(host, text) for host in hosts} for text in ("check grace", "NOT IN GRACE")
-        )
-        wait("three checks", lambda: all(count(host, "check grace") >= checks[host] + 3 for host in hosts))
-        assert ends == {host: count(host, "NOT IN GRACE") for host in hosts}
-        connect()
-        wait("the end", lambda: all(count(host, "NOT IN GRACE") > ends[host] for host in hosts))
-        wait("the reason", lambda: f"have reached their new nodes ({name})" in "".join(map(nfs.log, hosts)))
-
-    connect()
-    wait("it is recorded", lambda: "mover" in nfs.cluster.tool("n0", "catdb", "ctdb_nfs.tdb").stdout)
-    check(lambda: nfs.lab.power_off("n2"), "node 2")
-    check(lambda: nfs.cluster.tool(nfs.places()[address], "disable"), address)

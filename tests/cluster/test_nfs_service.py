@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import re
 import threading
 import time
 from collections.abc import Iterator
@@ -274,11 +275,11 @@ def test_a_lock_outlives_the_lock_node(nfs: NfsCluster, held: Held) -> None:
         worker.stop()
     assert "granted" not in thief.answers()
     assert worker.answers() == {"5"}, "each write at another address was done"
-    steps = ["a grace period has begun", "this node is the lock node", "notified clients"]
+    steps = ["a grace period begins", "clients of lock-node may reclaim", "notified clients"]
     # The node that has taken the client's address notifies it. That need not be the new lock node.
     logs = [nfs.log(host).rpartition("is silent")[2] for host in (held.b, held.c)]
-    log = "\n".join(sorted(line for each in logs for line in each.splitlines()))
-    assert sorted(steps, key=log.index) == steps
+    first = [min(re.findall(rf"at ([\d:.]+): {step}", "".join(logs))) for step in steps]
+    assert first == sorted(first)
 
 
 @pytest.mark.long
@@ -326,14 +327,16 @@ def test_after_the_lock_node_is_disabled_clients_can_reclaim_their_locks(nfs: Nf
 def test_a_crashed_server_is_restarted_and_its_clients_reclaim(nfs: NfsCluster, held: Held) -> None:
     places, log = nfs.places(), nfs.cluster.log(held.lock_node)
     before = len(log.read_text())
-    grace = nfs.lab.path(held.b, "/var/lib/ctdb/scripts/60.nfs/grace")
-    grace.unlink(missing_ok=True)
     held.holder.ask("forget_notices")
     nfs.lab.run(held.lock_node, ["pkill", "-KILL", "-x", "ganesha.nfsd"], timeout_s=LIMIT_S)
     held.told()
     assert held.thief.ask(*held.steal()) == "grace"
     assert held.holder.ask(*held.claim()) == "granted"
-    wait_until("another node has run 'startipreallocate'", grace.exists, timeout_s=LIMIT_S)
+    wait_until(
+        "another node is in a grace period",
+        lambda: "a grace period begins" in nfs.log(held.b),
+        timeout_s=LIMIT_S,
+    )
     assert (nfs.lock_node(), nfs.places()) == (held.lock_node, places)
     assert "UNHEALTHY" not in log.read_text()[before:]
 
@@ -405,8 +408,10 @@ def test_locks_leave_with_their_address_at_any_lock_port_and_a_hung_server_is_re
         lock_at("n1")
         assert server("n0") == first
         hung = server("n1")
-        release = f"/etc/ctdb/events/legacy/60.nfs.script releaseip pub0 {address} 24"
-        lab.shell("n1", f"kill -STOP {hung}; {release} >/tmp/said 2>&1 || true")
-        assert "NFS-Ganesha is killed and restarted" in lab.shell("n1", "cat /tmp/said")
+        nfs.cluster.tool("n1", "setvar", "MonitorInterval", "600")  # `monitor` must not restart it first.
+        nfs.cluster.tool("n1", "ipreallocate")
+        lab.shell("n1", f"kill -STOP {hung}")
+        nfs.cluster.tool("n0", "moveip", address, "2")
+        lock_at("n2")
         wait_until("another server runs", lambda: server("n1") not in ("", hung), timeout_s=LIMIT_S)
         nfs.cluster.wait_healthy()

@@ -65,7 +65,7 @@ class TcpSocket:
     """A socket of this host. `identity` is the kernel's name for it.
 
     client_waits: the client would hang if the socket vanished without a RST.
-    idle_s: how long ago it received data; only `all_sockets` tells that.
+    idle_s: how long ago it received data; only `all_sockets` and `established_at` tell that.
     """
 
     address: bytes
@@ -94,14 +94,30 @@ def all_sockets(netlink: Netlink) -> list[TcpSocket]:
     return _in_states(netlink, _ALL_STATES)
 
 
+def established_at(netlink: Netlink, port: int) -> list[TcpSocket]:
+    """Return the established connections to a port of this host. Raises OSError."""
+    try:
+        return _in_states(netlink, 1 << _TCP_ESTABLISHED, _port_filter(port))
+    except FileNotFoundError:  # The kernel has no module tcp_diag.
+        return [each for each in _read_proc_net() if each.is_established and each.port == port]
+
+
 def listening_ports(netlink: Netlink) -> set[int]:
     """Return the ports at which this host accepts connections. Raises OSError."""
     return {each.port for each in _in_states(netlink, 1 << _TCP_LISTEN)}
 
 
-def _in_states(netlink: Netlink, states: int) -> list[TcpSocket]:
+def _in_states(netlink: Netlink, states: int, bytecode: bytes = b"") -> list[TcpSocket]:
     requests = (_dump_request(family, states, 1 << _INFO - 1) for family in (socket.AF_INET, socket.AF_INET6))
-    return [_parse_socket(each) for request in requests for _, each in netlink.dump(_BY_FAMILY, request)]
+    return [
+        _parse_socket(each)
+        for request in requests
+        for _, each in netlink.dump(_BY_FAMILY, request + bytecode)
+    ]
+
+
+def _port_filter(port: int) -> bytes:
+    return _BYTECODE.pack(_BYTECODE.size, _REQUEST_BYTECODE, _PORT_EQUALS, 8, 12, 0, 0, port)
 
 
 def _dump_request(family: int, states: int = _ALL_STATES, attributes: int = 0) -> bytes:
@@ -148,7 +164,7 @@ def _query_sock_diag(netlink: Netlink, addresses: Collection[bytes], port: int) 
     for family, keys in ((socket.AF_INET, padded), (socket.AF_INET6, padded | mapped)):
         body = _dump_request(family)
         if port:
-            body += _BYTECODE.pack(_BYTECODE.size, _REQUEST_BYTECODE, _PORT_EQUALS, 8, 12, 0, 0, port)
+            body += _port_filter(port)
         for _kind, answer in netlink.dump(_BY_FAMILY, body):
             if answer[8:24] in keys:
                 found.append(_parse_socket(answer))

@@ -40,7 +40,8 @@ _GETADDR: Final = 3
 _SET: Final = 1
 _UNSET: Final = 2
 _UDP_FIRST_PAUSE_S: Final = 0.3
-_UNREACHABLE: Final = (errno.ECONNREFUSED, errno.EHOSTUNREACH, errno.ENETUNREACH)
+#: EPERM: this host's firewall has dropped the datagram, as it does while the node is silent.
+_UNREACHABLE: Final = (errno.ECONNREFUSED, errno.EHOSTUNREACH, errno.ENETUNREACH, errno.EPERM)
 _PRIVILEGED: Final = range(1023, 599, -1)
 _NO_PROGRAM: Final = 1
 _NO_VERSION: Final = 2

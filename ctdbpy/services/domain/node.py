@@ -132,4 +132,4 @@ def _is_applied(event: ScriptEvent, record: Membership) -> bool:
 
 
 def _local_state(event: ScriptEvent) -> Path:
-    return state.persistent_path(event, "domain.json")
+    return state.persistent_path(event, state.DOMAIN_FILE)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""60.nfs: a node's NFS server, its health checks, and grace periods when addresses move."""
+"""60.nfs: a node's NFS server, its health checks, and the hand-over when addresses move."""
 
 from __future__ import annotations
 
@@ -8,15 +8,13 @@ from typing import Final
 
 from ctdbpy.conditions import codes
 from ctdbpy.config.services.nfs_checks import NfsCheck
-from ctdbpy.errors import CtdbpyError, ServiceError
-from ctdbpy.services.nfs import grace_requests, rpc_checks
-from ctdbpy.services.nfs.grace import takeover
+from ctdbpy.errors import ServiceError
+from ctdbpy.services.nfs import agent_client, rpc_checks
 from ctdbpy.services.nfs.local_state import is_forwarding, state_dir
-from ctdbpy.services.nfs.servers import ganesha_restart
 from ctdbpy.services.nfs.servers.base import NfsServer, ServerProfile
 from ctdbpy.services.nfs.servers.ganesha import Ganesha
 from ctdbpy.services.nfs.servers.selection import configured_server, custom_callout
-from ctdbpy.services.runtime import supervisor
+from ctdbpy.services.runtime import addresses, supervisor
 from ctdbpy.services.runtime.checks import tolerate_check_errors
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.storage import shares
@@ -27,6 +25,14 @@ _PORT: Final = 2049
 
 def run(event: ScriptEvent) -> None:
     """Handle one event of 60.nfs. Raises ServiceError."""
+    try:
+        _handle(event)
+    finally:
+        if event.name not in ("check", supervisor.EXIT_EVENT, shares.WATCH_EVENT):  # No daemon reads these.
+            agent_client.forward_log(event)
+
+
+def _handle(event: ScriptEvent) -> None:
     match event.name:
         case "check":
             # Sent by `ctdbctl config check`, not by a daemon.
@@ -38,21 +44,18 @@ def run(event: ScriptEvent) -> None:
             _start(event, configured_server(event))
         case "shutdown":
             configured_server(event).stop()
+            agent_client.announce(event, "stopped")
             _remove_disabled_forwarding(event, configured_server(event))
         case "startrelease":
-            takeover.before_release(event, configured_server(event))
+            agent_client.announce(event, "evict")
         case "startipreallocate":
-            takeover.begin_grace(event, configured_server(event))
+            agent_client.announce(event, "move")
         case "takeip":
-            takeover.take_ip(event, configured_server(event), event.arguments[1])
+            agent_client.announce(event, "take", event.arguments[1])
         case "releaseip":
-            takeover.release_ip(event, configured_server(event), event.arguments[1])
-        case "ipreallocated":
-            takeover.finish(event, configured_server(event))
+            agent_client.announce(event, "release", event.arguments[1])
         case supervisor.EXIT_EVENT if service := _supervised(event):
             supervisor.handle_exit(event, service)
-        case ganesha_restart.RECLAIM_EVENT:
-            ganesha_restart.begin_reclaim(event, state_dir(event) / "hosted")
         case "monitor" if service := _supervised(event):
             supervisor.monitor(event, service, lambda: _monitor(event, configured_server(event)))
         case "monitor":
@@ -70,17 +73,12 @@ def _start(event: ScriptEvent, server: NfsServer) -> None:
     from ctdbpy.services.nfs import managed_exports
 
     _remove_disabled_forwarding(event, server)
-    state = state_dir(event)
-    rpc_checks.reset_counters(state)
-    for name in grace_requests.active_holds(event):  # Their deadlines may be from before a reboot.
-        grace_requests.end_hold(event, name)
-    (state / "hosted").unlink(missing_ok=True)
+    rpc_checks.reset_counters(state_dir(event))
     event.warnings.extend(_configuration_warnings(event, server))
     managed_exports.write_file(event, server)
     shares.before_start(event, _file_server(server))
     server.stop()
     server.start()
-    _start_helpers(event)
 
 
 def _remove_disabled_forwarding(event: ScriptEvent, server: NfsServer) -> None:
@@ -117,14 +115,6 @@ def _watched_directories() -> list[str]:
     return found
 
 
-def _start_helpers(event: ScriptEvent) -> None:
-    """Start the processes that record clients and extend grace periods. They live as long as the daemon."""
-    from ctdbpy.services.nfs.locking import client_watch
-
-    client_watch.start(event)
-    grace_requests.monitor(event)
-
-
 def _can_check(server: NfsServer, check: NfsCheck) -> bool:
     """Whether the checked service can run here. rquotad may be missing, and Debian's checks include it."""
     return check.program != "rquotad" or bool(check.command("check")) or server.has_quotas
@@ -134,8 +124,6 @@ def _file_server(server: NfsServer) -> FileServer:
     def restart() -> None:
         server.stop_nfs()
         server.start_nfs()
-        # The clients of addresses that have stayed are notified after the next takeover run.
-        (state_dir(server.event) / "hosted").unlink(missing_ok=True)
 
     return FileServer(
         "nfs",
@@ -155,7 +143,16 @@ def _supervised(event: ScriptEvent) -> supervisor.SupervisedService | None:
     server = configured_server(event)
     if not isinstance(server, Ganesha):
         return None
-    return ganesha_restart.supervised(event, server, _file_server(server))
+
+    def start() -> None:
+        shares.start_if_mounted(event, _file_server(server), server.start_nfs)
+
+    def check_ready() -> None:
+        if not addresses.listeners(server.profile().port):
+            raise ServiceError("cannot reach NFS-Ganesha: it does not listen")
+        server.check_grace()
+
+    return supervisor.SupervisedService("60.nfs", server.daemon, start, check_ready)
 
 
 def _monitor(event: ScriptEvent, server: NfsServer) -> None:
@@ -169,7 +166,8 @@ def _monitor(event: ScriptEvent, server: NfsServer) -> None:
             is_checked = shares.check(event, file_server)
         return is_checked
 
-    # First, so that an export that was removed cannot fail the checks.
+    _check_handover(event)
+    # Before the checks, so that an export that was removed cannot fail them.
     managed_exports.write_file(event, server)
     with tolerate_check_errors(event):
         shares.enforce_mounts(event, file_server)
@@ -186,27 +184,42 @@ def _monitor(event: ScriptEvent, server: NfsServer) -> None:
         server.restart,
         state_dir(event),
         profile=profile,
-        wait_for_storage=check_exports,
+        wait_for_storage=lambda: check_exports() and _wait_for_remote_storage(event, profile),
     )
     with tolerate_check_errors(event):
         server.check_grace()
     managed_exports.monitor(event, server)
     _remove_disabled_forwarding(event, server)
-    from ctdbpy.services.nfs.locking import lock_clients
-    from ctdbpy.services.nfs.shared_state import SharedState
+
+
+def _check_handover(event: ScriptEvent) -> None:
+    """Restart its agent if that has ended, and report what would cost clients their locks."""
     from ctdbpy.services.runtime import connections
 
     try:
-        _start_helpers(event)
+        problems = agent_client.ask(event, agent_client.CHECK).get("problems", [])
         connections.update_tickles(event, _PORT)
     except ServiceError as error:
-        event.conditions.append(codes.NFS_LOCKS_AT_RISK(error=error))
-    if is_forwarding(event) and server.v4_clients() is None:
-        return
-    try:
-        with SharedState(event) as shared:
-            lock_clients.expire_absent_nodes(event, shared)
-            if not is_forwarding(event):
-                lock_clients.record_pending(event, server, shared)
-    except CtdbpyError as error:
-        event.warnings.append(f"{error}: clients that hold locks are recorded later")
+        problems = [str(error)]
+    for problem in problems:
+        text = f"{problem}; NFS clients may lose their locks in a failover"
+        event.conditions.append(codes.NFS_LOCKS_AT_RISK(error=text))
+
+
+def _wait_for_remote_storage(event: ScriptEvent, profile: ServerProfile) -> bool:
+    """Wait until the storage behind the FSALs answers on this host's mounts. False if they cannot tell."""
+    from ctdbpy.daemon.helpers.storage_drivers import driver
+    from ctdbpy.services.runtime import checks, directories
+    from ctdbpy.services.storage import locations
+
+    kinds = {path: path and locations.kind_of(path) for path in profile.remote_exports}
+    if not all(kinds.values()):
+        return False
+    state = event.state_dir("60.nfs/storage")
+    with checks.report_long_wait(
+        event, lambda: codes.DIRECTORY_HANGS(what="the export directory", path=directories.last_probed(state))
+    ):
+        found = directories.probe_in_child(
+            list(kinds), lambda path: driver.load(kinds[path]).probe_mount(path) == driver.WORKS, state=state
+        )
+    return all(each is True for each in found)

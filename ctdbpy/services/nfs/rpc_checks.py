@@ -100,7 +100,7 @@ def run(
     results = run_all()
     if may_be_stalled(results):
         # Silence is the server's fault only if its storage answers.
-        is_storage_healthy = wait_for_storage() and not profile.has_remote_storage
+        is_storage_healthy = wait_for_storage()
         with report_long_wait(event, lambda: codes.SERVER_HANGS(server="the NFS server")):
             results = run_all()
             while may_be_stalled(results) and not is_storage_healthy:

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """Sentinel locks: they show when a cluster file system has released the locks of another node.
 
-A node that grants NFSv3 locks also locks one byte of a file in the export, in the same session of the file
+A node that grants locks also locks one byte of a file in the export, in the same session of the file
 system. The file system releases all locks of a session together. So clients can reclaim their locks as soon
 as the node's successor gets that byte.
 """
@@ -56,7 +56,7 @@ class MountSentinel:
                 os.close(file)
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True, unsafe_hash=True)
 class ServerSentinel:
     """An NLM lock at this node's server, for an export with a session of its own (FSAL GLUSTER, CEPH).
 
@@ -66,10 +66,11 @@ class ServerSentinel:
     path: str
     role: str
     client: nfs3.Nfs3Client
+    _asked: nfs3.NlmLock | None = field(default=None, compare=False)
 
     def acquire(self) -> bool:
         """Lock the byte, or return False if it is held. Idempotent. Raises ServiceError, OSError."""
-        lock = self._lock()
+        lock = self._asked = self._lock()
         status = self.client.lock(lock, is_reclaim=True)
         if status is nfs3.NlmStatus.GRACE:
             status = self.client.lock(lock)
@@ -77,7 +78,7 @@ class ServerSentinel:
 
     def release(self) -> None:
         """Unlock the byte. Raises ServiceError and OSError."""
-        self.client.unlock(self._lock())
+        self.client.unlock(self._asked or self._lock())
 
     def _lock(self) -> nfs3.NlmLock:
         root = self.client.mount(self.path)

@@ -23,10 +23,12 @@ NFS_CORE_PARAM {{
     Protocols = 3, 4; mount_path_pseudo = true;
     Enable_NLM = true; NLM_Port = {lock_port}; MNT_Port = 597;{newer}
 }}
-NFSv4 {{ Server_Scope = "ctdbpy"; RecoveryBackend = fs; Grace_Period = 10; }}
+NFSv4 {{ Server_Scope = "ctdbpy"; RecoveryBackend = fs; Grace_Period = 5;{expiry} }}
 """
 #: Release 4 refuses the second one.
 _SINCE_6: Final = "\n    Enable_UDP = false; Allow_Set_Io_Flusher_Fail = true;"
+#: Since release 6, a dead client keeps its locks for a day unless a client of the same node wants them.
+_EXPIRY: Final = " Max_Alive_Time_For_Expired_Client = 120;"
 _EPOCH: Final = b'EPOCH_EXEC="/usr/bin/shuf -i 1-2147483647 -n 1"\n'
 _TIMEOUT_S: Final = 30
 
@@ -77,7 +79,9 @@ def configure_if_new(event: ScriptEvent) -> None:
     newer = _SINCE_6 if server.major_version >= 6 else ""
     if server.major_version >= 15:
         newer += f"\n    {WITHOUT_NFSACL};"
-    text = _SETTINGS.format(marker=_MARKER, lock_port=server.lock_port, newer=newer)
+    text = _SETTINGS.format(
+        marker=_MARKER, lock_port=server.lock_port, newer=newer, expiry=_EXPIRY if newer else ""
+    )
     rewrite_file(server.config_file.resolve(), server.config_file.read_bytes() + text.encode())
 
 

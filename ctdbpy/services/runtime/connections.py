@@ -67,11 +67,6 @@ def update_tickles(event: ScriptEvent, port: int = 0) -> None:
         raise ServiceError(f"cannot tell the daemon {_describe(port)}: {error}") from None
 
 
-def clients(address: str, port: int) -> set[str]:
-    """The addresses of clients that are connected to this address and port. Raises ServiceError."""
-    return {each.src.host for each in _established([address], port)}
-
-
 def _established(hosted: list[str], port: int) -> set[Connection]:
     diag = Netlink(connections.FAMILY)
     try:

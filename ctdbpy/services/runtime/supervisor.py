@@ -44,14 +44,13 @@ class SupervisedService:
     """A service to restart. All functions may raise ServiceError.
 
     script: its event script. start: starts it, and does not kill children that may still serve clients.
-    check_ready: raises while a new process is not ready. on_new_process: called once for each new process.
+    check_ready: raises while a new process is not ready.
     """
 
     script: str
     daemon: Daemon
     start: Callable[[], None]
     check_ready: Callable[[], object] = lambda: None
-    on_new_process: Callable[[], None] = lambda: None
 
 
 @dataclass(frozen=True, slots=True)
@@ -157,8 +156,6 @@ def _reconcile(event: ScriptEvent, service: SupervisedService, path: Path) -> st
     if pid is None:
         return record.failure if record else ""
     _ensure_watcher(event, service, _Supervision(identify(pid)))
-    if record is not None:
-        service.on_new_process()
     return ""
 
 

@@ -9,6 +9,7 @@ Source: "Ceph file system client eviction" in Ceph's manual; MDSRank::apply_bloc
 from __future__ import annotations
 
 import errno
+import math
 import os
 import re
 import select
@@ -110,6 +111,8 @@ class Session(NamedTuple):
     hostname: str
     opened_s: float
     is_reconnecting: bool = False
+    #: If its client is an NFS-Ganesha, the id of that process.
+    server_pid: str = ""
 
 
 class CephFsDriver:
@@ -191,6 +194,19 @@ class CephFsDriver:
             return f"{summary}; the MDS has not freed their locks yet, so NFSv4 clients may lose theirs"
         return summary
 
+    def release_servers(self, pids: Collection[str]) -> int:
+        """Evict the sessions of NFS-Ganeshas that had these pids on this host. Returns their number.
+
+        CephFS would keep their locks and capabilities for 300 s.
+        """
+        dead = [
+            each
+            for each in _from(self._sessions(), hosts_in(self._ceph.addresses()))
+            if each.server_pid in pids and each.hostname == socket.gethostname()
+        ]
+        self._evict_when_idle(dead, math.inf)
+        return len({each.client_id for each in dead})
+
     @property
     def _ceph(self) -> CephClient:
         with self._connect_lock:
@@ -243,6 +259,7 @@ class CephFsDriver:
                 each.get("client_metadata", {}).get("hostname", ""),
                 asked_s - each["uptime"],
                 each["reconnecting"],
+                _server_pid(each.get("client_metadata", {})),
             )
             for each in self._ask(rank, "session ls")
             if each["state"] != "closed"
@@ -352,6 +369,10 @@ def ranks_in(dump: Any) -> list[Rank]:
         }
         ranks += [Rank(mdsmap["fs_name"], number, ready.get(number)) for number in mdsmap["in"]]
     return ranks
+
+
+def _server_pid(metadata: Mapping[str, Any]) -> str:
+    return str(metadata.get("pid", "")) if str(metadata.get("uuid", "")).startswith("ganesha-") else ""
 
 
 def _maps(dump: Any) -> list[Any]:

@@ -29,6 +29,7 @@ from ctdbpy.lab.clients.nfs import MOUNTS, NfsError, NfsFile, NfsHost, NfsMount,
 
 _INTERVAL_S: Final = 0.25
 _UNMOUNT_TIMEOUT_S: Final = 10.0
+_UNLOCK_S: Final = 0.05
 _serial = itertools.count(1)
 
 
@@ -163,7 +164,7 @@ class Lockers:
     def close(self) -> None:
         """Unlock and unmount. A client that cannot do that in a few seconds vanishes."""
         self._stopping.set()
-        deadline_s = time.monotonic() + _UNMOUNT_TIMEOUT_S
+        deadline_s = time.monotonic() + _UNMOUNT_TIMEOUT_S + _UNLOCK_S * len(self._offsets)
         for thread in self._threads:
             thread.join(max(0.0, deadline_s - time.monotonic()))
         self._hosts.close()

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import os
 from abc import ABC, abstractmethod
-from collections.abc import Iterable
+from collections.abc import Collection
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, ClassVar, Final, NotRequired, TypedDict
 from ctdbpy.errors import ServiceError
 from ctdbpy.host.files.atomic import replace_file
 from ctdbpy.net.rpc import oncrpc
+from ctdbpy.services.nfs import agent_client
 from ctdbpy.services.nfs.export_table import Export
 from ctdbpy.services.runtime import commands, service_control
 from ctdbpy.services.runtime.event import ScriptEvent
@@ -41,7 +42,7 @@ _RQUOTAD: Final = Daemon(("quotarpc", "rpc-rquotad"), ("rpc.rquotad",), "rpc.rqu
 class ServerProfile:
     """What a server is configured to serve, and where. address: empty for all addresses.
 
-    has_remote_storage: it may wait for storage that is not mounted on this host.
+    remote_exports: the paths that clients use for storage which it reaches without a mount; "" if unknown.
     """
 
     versions: tuple[int, ...] = (3, 4)
@@ -49,7 +50,7 @@ class ServerProfile:
     serves_udp: bool = True
     address: str = ""
     port: int = 2049
-    has_remote_storage: bool = False
+    remote_exports: tuple[str, ...] = ()
 
 
 class ConfiguredExport(TypedDict):
@@ -151,19 +152,10 @@ class NfsServer(ABC):
             self.stop_nfs()
             self.start_nfs()
 
-    def monitored_clients(self, files: Iterable[str] | None = None) -> dict[str, float]:
-        """The clients that rpc.statd monitors because they hold locks here: name -> time since when.
-
-        files: the names of the status monitor's files to read, or None for all.
-        """
-        directory = self.statd_directory() / "sm"
-        found = {}
-        for file in directory.glob("*") if files is None else map(directory.joinpath, files):
-            # A file has the numbers of the program to notify, then the client's name and the server's.
-            with suppress(FileNotFoundError):  # The client holds no locks any more.
-                words = file.read_text(encoding="utf-8", errors="replace").split()
-                found.update(dict.fromkeys(words[-2:-1], file.stat().st_mtime))
-        return found
+    def monitored_client(self, file: str) -> str:
+        """The lock manager's name for the client in a file of rpc.statd; "" if the file is gone."""
+        # A file has the numbers of the program to notify, then the client's name and the server's.
+        return "".join(read_optional(self.statd_directory() / "sm" / file).split()[-2:-1])
 
     def statd_directory(self) -> Path:
         """The directory where the status monitor lists the clients that it watches: its working directory."""
@@ -182,29 +174,33 @@ class NfsServer(ABC):
         """
         return None
 
-    def reclaimable_v4_clients(self) -> set[str]:
-        """The NFSv4 clients of this node, with those from before the server's start."""
-        return set()
-
     def v4_recovery_dirs(self) -> list[Path]:
         """The directories that change when an NFSv4 client comes or goes."""
         return []
 
     @abstractmethod
-    def release_v4_clients(self, address: str) -> set[str]:
-        """Release what NFSv4 clients hold through an address that leaves: its next node grants it again.
+    def unlist_v4_clients(self, clients: Collection[str]) -> None:
+        """Take clients off `v4_clients` until they come again."""
 
-        Returns these clients.
+    @abstractmethod
+    def release_v4_clients(self, address: str, owners: Collection[str]) -> None:
+        """Release what NFSv4 clients hold through an address. owners: what they call themselves."""
+
+    def stateless_hosts(self) -> frozenset[str]:
+        """The hosts that certainly have no NFSv4 opens, locks or delegations here."""
+        return frozenset()
+
+    def count_reclaims(self) -> tuple[int, int]:
+        """Two counters: of NFSv4 reclaims, and of the clients that have begun and not finished theirs.
+
+        Only their changes within a grace period mean anything. Raises ServiceError.
         """
+        return 0, 0
 
     @property
     def releases_by_address(self) -> bool:
         """Whether `release_v4_clients` also releases the NFSv3 locks that were taken at the address."""
         return False
-
-    @abstractmethod
-    def unblock_address(self, address: str) -> None:
-        """Let clients reach the server at an arriving address, even if it left this node a moment ago."""
 
     def configuration_warnings(self) -> list[str]:
         """The settings that make clients lose their locks, each with its fix."""
@@ -220,15 +216,25 @@ class NfsServer(ABC):
         """Whether quotas are answered by a separate daemon (rpc.rquotad) that can be started here."""
         return False
 
-    @abstractmethod
-    def start_nfs(self) -> None: ...
+    def start_nfs(self) -> None:
+        """Start the server, once no client can reach it too early."""
+        agent_client.announce(self.event, "start")
+        self._start_nfs()
 
-    @abstractmethod
-    def stop_nfs(self) -> None: ...
+    def stop_nfs(self) -> None:
+        """Stop the server, once no other node can grant its clients' locks."""
+        agent_client.announce(self.event, "stop")
+        self._stop_nfs()
 
     def kill_nfs(self) -> None:
         """Stop the server without letting it close its files, as far as that is possible."""
-        self.stop_nfs()
+        self._stop_nfs()
+
+    @abstractmethod
+    def _start_nfs(self) -> None: ...
+
+    @abstractmethod
+    def _stop_nfs(self) -> None: ...
 
     # -- locks -------------------------------------------------------------------------------
 
@@ -246,7 +252,7 @@ class NfsServer(ABC):
         return DEFAULT_LEASE_S
 
     def sentinels(self, role: str) -> list[Sentinel]:
-        """A sentinel for each session of a file system in which it holds NFSv3 locks. May hang."""
+        """A sentinel for each session of a file system in which it holds locks. May hang."""
         from ctdbpy.services.nfs.sentinel_locks import on_mounts
 
         if shares.is_stopped(self.event, "nfs"):
@@ -255,19 +261,11 @@ class NfsServer(ABC):
 
     @abstractmethod
     def renew_grace(self) -> None:
-        """Make sure that most of a grace period is still to come. No client may have reclaimed a lock yet."""
+        """Restart the timer of the grace period, if it `has_online_grace`."""
 
     @abstractmethod
-    def extend_grace(self) -> None:
-        """Restart the timer of a running grace period, if that costs no locks."""
-
-    def begin_takeover_grace(self, clients: set[str]) -> None:
-        """Begin a grace period in which these NFSv4 clients may reclaim locks that other nodes gave them."""
-        self.begin_grace("")
-
-    @abstractmethod
-    def begin_grace(self, address: str) -> None:
-        """Begin a grace period, or extend the current one. address: the arriving one, for the log."""
+    def begin_grace(self, clients: Collection[str]) -> None:
+        """Begin a grace period in which these NFSv4 clients may reclaim what other nodes gave them."""
 
     @abstractmethod
     def check_grace(self) -> None:

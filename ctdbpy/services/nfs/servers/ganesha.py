@@ -6,6 +6,8 @@ from __future__ import annotations
 import random
 import re
 import socket
+from collections import Counter
+from collections.abc import Collection
 from contextlib import suppress
 from dataclasses import replace
 from functools import cached_property
@@ -27,12 +29,9 @@ from ctdbpy.services.nfs.servers.base import (
     NfsServer,
     ServerProfile,
 )
-from ctdbpy.services.nfs.servers.ganesha_configuration import (
-    TAKEOVER_ADDRESS,
-    GaneshaConfiguration,
-    client_names,
-)
-from ctdbpy.services.runtime import commands, port_block, service_control
+from ctdbpy.services.nfs.servers.ganesha_clients import TAKEOVER_ADDRESS, ClientList
+from ctdbpy.services.nfs.servers.ganesha_configuration import GaneshaConfiguration
+from ctdbpy.services.runtime import commands, service_control
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.service_control import Daemon
 from ctdbpy.services.storage.shares import Share
@@ -43,6 +42,8 @@ if TYPE_CHECKING:
 
 _DBUS_TIMEOUT_S: Final = 3.0
 _RPC_TIMEOUT_S: Final = 2.0
+#: A release ends each lock in the file system, one after the other.
+_RELEASE_TIMEOUT_S: Final = 20.0
 #: Release 15.13 ignores Enable_NFSACL, and its GETACL replies are too short. So this hides the program under
 #: a number from RPC's range for local use.
 WITHOUT_NFSACL: Final = "NFSACL_Program = 536871139"
@@ -52,7 +53,6 @@ _BUS_NAME: Final = "org.ganesha.nfsd"
 _JUST_GRACE: Final = 0
 _RELEASE_IP: Final = 2
 _TAKE_IP: Final = 5
-_ONE_BY_ONE_MAX: Final = 50
 #: Words for "no" in NFS-Ganesha's configuration.
 _OFF: Final = ("false", "no", "off")
 #: The client's state number in the call. NFS-Ganesha keeps locks that were taken in this state; clients take
@@ -82,7 +82,7 @@ class Ganesha(NfsServer):
         self.daemon = Daemon(("nfs-ganesha", "ganesha"), command, "ganesha.nfsd", pid_file)
         self._log = Path(log)
 
-    def start_nfs(self) -> None:
+    def _start_nfs(self) -> None:
         self._log.parent.mkdir(parents=True, exist_ok=True)
         if self._is_a_port_taken():
             self.event.warnings.append("a port of NFS-Ganesha is in use at 127.0.0.1; rpc.statd is restarted")
@@ -101,7 +101,7 @@ class Ganesha(NfsServer):
         wanted = {f"{loopback:08X}:{int(port):04X}" for port in ports if port.isdecimal()}
         return any(row.split()[1] in wanted for row in rows)
 
-    def stop_nfs(self) -> None:
+    def _stop_nfs(self) -> None:
         service_control.stop(self.event, self.daemon)
 
     def kill_nfs(self) -> None:
@@ -130,7 +130,7 @@ class Ganesha(NfsServer):
 
         profile = self.profile()
         if 3 not in profile.versions or not profile.has_lock_manager:
-            return []
+            return super().sentinels(role)
         return super().sentinels(role) + [
             ServerSentinel(
                 path, role, Nfs3Client(profile.address or LOCALHOST, profile.port, is_privileged=True)
@@ -142,30 +142,61 @@ class Ganesha(NfsServer):
         """Its configuration as it is now. Raises ServiceError."""
         return GaneshaConfiguration(self.config_file)
 
-    def v4_clients(self) -> set[str] | None:
+    @cached_property
+    def _client_list(self) -> ClientList | None:
         configuration = self.configuration()
-        return configuration.clients() if configuration.supports_takeover else None
-
-    def reclaimable_v4_clients(self) -> set[str]:
-        configuration = self.configuration()
+        root = Path(configuration.value("RecoveryRoot", "/var/lib/nfs/ganesha"))
         return (
-            configuration.clients() | configuration.old_clients()
+            ClientList(root, configuration.value("RecoveryDir", "v4recov"))
             if configuration.supports_takeover
-            else set()
+            else None
         )
 
+    def v4_clients(self) -> set[str] | None:
+        return self._client_list.clients() if self._client_list else None
+
     def v4_recovery_dirs(self) -> list[Path]:
-        if not self.configuration().supports_takeover:
-            return []
-        shared = self.configuration().recovery_dir
-        return [shared, *(each for each in shared.glob("node*") if each.is_dir())]
+        return self._client_list.directories() if self._client_list else []
 
-    def begin_takeover_grace(self, clients: set[str]) -> None:
-        configuration = self.configuration()
-        if configuration.supports_takeover:
-            configuration.write_takeover_clients(clients, with_marker=bool(clients) and self._reads_marker())
-        self.begin_grace(TAKEOVER_ADDRESS)
+    def unlist_v4_clients(self, clients: Collection[str]) -> None:
+        if self._client_list:
+            self._client_list.remove(clients)
 
+    def stateless_hosts(self) -> frozenset[str]:
+        # Release 4 does not have these counters, and so proves nothing.
+        reply = " ".join(self._call("ClientMgr", "clientmgr.ShowClients").split())
+        _, *parts = re.split(r'string "(?:::ffff:)?([\da-f]*[.:][\da-f.:]+)"', reply)
+        nothing = 'string "Open" uint64 0 string "Lock" uint64 0 string "Delegation" uint64 0 '
+        return frozenset(parts[::2]) - {
+            h for h, text in zip(parts[::2], parts[1::2], strict=True) if nothing not in text
+        }
+
+    def count_reclaims(self) -> tuple[int, int]:
+        reply = self._call("ExportMgr", "exportstats.GetFULLV4Stats")
+        if "boolean true" not in reply:
+            configuration = self.configuration()
+            if (
+                configuration.is_on("Enable_Fast_Stats")
+                or configuration.value("Enable_NFS_Stats").lower() in _OFF
+            ):
+                raise ServiceError("cannot count reclaims: NFS-Ganesha's statistics are turned off")
+            self._call("ExportMgr", "exportstats.EnableStats", "string:v4_full")
+            return 0, 0
+        rows = re.findall(r'string "(\w+)"\s+uint64 (\d+)\s+uint64 (\d+)', reply)
+        if not rows:  # Before the first operation there is a row "None".
+            raise ServiceError("cannot count reclaims: NFS-Ganesha's statistics have an unknown format")
+        done = Counter({name: int(total) - int(errors) for name, total, errors in rows})
+        # In a grace period only reclaims succeed. A session of NFSv4.1 ends them with RECLAIM_COMPLETE.
+        return done["OPEN"] + done["LOCK"], done["CREATE_SESSION"] - done["RECLAIM_COMPLETE"]
+
+    def begin_grace(self, clients: Collection[str]) -> None:
+        try:
+            if self._client_list:
+                self._client_list.offer(clients, with_marker=self._reads_marker)
+        finally:
+            self._call_grace(f"{_TAKE_IP}:{TAKEOVER_ADDRESS}")
+
+    @cached_property
     def _reads_marker(self) -> bool:
         """Whether the running server looks for the file `reclaim_complete` in a client's directory.
 
@@ -178,39 +209,18 @@ class Ganesha(NfsServer):
                 return b"fs_check_reclaim_complete" in Path(library[0]).read_bytes()
         return False
 
-    def release_v4_clients(self, address: str) -> set[str]:
-        port = int(self.configuration().value("NFS_Port", "2049"))
-        clients = self.v4_clients()
-        if not clients:
-            return set()
-        # Imported here: no other event needs it, and the import takes as long as all the others together.
-        from ctdbpy.services.runtime import connections
-
-        peers = connections.clients(address, port)
-        names = client_names(clients, peers)
-        if not names:
-            return set()
-        port_block.block(address, port)
-        # For many clients one call releases the locks of all clients. Those of other addresses then reclaim
-        # their locks here again.
-        is_all = len(names) > _ONE_BY_ONE_MAX
-        if self.releases_by_address:
-            self._call_grace(f"{_RELEASE_IP}:{address}")
-        try:
-            for name in [""] if is_all else names:
-                self._call_grace(f"{_RELEASE_IP}:{name}")
-        except ServiceError:
-            if not self.releases_by_address:
-                raise
-        return {client for client in clients if is_all or client_names([client], peers)}
+    def release_v4_clients(self, address: str, owners: Collection[str]) -> None:
+        for argument in [address] if self.releases_by_address else owners:
+            self._call_grace(f"{_RELEASE_IP}:{argument}", _RELEASE_TIMEOUT_S)
+        if 7 <= self.major_version < 9:
+            with suppress(ServiceError):  # It is not known which of these releases still take names.
+                for owner in owners:
+                    self._call_grace(f"{_RELEASE_IP}:{owner}", _RELEASE_TIMEOUT_S)
 
     @property
     def releases_by_address(self) -> bool:
         # Up to 7-dev.11 the argument is a part of a client's name. Some later release refuses names.
         return self.major_version >= 7
-
-    def unblock_address(self, address: str) -> None:
-        port_block.unblock(address, int(self.configuration().value("NFS_Port", "2049")))
 
     def configuration_warnings(self) -> list[str]:
         configuration = self.configuration()
@@ -218,7 +228,7 @@ class Ganesha(NfsServer):
         if configuration.supports_takeover and not configuration.value("Grace_Period"):
             found.append(
                 "NFSv4 clients wait 90 s for new opens and locks after an address moves: "
-                "set 'Grace_Period = 10' in the block NFSv4 on all nodes; "
+                "set 'Grace_Period = 5' in the block NFSv4 on all nodes; "
                 "the cluster extends it while clients are missing"
             )
         # glusterfs_lock_op2: 4.3 closes the file of an NFSv4 lock at once; 6.5 and 9.14 ignore a denial.
@@ -265,24 +275,16 @@ class Ganesha(NfsServer):
         found = re.search(r"Release = V(\d+)", result.output + result.errors)
         return int(found[1]) if found else 0
 
-    def begin_grace(self, address: str) -> None:
-        self._call_grace(f"{_TAKE_IP}:{address}")
-
     def renew_grace(self) -> None:
         self._call_grace(f"{_JUST_GRACE}:")
 
-    def extend_grace(self) -> None:
-        # The answer has two booleans: whether a grace period runs, and whether the call has succeeded.
-        if "boolean false" not in self._call_admin("get_grace"):
-            self.renew_grace()
+    def _call(self, path: str, method: str, *arguments: str, timeout_s: float = _DBUS_TIMEOUT_S) -> str:
+        argv = ["dbus-send", "--system", "--print-reply", f"--reply-timeout={timeout_s * 1000:.0f}"]
+        argv += [f"--dest={_BUS_NAME}", f"/org/ganesha/nfsd/{path}", f"{_BUS_NAME}.{method}", *arguments]
+        return commands.run(argv, timeout_s=timeout_s + 1, title=f"NFS-Ganesha's {method}").output
 
-    def _call_admin(self, method: str, *arguments: str) -> str:
-        argv = ["dbus-send", "--system", "--print-reply", f"--reply-timeout={_DBUS_TIMEOUT_S * 1000:.0f}"]
-        argv += [f"--dest={_BUS_NAME}", "/org/ganesha/nfsd/admin", f"org.ganesha.nfsd.admin.{method}"]
-        return commands.run([*argv, *arguments], timeout_s=_DBUS_TIMEOUT_S + 1).output
-
-    def _call_grace(self, argument: str) -> None:
-        reply = self._call_admin("grace", f"string:{argument}")
+    def _call_grace(self, argument: str, timeout_s: float = _DBUS_TIMEOUT_S) -> None:
+        reply = self._call("admin", "admin.grace", f"string:{argument}", timeout_s=timeout_s)
         if "boolean true" not in reply:
             raise ServiceError(f"cannot begin a grace period: NFS-Ganesha says '{' '.join(reply.split())}'")
 
@@ -297,16 +299,8 @@ class Ganesha(NfsServer):
 
     def drop_locks(self, clients: list[str]) -> None:
         """Tell NFS-Ganesha that these clients have restarted, as rpc.statd would: it frees their locks."""
-        try:
-            for client in clients:
-                self.notify_lock_manager(opaque(client.encode()) + uint(_RESTARTED_STATE) + _PRIVATE)
-        except ServiceError as error:
-            if service_control.processes(self.daemon):
-                self.event.warnings.append(
-                    f"{error}; NFS-Ganesha is killed and restarted, because it must not keep the locks "
-                    "that another node grants from now on"
-                )
-                service_control.crash(self.daemon)
+        for client in clients:
+            self.notify_lock_manager(opaque(client.encode()) + uint(_RESTARTED_STATE) + _PRIVATE)
 
     def notify_lock_manager(self, arguments: bytes) -> None:
         """Make rpc.statd's call about a client that has restarted. Raises ServiceError."""
@@ -323,7 +317,7 @@ class Ganesha(NfsServer):
             port = oncrpc.port_of(address, _LOCK_MANAGER, "tcp", timeout_s=_RPC_TIMEOUT_S)
         # A port mapper that was restarted has forgotten the server.
         service = replace(_LOCK_MANAGER, port=port or self.lock_port)
-        oncrpc.call(address, service, NLM_SM_NOTIFY, arguments, timeout_s=_RPC_TIMEOUT_S, source=source)
+        oncrpc.call(address, service, NLM_SM_NOTIFY, arguments, timeout_s=_RELEASE_TIMEOUT_S, source=source)
 
     def incarnation(self) -> str:
         pid = service_control.main_process(self.daemon)
@@ -341,7 +335,7 @@ class Ganesha(NfsServer):
             self.serves_udp,
             "" if address in ("0.0.0.0", "::") else address,
             int(configuration.value("NFS_Port", "2049")),
-            configuration.has_remote_storage,
+            tuple(configuration.remote_pseudo_paths()),
         )
 
     def exports_by_hand(self) -> list[ConfiguredExport]:

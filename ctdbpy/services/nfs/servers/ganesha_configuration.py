@@ -1,33 +1,24 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Reads NFS-Ganesha's configuration, and its records of NFSv4 clients.
+"""Reads NFS-Ganesha's configuration.
 
-An NFSv4 client may reclaim its locks only from a server that knows the client from before. NFS-Ganesha keeps
-a directory for each of its clients, named after the client. To take over clients of another server, it reads
-such directories below RecoveryRoot/ADDRESS/RecoveryDir when it gets `5:ADDRESS` over D-Bus.
-
-Source: nfs-ganesha 4.3, 6.5 and 9.14, ganesha-core-config(8) and src/SAL/recovery/.
+Source: nfs-ganesha 4.3, 6.5 and 9.14, ganesha-core-config(8).
 """
 
 from __future__ import annotations
 
 import os
 import re
-import shutil
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.errors import CheckError, ServiceError
+from ctdbpy.errors import CheckError
 from ctdbpy.host.files.atomic import rewrite_file
 from ctdbpy.services.nfs.servers.base import ConfiguredExport
 from ctdbpy.services.storage.shares import Share
 
-#: The ADDRESS for the clients of other nodes. New releases accept only an address, and all release the NFSv3
-#: locks that were taken at it. So this is the IPv4 dummy address, which no host has.
-TAKEOVER_ADDRESS: Final = "192.0.0.8"
 #: A `%dir` often has a file for each export, and a server can have 65535 exports.
 _INCLUDES_MAX: Final = 100_000
-_NAME_BYTES_MAX: Final = 4096
 _INCLUDE: Final = re.compile(r"^[ \t]*%(include|dir)[ \t]+\"?([^\s\";]+)\"?[ \t;]*$", re.MULTILINE)
 _QUOTED: Final = r""""(?:\\.|[^"\\])*"|'[^']*'"""
 _VALUE: Final = rf'{_QUOTED}|[^;"}}\n]*'
@@ -104,11 +95,10 @@ class GaneshaConfiguration:
             for export in _blocks(self._text, "EXPORT")
         )
 
-    @property
-    def has_remote_storage(self) -> bool:
-        """Whether it may serve storage that is not mounted on this host. `%url` can hide any export."""
-        exports = _blocks(self._text, "EXPORT")
-        return "%url" in self._text or any(not _is_local(e) and _fsals(e) - _MEMORY_FSALS for e in exports)
+    def remote_pseudo_paths(self) -> list[str]:
+        """`Pseudo` of each export that does not use a mount. `%url` can hide any export, and counts as ""."""
+        remote = (e for e in _blocks(self._text, "EXPORT") if not _is_local(e) and _fsals(e) - _MEMORY_FSALS)
+        return [next(iter(_values(each, "Pseudo")), "") for each in remote] + [""] * ("%url" in self._text)
 
     def value(self, name: str, default: str = "") -> str:
         """A parameter's value. If several blocks have the parameter, the first one counts."""
@@ -127,7 +117,7 @@ class GaneshaConfiguration:
 
     @property
     def supports_takeover(self) -> bool:
-        """Whether it can take over NFSv4 clients of other servers (`write_takeover_clients`)."""
+        """Whether it can take over NFSv4 clients of other servers (`ganesha_clients`)."""
         return self.serves_v4 and self._backend == "fs" and not self.is_on("RecoveryBackendIPBased")
 
     def is_on(self, name: str) -> bool:
@@ -207,56 +197,11 @@ class GaneshaConfiguration:
             )
         return [f"NFSv4 clients lose their locks when an address moves: {each}" for each in found]
 
-    # -- records of clients -------------------------------------------------------------------
-
-    @property
-    def recovery_dir(self) -> Path:
-        """The directory in which the server records its own clients.
-
-        If it knows of other servers, there is one more level, for each server.
-        """
-        return self._root / self._directory
-
-    def clients(self) -> set[str]:
-        """Its own clients, each as the path of its directory: a long name is split into several levels."""
-        return _clients(self.recovery_dir)
-
-    def old_clients(self) -> set[str]:
-        """The clients that may reclaim their locks in the current grace period."""
-        return _clients(self._root / self.value("RecoveryOldDir", "v4old"))
-
-    def write_takeover_clients(self, clients: Iterable[str], *, with_marker: bool = False) -> None:
-        """Create directories for clients of other nodes where NFS-Ganesha looks for them.
-
-        with_marker: add the file that says that a client has completed its last reclaim. Raises ServiceError.
-        """
-        directory = self._root / TAKEOVER_ADDRESS / self._directory
-        try:
-            shutil.rmtree(directory, ignore_errors=True)
-            directory.mkdir(parents=True)
-            for client in clients:
-                if _is_safe_name(client):
-                    (directory / client).mkdir(parents=True, exist_ok=True)
-                    if with_marker:
-                        (directory / client / "reclaim_complete").touch()
-        except OSError as error:
-            raise ServiceError(
-                f"cannot list clients for NFS-Ganesha in '{directory}': {error.strerror}"
-            ) from None
-
     # -- private --------------------------------------------------------------------------------
 
     @property
     def _backend(self) -> str:
         return self.value("RecoveryBackend", "fs").lower()
-
-    @property
-    def _root(self) -> Path:
-        return Path(self.value("RecoveryRoot", "/var/lib/nfs/ganesha"))
-
-    @property
-    def _directory(self) -> str:
-        return self.value("RecoveryDir", "v4recov")
 
     def _serves_version(self, export: str, version: int) -> bool:
         versions = _values(export, "Protocols", _LIST) or _values(self._defaults, "Protocols", _LIST)
@@ -305,20 +250,6 @@ class GaneshaConfiguration:
         return self._read(path, outer)
 
 
-def client_names(clients: Iterable[str], addresses: set[str]) -> list[str]:
-    """The names that clients at these addresses use for themselves.
-
-    A directory's name has both: `::ffff:192.0.2.1-(22:Linux NFSv4.2 host)`.
-    """
-    found = []
-    for client in clients:
-        address, _, rest = client.replace("/", "").partition("-(")
-        if address.removeprefix("::ffff:") in addresses:
-            name = rest.partition(":")[2].removesuffix(")")
-            found.append(_from_hexadecimal(name) if name.startswith("0x") else name)
-    return [name for name in found if name]
-
-
 def _files(target: Path) -> list[Path]:
     """The files of a `%dir`, whose last part may be a pattern. NFS-Ganesha skips symbolic links."""
     found = target.parent.glob(target.name) if set(target.name) & set("*?[") else target.glob("*")
@@ -358,33 +289,3 @@ def _unquote(text: str) -> str:
     if text.startswith('"'):
         return re.sub(r"\\(.)", r"\1", text[1:-1])
     return text[1:-1] if text.startswith("'") else text
-
-
-def _from_hexadecimal(text: str) -> str:
-    """Decode a hexadecimal name. NFS-Ganesha writes names with a slash in hex, such as NFSv4.0's."""
-    try:
-        return bytes.fromhex(text[2:]).replace(b"\0", b"").decode(errors="replace")
-    except ValueError:
-        return text
-
-
-def _clients(recovery_dir: Path) -> set[str]:
-    found: set[str] = set()
-    for top in _directories(recovery_dir):
-        root = recovery_dir / top if re.fullmatch(r"node-?\d+", top) else recovery_dir
-        leaves = (path for path, subdirectories, _ in os.walk(recovery_dir / top) if not subdirectories)
-        found.update(os.path.relpath(leaf, root) for leaf in leaves)
-    return found - {"."}  # That is the directory of a server without clients.
-
-
-def _directories(directory: Path) -> list[str]:
-    try:
-        return [entry.name for entry in os.scandir(directory) if entry.is_dir(follow_symlinks=False)]
-    except OSError:
-        return []  # NFS-Ganesha has not been started yet.
-
-
-def _is_safe_name(client: str) -> bool:
-    """Whether a name is safe as a path below the recovery directory, and not too long."""
-    parts = client.split("/")
-    return len(client.encode()) <= _NAME_BYTES_MAX and all(part not in ("", ".", "..") for part in parts)

@@ -6,7 +6,7 @@ from __future__ import annotations
 import os
 import re
 import shutil
-import time
+from collections.abc import Collection
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -25,11 +25,7 @@ from ctdbpy.services.nfs.servers.base import (
 from ctdbpy.services.runtime import commands, service_control
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.service_control import Daemon
-from ctdbpy.services.storage import shares
 from ctdbpy.services.storage.shares import Share
-
-#: lockd's grace period is 50 s by default. It is renewed at this age, which leaves clients 30 s.
-_LOCKD_RENEW_S: Final = 20.0
 
 
 class KernelServer(NfsServer):
@@ -53,7 +49,7 @@ class KernelServer(NfsServer):
         self._unit = Daemon(("nfs-kernel-server", "nfs-server"), ("rpc.nfsd", self._threads), "nfsd")
         self._mountd = Daemon(("nfs-mountd",), ("rpc.mountd", "--port", str(mount_port)), "rpc.mountd")
 
-    def start_nfs(self) -> None:
+    def _start_nfs(self) -> None:
         self._start_threads()
         self._record_incarnation()
 
@@ -68,24 +64,24 @@ class KernelServer(NfsServer):
             service_control.restart(self.event, self._mountd)
         service_control.start(self.event, self._unit)
 
-    def stop_nfs(self) -> None:
+    def _stop_nfs(self) -> None:
+        self._incarnation_file().unlink(missing_ok=True)
+        self._stop_threads()
+
+    def _stop_threads(self) -> None:
         if service_control.is_systemd(self.event):
             service_control.stop(self.event, self._unit)
             return
         commands.run(["rpc.nfsd", "0"], timeout_s=COMMAND_TIMEOUT_S)
         service_control.stop(self.event, self._mountd)
 
-    def begin_grace(self, address: str) -> None:
-        self._restart_nfs()
+    def begin_grace(self, clients: Collection[str]) -> None:
+        """The incarnation stays, because the hand-over knows that this drops all locks."""
+        if self.incarnation():
+            self._stop_threads()
+            self._start_threads()
 
     def renew_grace(self) -> None:
-        age_s = time.time() - self._incarnation_file().stat().st_mtime
-        if age_s > _LOCKD_RENEW_S and not shares.is_stopped(self.event, "nfs"):
-            self.stop_nfs()
-            self._start_threads()
-            self._incarnation_file().touch()  # Same incarnation: the server had no locks to lose.
-
-    def extend_grace(self) -> None:
         """Does nothing: a restart would drop the locks that clients have reclaimed."""
 
     def configuration_warnings(self) -> list[str]:
@@ -100,15 +96,14 @@ class KernelServer(NfsServer):
     def check_grace(self) -> None:
         """Nothing to check: the server begins a grace period by itself when it starts."""
 
-    def release_v4_clients(self, address: str) -> set[str]:
-        """Does nothing. Only this server knows its NFSv4 clients, so they lose their locks."""
-        return set()
+    def unlist_v4_clients(self, clients: Collection[str]) -> None:
+        """Does nothing: it lists none."""
 
-    def unblock_address(self, address: str) -> None:
-        """Does nothing: `release_v4_clients` blocks no port."""
+    def release_v4_clients(self, address: str, owners: Collection[str]) -> None:
+        """Does nothing. Only this server knows its NFSv4 clients, so they lose their locks."""
 
     def drop_locks(self, clients: list[str]) -> None:
-        self.begin_grace("")
+        self.begin_grace(())
 
     def incarnation(self) -> str:
         try:

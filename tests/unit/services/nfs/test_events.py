@@ -7,6 +7,7 @@ import os
 import socket
 import subprocess
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -15,11 +16,10 @@ from ctdbpy.config.services.nfs_checks import NfsCheck
 from ctdbpy.errors import ServiceError
 from ctdbpy.net.rpc import oncrpc
 from ctdbpy.net.rpc.oncrpc import RpcService
-from ctdbpy.services.nfs import rpc_checks
-from ctdbpy.services.nfs.servers.base import ServerProfile
+from ctdbpy.services.nfs import agent_client, events, rpc_checks
 from ctdbpy.services.nfs.servers.ganesha import Ganesha
 from ctdbpy.services.nfs.servers.kernel import KernelServer
-from ctdbpy.services.runtime import connections
+from ctdbpy.services.runtime import commands, configured
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.storage.shares import Share
 from tests.unit.services.stand import Ended, Stand
@@ -135,7 +135,7 @@ def test_a_mount_that_keeps_lockd_running_is_reported(nfs: Nfs, monkeypatch: pyt
     assert complaint.startswith("the NFSv3 mount '/a' keeps lockd running")
 
 
-def test_the_kernels_server_is_restarted_when_its_grace_period_gets_old(
+def test_the_kernels_server_is_restarted_for_a_grace_period(
     nfs: Nfs, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("PATH", f"{nfs.directory}/bin:{os.environ['PATH']}")
@@ -144,8 +144,7 @@ def test_the_kernels_server_is_restarted_when_its_grace_period_gets_old(
     )
     kernel.start_nfs()
     life = kernel.incarnation()
-    os.utime(nfs.state / "60.nfs" / "kernel-life", (0, 0))
-    kernel.renew_grace()
+    kernel.begin_grace(())
     kernel.renew_grace()
     assert [call.split()[0] for call in nfs.units()] == ["start", "stop", "start"]
     assert kernel.incarnation() == life, "another life would begin another epoch, and another wait"
@@ -177,7 +176,7 @@ def test_ganeshas_own_cache_is_reported_only_for_watched_exports(nfs, export, re
 
 def test_a_short_grace_period_is_advised(nfs: Nfs) -> None:
     nfs.configure("NFSv4 { Server_Scope = a; }")
-    assert "set 'Grace_Period = 10'" in nfs.event("check").said
+    assert "set 'Grace_Period = 5'" in nfs.event("check").said
 
 
 @pytest.mark.parametrize(
@@ -215,16 +214,6 @@ def test_nfsv3_locks_on_cephfs_need_a_lock_node(nfs, is_forwarding, setting, is_
     if not is_forwarding:
         nfs.forward.unlink()
     assert ("enable 61.nlm-forward" in nfs.event("check").said) == is_named
-
-
-def test_before_a_release_a_grace_period_begins_unless_the_lock_node_has_all_locks(nfs):
-    nfs.configure("NFS_CORE_PARAM { Protocols = 3; }")
-    well(nfs.event("startrelease"))
-    assert nfs.calls("dbus-send") == []
-    nfs.version_4("")
-    well(nfs.event("startrelease"))
-    (call,) = nfs.calls("dbus-send")
-    assert call.endswith(f"{GRACE}5:192.0.0.8")
 
 
 def test_a_port_mapper_that_does_not_run_is_started(nfs: Nfs) -> None:
@@ -283,38 +272,16 @@ def test_other_events_do_nothing(nfs: Nfs) -> None:
 GRACE = "org.ganesha.nfsd.admin.grace string:"
 
 
-def test_a_grace_period_begins_before_addresses_move(nfs: Nfs) -> None:
-    nfs.forward.unlink()
-    well(nfs.event("startipreallocate"))
-    (call,) = nfs.calls("dbus-send")
-    assert call.endswith(f"{GRACE}5:192.0.0.8")
-    well(nfs.event("takeip", "eth9", ADDRESS, "24"))
-    assert nfs.calls("dbus-send") == [], "it has begun"
+@pytest.fixture
+def ganesha(nfs, monkeypatch):
+    monkeypatch.setenv("PATH", f"{nfs.directory}/bin:{os.environ['PATH']}")
+    return Ganesha(ScriptEvent("handover", (), nfs.base, nfs.state, {"CTDB_GANESHA_CONF": str(nfs.config)}))
 
 
-def test_a_daemon_without_startipreallocate_begins_a_grace_period_at_takeip(nfs: Nfs) -> None:
-    nfs.forward.unlink()
-    well(nfs.event("takeip", "eth9", "192.0.2.7", "24"))
-    (call,) = nfs.calls("dbus-send")
-    assert call.endswith(f"{GRACE}5:192.0.0.8")
-
-
-def test_with_a_live_lock_node_moving_an_address_begins_no_grace_period(nfs: Nfs) -> None:
-    """Clients can still lock, because the lock node keeps all locks."""
-    for arguments in (
-        ["startipreallocate"],
-        ["releaseip", "eth9", ADDRESS, "24"],
-        ["takeip", "eth9", ADDRESS, "24"],
-    ):
-        well(nfs.event(*arguments))
-    assert nfs.calls("dbus-send") == []
-
-
-def test_clients_of_nfsv4_may_reclaim_their_locks(nfs: Nfs) -> None:
+def test_clients_of_nfsv4_may_reclaim_their_locks(nfs, ganesha):
     client = "::ffff:192.0.2.9-(21:Linux NFSv4.2 client)"
     nfs.version_4("Server_Scope = cluster;")
-    (nfs.records / "v4recov" / "node0" / client).mkdir(parents=True)
-    assert nfs.event("startipreallocate").status == 0
+    ganesha.begin_grace([client])
     (call,) = nfs.calls("dbus-send")
     assert call.endswith(f"{GRACE}5:192.0.0.8")
     assert (nfs.records / "192.0.0.8" / "v4recov" / client).is_dir()
@@ -345,43 +312,20 @@ def test_startup_reports_settings_with_which_nfsv4_clients_lose_their_locks(
     assert ended.said.removesuffix("\n").endswith(reason)
 
 
-@pytest.mark.parametrize(("release", "accepted"), [("6.2", ["2:one"]), ("9.13", [f"2:{ADDRESS}"])])
-def test_nfsv4_clients_are_released_in_the_way_of_the_release(
-    nfs: Nfs, monkeypatch: pytest.MonkeyPatch, release: str, accepted: list[str]
-) -> None:
-    nfs.version_4("")
-    for client in ("192.0.2.9-(3:one)", "192.0.2.8-(3:two)"):
-        (nfs.records / "v4recov" / client).mkdir(parents=True)
+@pytest.mark.parametrize(
+    ("release", "calls"), [("6.2", ["2:one"]), ("8.1", [f"2:{ADDRESS}", "2:one"]), ("9.13", [f"2:{ADDRESS}"])]
+)
+def test_nfsv4_clients_are_released_in_the_way_of_the_release(nfs, ganesha, release, calls):
     nfs.program("ganesha.nfsd", f"echo NFS-Ganesha Release = V{release}")
-    nfs.program("dbus-send", f'case "$*" in *{accepted[0]}) echo boolean true; esac')
-    monkeypatch.setenv("PATH", f"{nfs.directory}/bin:{os.environ['PATH']}")
-    monkeypatch.setattr(connections, "clients", lambda *_: {"192.0.2.9"})
-    server = Ganesha(
-        ScriptEvent("releaseip", (), nfs.base, nfs.state, {"CTDB_GANESHA_CONF": str(nfs.config)})
-    )
-    assert server.release_v4_clients(ADDRESS) == {"192.0.2.9-(3:one)"}
-    assert {call.partition(GRACE)[2] for call in nfs.calls("dbus-send")} == {*accepted, "2:one"}
+    nfs.program("dbus-send", f'case "$*" in *{calls[0]}) echo boolean true; esac')
+    ganesha.release_v4_clients(ADDRESS, ["one"])
+    assert [call.partition(GRACE)[2] for call in nfs.calls("dbus-send")] == calls
 
 
-def test_the_kernels_server_is_not_restarted_before_addresses_move(nfs: Nfs) -> None:
-    well(nfs.event("startipreallocate", CTDB_NFS_SERVER="kernel"))
-    assert nfs.calls() == []
-
-
-def test_a_ganesha_that_does_not_answer_is_reported_and_does_not_delay_addresses(nfs: Nfs) -> None:
-    nfs.forward.unlink()
-    nfs.program("dbus-send", "echo 'Error: no reply' >&2; exit 1")
-    ended = nfs.event("startipreallocate")
-    assert ended.status == 0
-    assert "exit status 1: Error: no reply: other clients may get locks before" in ended.said
-
-
-def test_a_refused_grace_period_is_reported(nfs: Nfs) -> None:
-    nfs.forward.unlink()
+def test_a_refused_grace_period_is_reported(nfs, ganesha):
     nfs.program("dbus-send", "echo boolean false; echo string Malformed")
-    ended = nfs.event("startipreallocate")
-    assert ended.status == 0
-    assert "NFS-Ganesha says 'boolean false string Malformed'" in ended.said
+    with pytest.raises(ServiceError, match="NFS-Ganesha says 'boolean false string Malformed'"):
+        ganesha.renew_grace()
 
 
 def test_a_ganesha_that_is_not_on_the_bus_fails_monitor(nfs: Nfs) -> None:
@@ -392,17 +336,16 @@ def test_a_ganesha_that_is_not_on_the_bus_fails_monitor(nfs: Nfs) -> None:
     assert ended.said == "cannot begin grace periods: NFS-Ganesha does not listen on D-Bus\n"
 
 
-def test_with_a_lock_node_this_script_notifies_no_clients(nfs: Nfs) -> None:
-    well(nfs.event("ipreallocated"))
-    well(nfs.event("releaseip", "eth9", ADDRESS, "24"))
-
-
-def test_an_address_leaves_even_if_its_locks_cannot_be_transferred(nfs: Nfs) -> None:
-    nfs.forward.unlink()
-    ended = nfs.event("releaseip", "eth9", ADDRESS, "24")
-    assert ended.status == 0
-    assert ended.said.startswith("cannot connect to the daemon at ")
-    assert ended.said.endswith(f": clients of '{ADDRESS}' may be refused their own locks\n")
+def test_an_address_leaves_even_if_the_hand_over_does_not_answer(nfs, monkeypatch):
+    event = ScriptEvent("releaseip", ("eth9", ADDRESS, "24"), nfs.base, nfs.state, {})
+    monkeypatch.setattr(configured, "paths", lambda _event: SimpleNamespace(socket=nfs.config))
+    monkeypatch.setattr(commands, "spawn_event", lambda *_: None)
+    monkeypatch.setattr(agent_client, "_TIMEOUT_S", 0.01)
+    monkeypatch.setattr(agent_client, "directory", lambda _socket: Path("agent"))
+    monkeypatch.chdir(nfs.directory)
+    events.run(event)
+    (warning,) = event.warnings
+    assert warning.endswith("for 'release': its agent does not start; NFS clients may lose their locks")
 
 
 # -- health -------------------------------------------------------------------------------------
@@ -590,8 +533,7 @@ def test_a_server_that_waits_for_its_storage_is_not_restarted(
         [NfsCheck("nlockmgr", restart_every=1)],
         restarted.append,
         nfs.directory,
-        profile=ServerProfile(has_remote_storage=is_remote),
-        wait_for_storage=lambda: calls.append("wait") is None,
+        wait_for_storage=lambda: calls.append("wait") or not is_remote,
     )
     assert (calls, restarted) == (["call", "wait", *["call"] * silent_calls], [])
 
@@ -674,14 +616,6 @@ def test_a_missing_export_is_a_trouble(nfs: Nfs) -> None:
         == f"TROUBLE: cannot reach the export directory '{nfs.export}': No such file or directory\n"
     )
     well(nfs.event("monitor", CTDB_NFS_SKIP_SHARE_CHECK="yes"))
-
-
-def test_a_node_stays_healthy_if_clients_cannot_be_recorded_now(nfs: Nfs) -> None:
-    nfs.forward.unlink()
-    nfs.check("nfs", "service_check_cmd=true")
-    ended = nfs.event("monitor")
-    assert ended.status == 0
-    assert ended.said.endswith(": clients that hold locks are recorded later\n")
 
 
 @pytest.mark.release

@@ -3,18 +3,14 @@
 
 from __future__ import annotations
 
-import time
 from pathlib import Path
-from typing import cast
 
 import pytest
 
 from ctdbpy.errors import ServiceError
-from ctdbpy.services.nfs.locking import lock_clients
-from ctdbpy.services.nfs.servers.ganesha_configuration import GaneshaConfiguration, client_names
-from ctdbpy.services.nfs.shared_state import RECORD_EXPIRY_S, NfsNode, SharedState
-from ctdbpy.services.runtime import state
-from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.services.nfs.handover.core.model import host_of, owner_of
+from ctdbpy.services.nfs.servers.ganesha_clients import ClientList
+from ctdbpy.services.nfs.servers.ganesha_configuration import GaneshaConfiguration
 from ctdbpy.services.storage.shares import Share
 
 NEW = "::ffff:192.0.2.9-(20:Linux NFSv4.2 clerk)"
@@ -60,11 +56,13 @@ def test_paths_inside_the_storage_are_not_directories_of_this_host(tmp_path: Pat
         Export { Path = /b; Access_Type = RO; FSAL { Name = NULL; FSAL { Name = gpfs; } } }
         EXPORT { Path = /c; Access_Type = None; CLIENT { Access_Type = rw; } FSAL { Name = XFS; } }
         EXPORT { Path = /memory; FSAL { Name = MEM; } }"""
-    assert not configuration(tmp_path, local).has_remote_storage
+    assert not configuration(tmp_path, local).remote_pseudo_paths()
     for name in ("CEPH", '"Gluster"'):
-        found = configuration(tmp_path, f"EXPORT {{ Path = /in; FSAL {{ Name = {name}; }} }}\n{local}")
+        found = configuration(
+            tmp_path, f"EXPORT {{ Path = /in; Pseudo = /out; FSAL {{ Name = {name}; }} }}\n{local}"
+        )
         assert found.exports() == [Share("/a{", True), Share("/b"), Share("/c", True)]
-        assert found.has_remote_storage
+        assert found.remote_pseudo_paths() == ["/out"]
 
 
 @pytest.mark.parametrize(
@@ -83,25 +81,27 @@ def test_clients_may_use_version_4_unless_the_configuration_forbids_it(
 
 
 def test_clients_are_read_and_written_in_ganeshas_format(tmp_path: Path) -> None:
-    found = configuration(tmp_path, "")
+    found = ClientList(tmp_path, "v4recov")
     assert found.clients() == set(), "it has not been started yet"
     long = "x" * 255 + "/" + "y" * 9
     for client in (NEW, long):
         (tmp_path / "v4recov" / "node0" / client).mkdir(parents=True)
     (tmp_path / "v4recov" / "node0" / NEW / "\x01revoked").touch()
     assert found.clients() == {NEW, long}
-    found.write_takeover_clients({NEW, long, "../../out", "/etc/out"})
-    offered = tmp_path / "192.0.0.8" / "v4recov"
-    assert {str(path.relative_to(offered)) for path in offered.rglob("*")} == {NEW, long, "x" * 255}
-    found.write_takeover_clients({NEW}, with_marker=True)
+    found.remove([long, ".."])
+    assert found.clients() == {NEW}
+    found.offer({NEW, long, "../../out", "/etc/out"}, with_marker=False)
+    offered, absent = tmp_path / "192.0.0.8" / "v4recov", "192.0.0.8-(6:absent)"
+    assert {str(path.relative_to(offered)) for path in offered.rglob("*")} == {NEW, long, "x" * 255, absent}
+    found.offer({NEW}, with_marker=True)
     assert (offered / NEW / "reclaim_complete").is_file()
-    found.write_takeover_clients([])
-    assert list(offered.iterdir()) == []
+    found.offer([], with_marker=False)
+    assert list(offered.iterdir()) == [offered / absent]
 
 
-def test_a_client_is_released_by_the_name_that_it_gave() -> None:
-    assert client_names([NEW, OLD], {"192.0.2.9"}) == ["Linux NFSv4.2 clerk"]
-    assert client_names([NEW, OLD], {"192.0.2.8"}) == ["Linux NFSv4.0 a/192.0.2.1"]
+def test_a_clients_entry_has_its_address_and_the_name_that_it_gave() -> None:
+    assert (host_of(NEW), owner_of(NEW)) == ("192.0.2.9", "Linux NFSv4.2 clerk")
+    assert (host_of(OLD), owner_of(OLD)) == ("192.0.2.8", "Linux NFSv4.0 a/192.0.2.1")
 
 
 def test_only_writable_remote_exports_of_nfsv3_are_locked_through_the_server(tmp_path: Path) -> None:
@@ -118,31 +118,6 @@ def test_only_writable_remote_exports_of_nfsv3_are_locked_through_the_server(tmp
 def test_a_missing_file_is_named(tmp_path: Path) -> None:
     with pytest.raises(ServiceError, match=r"cannot read '.*none': No such file"):
         GaneshaConfiguration(tmp_path / "none")
-
-
-class Known:
-    """The cluster's records: node 0 is here, node 1 is away."""
-
-    def __init__(self) -> None:
-        self.clients = {0: {NEW}, 1: {OLD}}
-
-    def v4_clients(self) -> dict[int, set[str]]:
-        return self.clients
-
-    def members(self) -> list[NfsNode]:
-        return [NfsNode(pnn, "", is_active=pnn == 0, is_healthy=pnn == 0) for pnn in (0, 1)]
-
-    def record_v4_clients(self, pnn: int, clients: list[str]) -> None:
-        self.clients[pnn] = set(clients)
-
-
-def test_clients_of_a_node_that_stays_away_are_forgotten(tmp_path: Path) -> None:
-    event, known = ScriptEvent("monitor", (), tmp_path, tmp_path, {}), Known()
-    lock_clients.expire_absent_nodes(event, cast(SharedState, known))
-    assert known.clients == {0: {NEW}, 1: {OLD}}, "they may claim their locks elsewhere"
-    state.write(tmp_path / "60.nfs" / "nodes-away", {"1": time.time() - RECORD_EXPIRY_S - 1})
-    lock_clients.expire_absent_nodes(event, cast(SharedState, known))
-    assert known.clients == {0: {NEW}, 1: set()}
 
 
 @pytest.mark.parametrize("path", ['"/my files/#1"', "'/my files/#1'", r'"/my\ files/#1"'])

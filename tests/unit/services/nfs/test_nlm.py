@@ -14,9 +14,7 @@ import pytest
 
 from ctdbpy.errors import ServiceError
 from ctdbpy.services.nfs.locking import nlm_forwarding, nsm
-from ctdbpy.services.nfs.locking.nlm import eligible_nodes
 from ctdbpy.services.nfs.locking.nlm_forwarding import LockRouting
-from ctdbpy.services.nfs.shared_state import NfsNode
 from tests.unit.services.stand import ROOT, Ended, Stand
 
 NODES = {0: "198.51.100.1", 1: "198.51.100.2", 2: "198.51.100.3"}
@@ -81,22 +79,6 @@ def test_a_failure_to_end_connections_is_reported(nlm: Nlm) -> None:
     assert ended.said.endswith(": Operation not supported\n")
 
 
-@pytest.mark.parametrize("event", ["startup", "startipreallocate", "ipreallocated"])
-def test_addresses_do_not_wait_for_locks(nlm: Nlm, event: str) -> None:
-    ended = nlm.event(event)
-    assert ended.status == 0
-    assert ended.said.startswith("cannot connect to the daemon at ")
-    assert ended.said.endswith(": clients have to wait for locks\n")
-    assert DROPS_ALL.search(nlm.given.read_text())
-
-
-def test_a_node_that_cannot_reach_its_daemon_is_unhealthy(nlm: Nlm) -> None:
-    ended = nlm.event("monitor")
-    assert ended.status == 1
-    assert ended.said.startswith("cannot connect to the daemon at ")
-    assert ended.said.count("\n") == 1
-
-
 def test_a_broken_option_gives_one_clear_line(nlm: Nlm) -> None:
     ended = nlm.event("init", CTDB_NFS_STATUS_PORT="many")
     assert ended.status == 1
@@ -111,26 +93,12 @@ def test_other_events_do_nothing(nlm: Nlm) -> None:
 # -- statd's callout ----------------------------------------------------------------------------
 
 
-def test_a_client_that_cannot_be_recorded_in_the_cluster_is_recorded_locally(nlm: Nlm) -> None:
-    noted = nlm.state / "lasting" / "nfs-clients" / "192.0.2.9"
-    ended = nlm.statd("add-client", "192.0.2.9")
-    assert ended.status == 1
-    assert ended.said.startswith("cannot record that '192.0.2.9' holds locks, will try again: ")
-    assert noted.exists()
-    assert nlm.statd("del-client", "192.0.2.9") == Ended(0, "")
-    assert noted.exists(), "a server that ends says so of all, and they have to be told"
-
-
-def test_a_client_without_an_address_is_reported(nlm: Nlm) -> None:
-    ended = nlm.statd("add-client", "nobody.invalid")
-    assert ended.status == 1
-    assert ended.said.startswith("cannot find the address of client 'nobody.invalid': ")
+def test_the_callout_of_an_older_release_is_accepted(nlm: Nlm) -> None:
+    assert nlm.statd("add-client", "192.0.2.9") == nlm.statd("del-client", "192.0.2.9") == Ended(0, "")
 
 
 def test_other_requests_of_statd_are_refused(nlm: Nlm) -> None:
-    assert nlm.statd("unmount", "192.0.2.9").said == (
-        "cannot do 'unmount': it must be add-client, del-client, notify, reclaim or watch\n"
-    )
+    assert nlm.statd("unmount", "192.0.2.9").said == ("cannot do 'unmount': it must be handover or evict\n")
 
 
 class Callout:
@@ -172,18 +140,6 @@ def test_without_a_watcher_a_lock_does_not_wait(tmp_path: Path) -> None:
     assert callout.run("add-client", "192.0.2.9", "server") == (0, b"")
     callout.watcher.write_text(f"{os.getpid()}\n")
     assert callout.run("del-client", "192.0.2.9", "server") == (0, b"")
-
-
-# -- candidates for the lock node ---------------------------------------------------------------
-
-
-def test_healthy_nodes_come_first_and_in_order() -> None:
-    ill = NfsNode(0, NODES[0], is_active=True, is_healthy=False)
-    gone = NfsNode(1, NODES[1], is_active=False, is_healthy=False)
-    well = [NfsNode(pnn, "", is_active=True, is_healthy=True) for pnn in (2, 3)]
-    assert eligible_nodes([ill, gone, *well]) == [2, 3]
-    assert eligible_nodes([ill, gone]) == [0], "better one that is ill than none"
-    assert eligible_nodes([gone]) == []
 
 
 # -- rules --------------------------------------------------------------------------------------

@@ -1,0 +1,95 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""How event scripts reach the agent that runs this node's hand-over (`handover.agent`).
+
+A request and its answer are a line of JSON each, on a Unix socket. This module imports little, because each
+step of a failover waits for it.
+"""
+
+from __future__ import annotations
+
+import json
+import select
+import socket
+import time
+from contextlib import closing, suppress
+from pathlib import Path
+from typing import Any, Final
+
+from ctdbpy.errors import CheckError, ServiceError
+from ctdbpy.services.runtime import commands, configured
+from ctdbpy.services.runtime.event import ScriptEvent
+
+#: Requests that restore what a firewall has removed. They return "problems", and the fields of `LockRouting`.
+CHECK: Final = "check"
+CHECK_ROUTING: Final = "check-routing"
+#: From the second of these to the first, the agent leaves the rules of 61.nlm-forward alone.
+BEGIN_ROUTING: Final = "begin-routing"
+END_ROUTING: Final = "end-routing"
+#: An event may make three requests, and has 30 s for all its scripts.
+_TIMEOUT_S: Final = 8.0
+
+
+def directory(daemon_socket: Path) -> Path:
+    """Where the agent has its socket, its lock and its log. It outlasts a restart of the daemon."""
+    return daemon_socket.with_name("nfs-handover")
+
+
+def announce(event: ScriptEvent, action: str, address: str = "") -> None:
+    """Wait until the hand-over is ready for what this event does next; see `inputs.Requested`.
+
+    A failure is only a warning, or addresses would stay on nodes that do not serve them.
+    """
+    try:
+        ask(event, action, address)
+    except ServiceError as error:
+        event.warnings.append(f"{error}; NFS clients may lose their locks")
+
+
+def ask(event: ScriptEvent, action: str, address: str = "") -> dict[str, Any]:
+    """Make a request. Starts the agent if needed.
+
+    Without a daemon there is nothing to hand over, and the answer is empty. Raises CheckError if the agent
+    does not answer, and ServiceError if it fails.
+    """
+    daemon_socket = configured.paths(event).socket
+    if not daemon_socket.exists():
+        return {}
+    home, deadline_s = directory(daemon_socket), time.monotonic() + _TIMEOUT_S
+    options = {name: value for name, value in event.environ.items() if name.startswith("CTDB_")}
+    try:
+        with socket.socket(socket.AF_UNIX) as agent, agent.makefile("rb") as answers:
+            agent.settimeout(_TIMEOUT_S)
+            if agent.connect_ex(str(home / "socket")):
+                _start_and_connect(agent, home, deadline_s)
+            agent.settimeout(max(deadline_s - time.monotonic(), 1.0))
+            agent.sendall(json.dumps([action, address, options]).encode() + b"\n")
+            answer = dict(json.loads(answers.readline()))
+    except (OSError, ValueError) as error:
+        reason = "its agent has ended" if isinstance(error, ValueError) else error.strerror or error
+        raise CheckError(f"cannot get the NFS hand-over ready for '{action}': {reason}") from None
+    if "error" in answer:
+        raise ServiceError(answer["error"])
+    return answer
+
+
+def forward_log(event: ScriptEvent) -> None:
+    """Pass the agent's log on to the daemon's. Call it last: an event that is cancelled prints nothing."""
+    with suppress(OSError, CheckError):
+        home = directory(configured.paths(event).socket)
+        log = (home / "log").rename(home / "log.old")
+        event.warnings[:0] = log.read_text(encoding="utf-8", errors="replace").splitlines()
+
+
+def _start_and_connect(agent: socket.socket, home: Path, deadline_s: float) -> None:
+    from ctdbpy.host.files.inotify import Inotify
+
+    home.mkdir(mode=0o700, exist_ok=True)
+    with closing(Inotify()) as changes:
+        changes.watch(home)
+        poll = select.poll()
+        poll.register(changes, select.POLLIN)
+        commands.spawn_event("statd", "handover")
+        while agent.connect_ex(str(home / "socket")):
+            if not poll.poll(max(deadline_s - time.monotonic(), 0.0) * 1000):
+                raise TimeoutError("its agent does not start")
+            changes.clear()

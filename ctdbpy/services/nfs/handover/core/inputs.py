@@ -1,0 +1,118 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""What happens to the hand-over."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Literal
+
+from ctdbpy.services.nfs.handover.core.effects import Job
+from ctdbpy.services.nfs.handover.core.model import Health, Reclaims, Records, Report, SentinelStatus, Traits
+
+
+@dataclass(frozen=True, slots=True)
+class Woken:
+    """`deadline_s` has come."""
+
+
+@dataclass(frozen=True, slots=True)
+class ClusterChanged:
+    """The daemon's view: the connected nodes, and the public addresses that this node has or is taking."""
+
+    nodes: Mapping[int, Health]
+    addresses: frozenset[str]
+    is_recovering: bool
+
+
+@dataclass(frozen=True, slots=True)
+class DaemonEnded:
+    """This node's daemon has exited or was killed."""
+
+
+@dataclass(frozen=True, slots=True)
+class ServerChanged:
+    """The incarnation of the server that answers on this node, or "" if there is none."""
+
+    server: str
+    traits: Traits
+
+
+@dataclass(frozen=True, slots=True)
+class ReportReceived:
+    pnn: int
+    report: Report
+
+
+@dataclass(frozen=True, slots=True)
+class HoldReceived:
+    """A node of release 0.3 wants the grace period extended."""
+
+
+@dataclass(frozen=True, slots=True)
+class RecordsRead:
+    records: Records
+
+
+@dataclass(frozen=True, slots=True)
+class ClientsChanged:
+    """The server may have a new client."""
+
+
+@dataclass(frozen=True, slots=True)
+class ClientsObserved:
+    """The result of `Observe`.
+
+    v4: the clients that the server lists. idle_s: by role and host, how long ago an NFS connection
+    received data. v3: the hosts that rpc.statd monitors, or did since the last observation.
+    stateless: hosts without NFSv4 opens, locks and delegations.
+    """
+
+    number: int
+    v4: frozenset[str]
+    idle_s: Mapping[str, Mapping[str, float]]
+    v3: frozenset[str]
+    reclaims: Reclaims = Reclaims()  # noqa: RUF009 (it is frozen)
+    stateless: frozenset[str] = frozenset()
+
+
+@dataclass(frozen=True, slots=True)
+class SentinelsTried:
+    """The result so far of `HoldSentinels`. A role that is missing has no sentinel locks."""
+
+    status: Mapping[tuple[str, int], SentinelStatus]
+
+
+@dataclass(frozen=True, slots=True)
+class Requested:
+    """An event script is about to do something, and waits for `Answer`.
+
+    take, release: an address arrives or leaves. move: a takeover run begins. evict: the file system frees the
+    locks of a lost node. stop, start: the server. stopped: it has been stopped.
+    """
+
+    request_id: int
+    action: Literal["take", "release", "move", "evict", "stop", "stopped", "start"]
+    address: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class Finished:
+    job: Job
+    error: str = ""
+
+
+Input = (
+    Woken
+    | ClusterChanged
+    | DaemonEnded
+    | ServerChanged
+    | ReportReceived
+    | HoldReceived
+    | RecordsRead
+    | ClientsChanged
+    | ClientsObserved
+    | SentinelsTried
+    | Requested
+    | Finished
+)

@@ -1,0 +1,417 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The roles of this node's server, and the evidence on which each enters its next phase."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Collection, Iterable, Mapping
+from dataclasses import dataclass, replace
+from typing import Final
+
+from ctdbpy.services.nfs.handover.core import effects, grace, peers
+from ctdbpy.services.nfs.handover.core.inputs import ClientsObserved
+from ctdbpy.services.nfs.handover.core.lock_node import LockManager
+from ctdbpy.services.nfs.handover.core.model import (
+    LOCK_NODE,
+    Record,
+    SentinelStatus,
+    host_of,
+    is_address,
+    is_home,
+    owner_of,
+)
+from ctdbpy.services.nfs.handover.core.roles import DEPARTING, OPEN, Phase, Role
+from ctdbpy.services.nfs.handover.core.state import NEVER, State
+
+_OBSERVE_S, _OBSERVE_RECLAIMS_S = 1.0, 0.5
+#: The grace period is no longer renewed after this time without a reclaim. What is left of it is the margin.
+_QUIET_S: Final = 1.0
+#: Until then, or until the server's grace period may end, another reclaim has it renewed again.
+_WATCH_S: Final = 10.0
+#: No client can keep all others waiting for longer by reclaiming.
+_RECLAIM_MAX_S: Final = 600.0
+#: An NFSv3 client that has been told and does not call for this long has no locks.
+_V3_CALL_S: Final = 30.0
+#: How long a role waits for the database, and for the last list of its clients.
+_STORE_TIMEOUT_S: Final = 10.0
+#: How long NFSv3 clients wait if a sentinel cannot be locked. GlusterFS releases locks after 42 s.
+_NO_SENTINEL_S: Final = 60.0
+_LOGGED_MAX: Final = 5
+
+
+@dataclass(eq=False, repr=False)
+class LocalRoles:
+    """is_enforcing: this node grants no new locks. is_blocked: the ports are as the phases demand."""
+
+    _state: State
+    _peers: peers.Peers
+    _locks: LockManager
+    _is_enforcing: Callable[[], bool]
+    _is_blocked: Callable[[], bool]
+
+    def __post_init__(self) -> None:
+        self.by_name: dict[str, Role] = {}
+        self.sentinels: Mapping[tuple[str, int], SentinelStatus] = {}
+        self._taken = self._observations = self._reclaims = 0
+        self._observed_s = self._reclaimed_s = NEVER
+        #: NFSv4 clients of which the server has had several instances. The end of any deletes their entry.
+        self._ambiguous: set[str] = set()
+        self._monitored: frozenset[str] = frozenset()
+        self._swept: frozenset[str] = frozenset()
+        self._held = effects.HoldSentinels(frozenset())
+        self._acknowledged = effects.Acknowledge(frozenset())
+
+    # -- questions ---------------------------------------------------------------------------
+
+    @property
+    def are_settled(self) -> bool:
+        return all(role.phase is Phase.SERVING for role in self.by_name.values())
+
+    def names_in(self, phases: Collection[Phase]) -> frozenset[str]:
+        return frozenset(role.name for role in self._in(*phases))
+
+    def needing_grace(self) -> list[str]:
+        """The roles for which no node may grant new locks."""
+        return [
+            name
+            for name, role in self.by_name.items()
+            if (role.is_unsettled and role.quiet_s < _QUIET_S)
+            or (role.phase in DEPARTING and role.has_clients)
+        ]
+
+    def is_held_elsewhere(self, name: str) -> bool:
+        """Whether another node's server still has the state of a role."""
+        return any(name in each.serving or name in each.leaving for each in self._peers.live.values())
+
+    def records(self) -> dict[str, Record]:
+        """What this node wants in the database."""
+        return {name: self._wanted_record(role) for name, role in self.by_name.items()}
+
+    def validate(self) -> None:
+        assert self._state.server or not self.by_name
+        for role in self.by_name.values():
+            role.validate()
+            assert role.phase is not Phase.RELEASING or "release" in self._state.running, role
+            assert role.phase is not Phase.ADMITTING or "clients" in self._state.running, role
+
+    # -- inputs ------------------------------------------------------------------------------
+
+    def on_server_changed(self) -> None:
+        self.by_name.clear()
+        self._ambiguous.clear()
+        self._monitored = frozenset()
+        self._observations += 1  # A running one may be about the last server.
+
+    def resume(self) -> None:
+        """An earlier agent may have left this server's roles in any phase. Hand them over from the start."""
+        for name, record in sorted(self._state.records.roles.items()):
+            if (
+                record.has_clients
+                and self._is_signed(name)
+                and not is_home(name)
+                and name not in self.by_name
+            ):
+                role = self._add(name)
+                role.adopt(record)
+                role.was_open = True
+                role.enter(Phase.CLOSING)
+
+    def observe_soon(self) -> None:
+        self._observed_s = NEVER
+
+    def on_observed(self, seen: ClientsObserved) -> None:
+        if seen.number != self._observations:
+            return
+        self._monitored = seen.v3
+        has_progress, self._reclaims = seen.reclaims.count != self._reclaims, seen.reclaims.count
+        if has_progress:
+            self._reclaimed_s = self._state.service_s
+        for role in list(self.by_name.values()):
+            was_waiting = bool(role.awaited)
+            if role.phase in (Phase.CLAIMING, *OPEN, Phase.CLOSING):
+                self._update_clients(role, seen)
+            if role.phase is Phase.RECLAIMING:
+                self._weigh_reclaims(role, seen, is_active=has_progress or was_waiting)
+            elif role.stale_observation is not None and seen.number > role.stale_observation:
+                role.drop_stateless(seen)
+                role.enter(Phase.LEAVING)
+        counts = Counter(client for role in self.by_name.values() for client in role.known)
+        self._ambiguous |= {client for client, count in counts.items() if count > 1}
+
+    def on_admitted(self, job: effects.Admit, error: str) -> None:
+        for role in self._in(Phase.ADMITTING):
+            if error and role.waited_s < self._state.traits.client_timeout_s:
+                role.enter(Phase.PREPARING)
+                continue
+            self._state.log(
+                f"clients of {role.name} may reclaim: {len(role.awaited)}, after {role.waited_s:.1f} s"
+            )
+            role.enter(Phase.RECLAIMING)
+            self._reclaimed_s = self._state.service_s
+
+    def on_notified(self, job: effects.Notify, began_s: float) -> None:
+        role = self.by_name.get(job.address)
+        if role and not job.epoch and role.phase is Phase.RECLAIMING and began_s >= role.since_s:
+            role.notified_s = self._state.service_s
+
+    def on_released(self, job: effects.Release) -> None:
+        for role in self._in(Phase.RELEASING):
+            self._state.log(f"this node has released the state of the clients of {role.name}")
+            del self.by_name[role.name]
+
+    # -- phases ------------------------------------------------------------------------------
+
+    def advance(self, wanted: Collection[str]) -> bool:
+        """Take each role at most one phase towards what is wanted. Returns whether any has changed."""
+        before = {name: role.phase for name, role in self.by_name.items()}
+        self._release_or_admit()
+        for role in [each for each in self.by_name.values() if each.phase is before[each.name]]:
+            if role.name not in wanted and role.phase not in DEPARTING:
+                role.enter(Phase.CLOSING)
+            elif role.phase is Phase.CLAIMING:
+                self._finish_claim(role)
+            elif role.phase is Phase.RECLAIMING and role.waited_s >= _RECLAIM_MAX_S:
+                self._finish_reclaims(role)
+            elif role.phase in DEPARTING:
+                self._depart(role)
+        for name in sorted(set(wanted) - self.by_name.keys() - before.keys()):
+            self._add(name)
+        return before != {name: role.phase for name, role in self.by_name.items()}
+
+    def start_jobs(self) -> None:
+        """Start what the phases need beside `Admit` and `Release`."""
+        state, reclaiming, closing = self._state, self._in(Phase.RECLAIMING), self._in(Phase.CLOSING)
+        is_due = state.now_s >= self._observed_s + (_OBSERVE_RECLAIMS_S if reclaiming else _OBSERVE_S)
+        has_v4 = any(role.v4 and role.stale_observation is not None for role in closing)
+        job = effects.Observe(self._observations + 1, bool(reclaiming), has_v4)
+        if state.server and is_due and state.start(job):
+            self._observations, self._observed_s = job.number, state.now_s
+        for role in reclaiming:
+            if is_address(role.name) and role.v3 and role.notified_s is None and self._is_blocked():
+                state.start(effects.Notify(role.name, frozenset(role.v3), 0))
+        self._sweep_locks()
+        roles = [role for role in self.by_name.values() if role.is_claimed and not is_home(role.name)]
+        keys = {(role.name, role.number): role for role in roles}
+        needed = {key for key, role in keys.items() if role.has_clients or role.name == LOCK_NODE}
+        if (
+            held := effects.HoldSentinels(frozenset(needed | (self._held.roles & keys.keys())))
+        ) != self._held:
+            self._held = held
+            state.effects.append(held)
+        unstored = {host for role in roles for host in role.v3.keys() - state.records.of(role.name).v3}
+        hosts = self._monitored.union(*(role.v3 for role in roles)) - unstored
+        if hosts != self._acknowledged.hosts:
+            self._acknowledged = effects.Acknowledge(hosts)
+            state.effects.append(self._acknowledged)
+
+    def _wanted_record(self, role: Role) -> Record:
+        state, stored = self._state, self._state.records.of(role.name)
+        may_sign = role.phase not in DEPARTING and not self.is_held_elsewhere(role.name)
+        if role.is_claimed:
+            return role.record if may_sign or self._is_signed(role.name) else stored
+        if may_sign:
+            return replace(stored, pnn=state.pnn, server=state.server)
+        # An address without recorded clients is open from the start, and may leave before it is claimed.
+        return replace(stored, v4=stored.v4.union(role.v4)) if role.phase in DEPARTING else stored
+
+    def _add(self, name: str) -> Role:
+        self._taken += 1
+        self.by_name[name] = Role(self._state, name, self._taken, self._state.records.of(name))
+        return self.by_name[name]
+
+    # -- arriving ----------------------------------------------------------------------------
+
+    def _finish_claim(self, role: Role) -> None:
+        state, lock_node = self._state, self._state.records.lock_node
+        if self.is_held_elsewhere(role.name):
+            role.since_service_s = state.service_s
+            return
+        is_stored = self._is_signed(role.name) and "database" not in state.running
+        if role.name == LOCK_NODE:
+            if not (is_stored and lock_node and lock_node.is_waiting):
+                return
+            state.log(f"this node is the lock node, epoch {lock_node.epoch}")
+        elif not is_stored and role.waited_s < _STORE_TIMEOUT_S:
+            return
+        role.adopt(state.records.of(role.name))
+        if is_home(role.name) and role.previous.server == state.server:
+            role.known, role.awaited, role.is_unsettled = (
+                dict(role.v4),
+                set(),
+                False,
+            )  # It has kept its state.
+        role.enter(Phase.PREPARING if role.awaited else Phase.SERVING)
+
+    def _is_prepared(self, role: Role) -> bool:
+        is_routed = role.name != LOCK_NODE or self._locks.is_routed_everywhere
+        are_peers_ready = (is_routed and self._peers.have_confirmed()) or role.waited_s >= peers.TIMEOUT_S
+        return are_peers_ready and role.waited_s >= self._storage_wait_s(role)
+
+    def _storage_wait_s(self, role: Role) -> float:
+        """How long the file system may keep the locks of the role's last server."""
+        status, timeout_s = self.sentinels.get((role.name, role.number)), self._state.traits.release_timeout_s
+        if status == "held" or is_home(role.name):
+            return 0.0
+        if status not in ("failed", "none"):
+            return timeout_s
+        report = self._peers.everyone.get(role.previous.pnn)
+        if report and report.server and report.server == role.previous.server:
+            return 0.0  # That server still runs, and has released them.
+        return min(timeout_s, _NO_SENTINEL_S if status == "failed" and role.v3 else 2 * peers.NOTICE_S)
+
+    def _admit(self, roles: list[Role]) -> None:
+        state = self._state
+        awaited = frozenset(client for role in roles for client in role.awaited & role.v4.keys())
+        has_v3 = any(role.v3 for role in roles)
+        if state.start(effects.Admit(_names(roles), state.records.v4_clients | awaited, awaited, has_v3)):
+            self._ambiguous |= {
+                client for role in self.by_name.values() for client in awaited & role.known.keys()
+            }
+            for role in roles:
+                if self._storage_wait_s(role) >= _NO_SENTINEL_S:
+                    state.log(
+                        f"no sentinel lock for {role.name} in {role.waited_s:.0f} s: clients may lose locks"
+                    )
+                role.enter(Phase.ADMITTING)
+
+    def _weigh_reclaims(self, role: Role, seen: ClientsObserved, *, is_active: bool) -> None:
+        state, timeout_s = self._state, self._state.traits.client_timeout_s
+        if role.notified_s is None:
+            is_active = True
+            if (
+                not role.v3
+                or (role.name == LOCK_NODE and self._locks.are_all_notified)
+                or role.waited_s >= timeout_s
+            ):
+                role.notified_s = state.service_s
+        elif state.service_s >= role.notified_s + _V3_CALL_S:
+            self._give_up(role, role.awaited & role.v3.keys() - seen.v3)
+        if role.waited_s >= timeout_s:
+            self._give_up(role, role.awaited)
+        if is_active or (seen.reclaims.is_unfinished and state.service_s < self._reclaimed_s + timeout_s):
+            role.active_s = state.now_s
+        # Clients may not have reached this node while it was out of service, or had its ports blocked.
+        if not (state.is_in_service and self._is_blocked() and "grace" not in state.errors):
+            role.active_s = state.now_s
+        role.quiet_s = state.now_s - role.active_s
+        watch_s = max(_QUIET_S, min(_WATCH_S, state.traits.grace_s - grace.MARGIN_S))
+        if role.quiet_s >= watch_s:
+            self._finish_reclaims(role)
+
+    def _finish_reclaims(self, role: Role) -> None:
+        self._give_up(role, role.awaited)
+        self._state.log(
+            f"clients of {role.name} have reclaimed in {max(role.waited_s - role.quiet_s, 0):.1f} s"
+        )
+        role.is_unsettled = False
+        role.enter(Phase.SERVING)
+
+    def _give_up(self, role: Role, clients: Collection[str]) -> None:
+        if clients:
+            hosts = sorted({host_of(client) or client for client in clients})
+            more = f" and {len(hosts) - _LOGGED_MAX} more" * (len(hosts) > _LOGGED_MAX)
+            self._state.log(
+                f"clients of {role.name} have not come to reclaim: {', '.join(hosts[:_LOGGED_MAX])}{more}"
+            )
+            role.give_up(clients)
+
+    # -- serving -----------------------------------------------------------------------------
+
+    def _update_clients(self, role: Role, seen: ClientsObserved) -> None:
+        if (
+            role.was_open
+            and not is_home(role.name)
+            and (role.name == LOCK_NODE) == self._state.traits.is_forwarding
+        ):
+            role.update_v3(seen)
+        elif is_address(role.name) and role.phase is Phase.SERVING:
+            role.v3.clear()  # 61.nlm-forward has been enabled.
+        if role.name != LOCK_NODE:
+            role.update_v4(seen, seen.idle_s.get(role.name, {}), self._ambiguous)
+
+    def _sweep_locks(self) -> None:
+        """Drop NFSv3 locks on a forwarder. A request that waited for the storage can outlast the release."""
+        state = self._state
+        is_forwarder = state.traits.has_online_grace and self._locks.routed_epoch and not self._locks.is_here
+        self._swept &= self._monitored
+        if is_forwarder and LOCK_NODE not in self.by_name and self._monitored - self._swept:
+            job = effects.Release(state.server, frozenset(), {}, self._monitored, frozenset())
+            if self._peers.own.server and self._peers.allow_release() and state.start(job):
+                self._swept = self._monitored
+
+    # -- leaving -----------------------------------------------------------------------------
+
+    def _depart(self, role: Role) -> None:
+        if role.phase is Phase.LEAVING and not role.has_state and self._is_stored(role):
+            del self.by_name[role.name]
+        elif role.phase is Phase.CLOSING and self._state.now_s >= role.since_s + _STORE_TIMEOUT_S:
+            role.enter(Phase.LEAVING)
+        elif role.phase is Phase.CLOSING and role.stale_observation is None and self._is_blocked():
+            role.stale_observation = self._observations
+            self.observe_soon()
+
+    def _is_stored(self, role: Role) -> bool:
+        """Whether the role's next node can read its last record, as far as this node can see to that."""
+        state = self._state
+        is_late = state.now_s >= role.since_s + _STORE_TIMEOUT_S
+        return not state.is_in_service or is_late or state.records.of(role.name) == self._wanted_record(role)
+
+    def _release_or_admit(self) -> None:
+        """Start these jobs for the roles that are ready. Other roles that they would hit leave first."""
+        state = self._state
+        leaving = [role for role in self._in(Phase.LEAVING) if role.has_state]
+        prepared = [role for role in self._in(Phase.PREPARING) if self._is_prepared(role)]
+        # The kernel's server admits clients by a restart.
+        causes = leaving + ([] if state.traits.has_online_grace else prepared)
+        hit = [role for role in self._in(*OPEN, Phase.ADMITTING) if any(self._hits(c, role) for c in causes)]
+        for role in hit:
+            role.enter(Phase.CLOSING)
+        if hit or not (leaving or prepared) or self._in(Phase.CLOSING, Phase.RELEASING):
+            return
+        if not (self._is_enforcing() and self._is_blocked()):
+            return
+        if leaving:
+            is_late = all(state.now_s >= role.since_s + peers.TIMEOUT_S for role in leaving)
+            if all(map(self._is_stored, leaving)) and (self._peers.allow_release() or is_late):
+                self._release(leaving)
+        elif state.traits.has_online_grace or prepared == self._in(Phase.CLAIMING, Phase.PREPARING):
+            self._admit(prepared)
+
+    def _hits(self, leaving: Role, other: Role) -> bool:
+        """Whether the server cannot release one role without state of the other."""
+        traits = self._state.traits
+        if is_home(leaving.name) or is_home(other.name):
+            return False
+        if not traits.has_online_grace:
+            return other.has_clients
+        if leaving.v3.keys() & other.v3.keys():
+            return True
+        clients = leaving.known | leaving.v4
+        if traits.releases_by_address:
+            return bool(clients) and other.name == LOCK_NODE
+        # It releases each client whose name contains the given one.
+        names = "\0".join(map(owner_of, other.v4))
+        return bool(names) and any(owner_of(client) in names for client in clients)
+
+    def _release(self, roles: list[Role]) -> None:
+        v4 = {role.name: frozenset(role.known | role.v4) for role in roles if is_address(role.name)}
+        v4 = {address: clients for address, clients in v4.items() if clients}
+        released = frozenset().union(*v4.values())
+        kept = {client for role in self.by_name.values() if role not in roles for client in role.known}
+        v3 = frozenset(host for role in roles for host in role.v3)
+        if self._state.start(effects.Release(self._state.server, _names(roles), v4, v3, released - kept)):
+            self._ambiguous |= released
+            for role in roles:
+                role.enter(Phase.RELEASING)
+
+    def _in(self, *phases: Phase) -> list[Role]:
+        return [role for role in self.by_name.values() if role.phase in phases]
+
+    def _is_signed(self, name: str) -> bool:
+        """Whether the role's record names this node's server."""
+        record = self._state.records.of(name)
+        return (record.pnn, record.server) == (self._state.pnn, self._state.server)
+
+
+def _names(roles: Iterable[Role]) -> frozenset[str]:
+    return frozenset(role.name for role in roles)

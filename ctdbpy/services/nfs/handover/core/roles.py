@@ -1,0 +1,179 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""One role on this node: its phase, and the life cycle of its clients' records.
+
+NFS-Ganesha's own list cannot serve as the record. It does not say which address a client uses, it is emptied
+at a start, and it has one entry for all mounts of a host, which the first unmount deletes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass, field
+from enum import Enum, auto
+from typing import Final
+
+from ctdbpy.services.nfs.handover.core.inputs import ClientsObserved
+from ctdbpy.services.nfs.handover.core.model import Record, host_of
+from ctdbpy.services.nfs.handover.core.state import NEVER, State
+
+#: A client has unmounted if its entry and its connection end within this time.
+_UNMOUNT_S: Final = 5.0
+#: An NFSv3 client stays recorded this long after its last lock, because each change costs a transaction.
+V3_LINGER_S: Final = 10.0
+
+
+class Phase(Enum):
+    """The server answers a role's clients only in RECLAIMING and SERVING, or while the role has none."""
+
+    #: The last node still has the state, or this node has not yet put its name into the record.
+    CLAIMING = auto()
+    #: Waits for the grace period of all nodes, and for the file system to free the old locks.
+    PREPARING = auto()
+    #: The server is being told which clients may reclaim.
+    ADMITTING = auto()
+    RECLAIMING = auto()
+    SERVING = auto()
+    #: The ports are being blocked, and the clients are listed a last time.
+    CLOSING = auto()
+    #: Waits for the record to be stored, and for the grace period of all nodes.
+    LEAVING = auto()
+    RELEASING = auto()
+
+
+ARRIVING: Final = (Phase.CLAIMING, Phase.PREPARING, Phase.ADMITTING)
+OPEN: Final = (Phase.RECLAIMING, Phase.SERVING)
+DEPARTING: Final = (Phase.CLOSING, Phase.LEAVING, Phase.RELEASING)
+#: A role ends after RELEASING, after LEAVING if it has no state, and in any phase with its server.
+_TRANSITIONS: Final = {
+    Phase.CLAIMING: (Phase.PREPARING, Phase.SERVING, Phase.CLOSING),
+    Phase.PREPARING: (Phase.ADMITTING, Phase.CLOSING),
+    Phase.ADMITTING: (Phase.RECLAIMING, Phase.PREPARING, Phase.CLOSING),
+    Phase.RECLAIMING: (Phase.SERVING, Phase.CLOSING),
+    Phase.SERVING: (Phase.CLOSING,),
+    Phase.CLOSING: (Phase.LEAVING,),
+    Phase.LEAVING: (Phase.RELEASING,),
+    Phase.RELEASING: (),
+}
+
+
+@dataclass(eq=False)
+class Role:
+    """number: differs each time that this node takes the role. previous: its record before that."""
+
+    _state: State = field(repr=False)
+    name: str
+    number: int
+    previous: Record
+
+    def __post_init__(self) -> None:
+        self.phase = Phase.CLAIMING
+        self.since_s, self.since_service_s = self._state.now_s, self._state.service_s
+        #: This node keeps the record, from the end of CLAIMING.
+        self.is_claimed = False
+        #: The server may have state of the recorded clients, and not only of those that it has listed.
+        self.was_open = False
+        #: The clients, with the last sign of life on the service clock.
+        self.v4: dict[str, float] = {}
+        self.v3: dict[str, float] = {}
+        #: The clients of the previous server that have not reached this one.
+        self.awaited: set[str] = set()
+        #: The NFSv4 clients that the server may know at this address, also after their lease has ended, with
+        #: the time at which it last listed them.
+        self.known: dict[str, float] = {}
+        #: Whether clients may have state that they have not reclaimed yet.
+        self.is_unsettled = False
+        #: When the NFSv3 clients had been told to reclaim, on the service clock.
+        self.notified_s: float | None = None
+        #: The last evidence of reclaims, and how long there had been none at the last observation.
+        self.active_s, self.quiet_s = NEVER, 0.0
+        #: Observations up to this number began before the ports were opened or blocked.
+        self.stale_observation: int | None = None
+
+    @property
+    def has_clients(self) -> bool:
+        return bool(self.v4 or self.v3)
+
+    @property
+    def has_state(self) -> bool:
+        """Whether the server has something to release."""
+        return bool(self.known or (self.was_open and self.has_clients))
+
+    @property
+    def record(self) -> Record:
+        return Record(self._state.pnn, self._state.server, frozenset(self.v4), frozenset(self.v3))
+
+    @property
+    def waited_s(self) -> float:
+        """The time in this phase, on the service clock."""
+        return self._state.service_s - self.since_service_s
+
+    def enter(self, phase: Phase) -> None:
+        assert phase in _TRANSITIONS[self.phase], (self.name, self.phase, phase)
+        if {self.phase, phase} != {Phase.PREPARING, Phase.ADMITTING}:  # These share a timeout.
+            self.since_s, self.since_service_s = self._state.now_s, self._state.service_s
+        self.phase, self.stale_observation = phase, None
+        self.was_open |= phase in OPEN
+
+    def adopt(self, record: Record) -> None:
+        """Take over the clients of a record. They stay recorded until they have come, or are given up."""
+        self.is_claimed, self.is_unsettled = True, record.has_clients
+        self.awaited = {*record.v4, *record.v3}
+        self.v4 |= dict.fromkeys(record.v4, self._state.service_s)
+        self.v3 |= dict.fromkeys(record.v3, self._state.service_s)
+
+    def give_up(self, clients: Collection[str]) -> None:
+        """Delete the records of awaited clients. Others can get their locks, so they must not reclaim."""
+        for client in clients:
+            self.v4.pop(client, None)
+            self.v3.pop(client, None)
+        self.awaited = self.awaited.difference(clients)
+
+    def update_v4(
+        self, seen: ClientsObserved, idle_s: Mapping[str, float], ambiguous: Collection[str]
+    ) -> None:
+        """Record the clients that use this role's connections, and delete those that have gone.
+
+        idle_s: by host. ambiguous: clients whose entry the server may delete although they are still there.
+        """
+        state = self._state
+        now_s, timeout_s = state.service_s, state.traits.client_timeout_s
+        for client in seen.v4 | self.known.keys():
+            host = host_of(client)
+            idle = idle_s.get(host) if host else min(idle_s.values(), default=None)
+            is_listed, is_heard = client in seen.v4, idle is not None and idle < timeout_s
+            if is_listed and (is_heard or client in self.known):
+                self.known[client] = now_s
+            if idle is not None and is_heard:
+                self.v4[client] = max(self.v4.get(client, NEVER), now_s - idle)
+                if is_listed and self.phase is Phase.RECLAIMING and idle <= state.now_s - self.since_s:
+                    self.awaited.discard(client)
+            if self.phase is not Phase.SERVING or client not in self.known:
+                continue
+            has_unmounted = idle is None and now_s - self.known[client] < _UNMOUNT_S
+            if not is_listed and (has_unmounted or client not in ambiguous):
+                del self.known[client]
+                self.v4.pop(client, None)
+            elif now_s - self.v4.get(client, now_s) > timeout_s:
+                del self.v4[client]
+
+    def update_v3(self, seen: ClientsObserved) -> None:
+        """Record the hosts that hold NFSv3 locks, and delete those that no longer do."""
+        now_s = self._state.service_s
+        self.v3 |= dict.fromkeys(seen.v3, now_s)
+        if self.phase is Phase.RECLAIMING:
+            self.awaited -= seen.reclaims.callers
+        elif self.phase is Phase.SERVING:
+            self.v3 = {host: last_s for host, last_s in self.v3.items() if now_s - last_s < V3_LINGER_S}
+
+    def drop_stateless(self, seen: ClientsObserved) -> None:
+        """Delete the clients that hold nothing behind the blocked ports, so that no node waits for them."""
+        if not self.is_unsettled:
+            self.v4 = {name: at_s for name, at_s in self.v4.items() if host_of(name) not in seen.stateless}
+            self.v3 = {host: at_s for host, at_s in self.v3.items() if host in seen.v3}
+
+    def validate(self) -> None:
+        assert self.awaited <= self.v4.keys() | self.v3.keys(), self
+        assert self.is_unsettled or not self.awaited, self
+        assert self.is_claimed or self.phase in (Phase.CLAIMING, *DEPARTING), self
+        assert self.phase is not Phase.SERVING or not self.is_unsettled, self
+        assert self.phase not in OPEN or self.was_open, self

@@ -1,0 +1,160 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Watches the calls to this host's lock manager during a grace period.
+
+NLM has no call that ends a client's reclaims, and a server's counters do not tell a reclaim from a new
+request that it has refused. So the only evidence is in the packets. A client that falls silent has finished
+only if its host can still be reached.
+
+Source: packet(7); RFC 5531 9; RFC 1813 6.1.4 (nlm4_lockargs).
+"""
+
+from __future__ import annotations
+
+import errno
+import select
+import socket
+import struct
+import time
+from collections.abc import Collection
+from contextlib import ExitStack, suppress
+from typing import Final
+
+from ctdbpy.host.ip.announcements import format_address
+from ctdbpy.host.ip.connections import attach_filter
+from ctdbpy.net.rpc import oncrpc
+from ctdbpy.services.nfs.handover.core.model import Reclaims
+
+_ETH_P_ALL: Final = 3
+_SO_RCVBUFFORCE: Final = 33
+_SOL_PACKET, _PACKET_STATISTICS = 263, 6
+_BUFFER_BYTES: Final = 8 << 20
+_PACKET_BYTES: Final = 4096
+_PACKETS_MAX: Final = 20_000
+#: xid, message type, and in a call: RPC version, program, version, procedure.
+_HEAD: Final = struct.Struct("!6I")
+_CALL, _REPLY = 0, 1
+_LOCK, _LOCK_MSG, _NM_LOCK = 2, 7, 22
+#: TCP repeats a lost first packet after a second.
+_PROBE_TIMEOUT_S: Final = 1.5
+_PROBES_MAX: Final = 256
+_TRUE: Final = b"\0\0\0\1"
+
+
+class LockCalls:
+    """Counts from its creation, which raises OSError."""
+
+    def __init__(self, port: int) -> None:
+        self._port = port
+        self._socket = socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM, socket.htons(_ETH_P_ALL))
+        self._socket.setblocking(False)
+        attach_filter(self._socket, _port_filter(port))
+        with suppress(OSError):
+            self._socket.setsockopt(socket.SOL_SOCKET, _SO_RCVBUFFORCE, _BUFFER_BYTES)
+        self._count = 0
+        #: By host: the xid of its last reclaim, until that is answered.
+        self._unanswered: dict[bytes, int] = {}
+        #: Hosts that have reclaimed: since the last `read`, before it, and those that then did not answer.
+        self._active: set[bytes] = set()
+        self._silent: set[bytes] = set()
+        self._cut_off: set[bytes] = set()
+
+    def close(self) -> None:
+        self._socket.close()
+
+    def read(self) -> Reclaims:
+        """Evaluate the packets since the last call."""
+        callers: set[bytes] = set()
+        with suppress(BlockingIOError):
+            for _ in range(_PACKETS_MAX):
+                packet, (interface, *_) = self._socket.recvfrom(_PACKET_BYTES)
+                if interface != "lo":
+                    with suppress(struct.error, IndexError):
+                        self._evaluate(packet, callers)
+        _received, dropped = struct.unpack("II", self._socket.getsockopt(_SOL_PACKET, _PACKET_STATISTICS, 8))
+        if dropped:  # They may have been reclaims, or their answers.
+            self._count += 1
+            self._unanswered.clear()
+        probed = set(sorted(self._silent - self._active)[:_PROBES_MAX])
+        self._cut_off = (self._cut_off - self._active) | _unreachable(probed)
+        self._silent, self._active = (self._silent - probed) | self._active, set()
+        is_unfinished = bool(self._unanswered or self._silent or self._cut_off)
+        return Reclaims(self._count, is_unfinished, frozenset(map(format_address, callers)))
+
+    def _evaluate(self, packet: bytes, callers: set[bytes]) -> None:
+        if packet[0] >> 4 == 4:
+            protocol, source, target = packet[9], packet[12:16], packet[16:20]
+            segment = packet[(packet[0] & 15) * 4 : int.from_bytes(packet[2:4])]
+        else:
+            protocol, source, target, segment = packet[6], packet[8:24], packet[24:40], packet[40:]
+        source_port, target_port = struct.unpack_from("!HH", segment)
+        is_tcp = protocol == socket.IPPROTO_TCP
+        for message in _records(segment[(segment[12] >> 4) * 4 :]) if is_tcp else [segment[8:]]:
+            xid, kind, _rpc_version, program, _version, procedure = _HEAD.unpack_from(message)
+            if (kind, source_port) == (_REPLY, self._port):
+                # A client's NULL call, which has an empty result, only shows that it has connected.
+                if len(message) > _HEAD.size:
+                    callers.add(target)
+                if self._unanswered.get(target) == xid:
+                    del self._unanswered[target]
+                    self._active.add(target)
+                    self._count += 1
+            elif (kind, target_port, program) == (_CALL, self._port, oncrpc.LOCK_MANAGER):
+                # The arguments end with the flag `reclaim` and the client's state number.
+                if procedure not in (_LOCK, _LOCK_MSG, _NM_LOCK) or message[-8:-4] != _TRUE:
+                    continue
+                self._count += 1
+                self._active.add(source)
+                if procedure == _LOCK_MSG:  # Its result is a call to the client.
+                    callers.add(source)
+                else:
+                    self._unanswered[source] = xid
+
+
+def _unreachable(hosts: Collection[bytes]) -> set[bytes]:
+    """Those that neither accept nor refuse a connection to their port mapper."""
+    found, poll, until_s = set(hosts), select.poll(), time.monotonic() + _PROBE_TIMEOUT_S
+    with ExitStack() as sockets:
+        probes = {}
+        for host in hosts:
+            probe = sockets.enter_context(
+                socket.socket(socket.AF_INET if len(host) == 4 else socket.AF_INET6)
+            )
+            probe.setblocking(False)
+            if probe.connect_ex((format_address(host), oncrpc.PORTMAPPER_PORT)) == errno.EINPROGRESS:
+                probes[probe.fileno()] = (probe, host)
+                poll.register(probe, select.POLLOUT)
+        while probes and (ready := poll.poll(max(until_s - time.monotonic(), 0.0) * 1000)):
+            for descriptor, _events in ready:
+                poll.unregister(descriptor)
+                probe, host = probes.pop(descriptor)
+                if probe.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR) in (0, errno.ECONNREFUSED):
+                    found.remove(host)
+    return found
+
+
+def _records(data: bytes) -> list[bytes]:
+    """The RPC messages in a TCP segment. These are small, so each segment begins with one."""
+    found = []
+    while len(data) > _HEAD.size:
+        end = 4 + (int.from_bytes(data[:4]) & 0x7FFF_FFFF)
+        found.append(data[4:end])
+        data = data[end:]
+    return found
+
+
+def _port_filter(port: int) -> list[tuple[int, int, int, int]]:
+    """A classic BPF program that accepts the IP packets from and to a port."""
+    return [
+        (0x30, 0, 0, 0),  # A = the first byte
+        (0x74, 0, 0, 4),  # A >>= 4: the IP version
+        (0x01, 0, 0, 40),  # X = the length of IPv6's header
+        (0x15, 2, 0, 6),  # if IPv6, go on with the ports
+        (0x15, 0, 6, 4),  # unless IPv4, reject
+        (0xB1, 0, 0, 0),  # X = the length of IPv4's header
+        (0x48, 0, 0, 0),  # A = the source port
+        (0x15, 2, 0, port),
+        (0x48, 0, 0, 2),  # A = the destination port
+        (0x15, 0, 1, port),
+        (0x06, 0, 0, _PACKET_BYTES),  # accept
+        (0x06, 0, 0, 0),  # reject
+    ]

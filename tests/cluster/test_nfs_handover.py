@@ -1,0 +1,215 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The hand-over of NFS state with real servers: whom the grace period waits for, and when there is none.
+
+test_nfs_failover.py takes a Linux client through each kind of fault.
+"""
+
+from __future__ import annotations
+
+import time
+from contextlib import contextmanager, nullcontext
+
+import pytest
+
+from ctdbpy.lab import wait_until
+from ctdbpy.lab.bed import EXPORT, GANESHA_PID_FILE, Bed
+from ctdbpy.lab.clients.nfs import MOUNTS, NfsHost
+from ctdbpy.lab.clients.nfs.lockers import Lockers
+from ctdbpy.lab.stack import StackSpec, domain
+from ctdbpy.lab.stack.stack import NAME
+
+pytestmark = pytest.mark.timeout(1800)
+
+UNUSED = "10.78.0.210"
+#: By the release of NFS-Ganesha that comes with it.
+SAMBAS = {15: "4.25", 6: "4.22", 4: "4.17"}
+
+
+@pytest.fixture(scope="module", params=SAMBAS, ids="ganesha{}".format)
+def release(request):
+    return request.param
+
+
+@pytest.fixture(scope="module")
+def cephfs(release):
+    with Bed(StackSpec(3, SAMBAS[release], "cephfs"), ["nfs"]) as bed:
+        yield bed
+
+
+@pytest.fixture
+def bed(cephfs):
+    """Each node has an address, and nothing in the test has ended by a timeout."""
+    if not cephfs.is_balanced():
+        for pnn, address in enumerate(cephfs.addresses):
+            cephfs.ctl(f"ip move {address} {pnn}")
+    cephfs.wait_no_grace()
+    before = logged(cephfs, "have not come", "no sentinel", "no node serves")
+    yield cephfs
+    assert logged(cephfs, "have not come", "no sentinel", "no node serves") == before
+
+
+def logged(bed, *texts):
+    """The lines of all agents that have one of these texts, also those that no event has printed yet."""
+    files = [
+        each
+        for n in bed.lab.nodes
+        for each in (bed.cluster.log(n), bed.lab.path(n, "/run/ctdb/nfs-handover/log"))
+    ]
+    lines = [line for file in files if file.exists() for line in file.read_text().splitlines()]
+    return {line.partition("at ")[2] for line in lines if any(text in line for text in texts)}
+
+
+def lock_node(bed):
+    return "n" + bed.cluster.tool("n0", "pfetch", "ctdb_nfs.tdb", "lock-node").stdout.split()[0]
+
+
+def other_than(bed, host):
+    return next(each for each in bed.lab.nodes if each != host)
+
+
+@contextmanager
+def cut_off(bed, mounts):
+    hosts = ", ".join(mount.host.address for mount in mounts)
+    bed.lab.shell(
+        "c0",
+        f"""nft 'table ip outage {{
+            chain i {{ type filter hook input priority 0; ip daddr {{ {hosts} }} drop; }}
+            chain o {{ type filter hook output priority 0; ip saddr {{ {hosts} }} drop; }}
+        }}'""",
+    )
+    try:
+        yield
+    finally:
+        bed.lab.shell("c0", "nft delete table ip outage")
+
+
+def check(lockers):
+    report = lockers.report(timeout_s=280)
+    print(report)
+    assert not report.problems
+
+
+def test_only_an_address_with_clients_moves_in_a_grace_period():
+    with Bed(3, ["nfs"]) as bed, Lockers(bed) as lockers:
+        bed.ctl(f"ip add {UNUSED}/24")
+        for pnn in (0, 1):
+            bed.ctl(f"ip move {UNUSED} {pnn}")
+        assert not logged(bed, "a grace period begins")
+        assert not any(bed.on_all_nodes(bed.is_in_grace))
+        address = bed.addresses[0]
+        bed.ctl(f"ip move {address} {other_than(bed, bed.host_of(address))[1:]}")
+        assert all(bed.on_all_nodes(bed.is_in_grace))
+        check(lockers)
+        assert lockers.mounts["holder", 4, address].reclaims_s
+        assert not logged(bed, "have not come")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("habits", "outage_s"),
+    [
+        pytest.param({"is_idle": True}, 0, id="idle"),
+        pytest.param({"locks": 2000, "reclaim_pause_s": 0.015, "versions": [4]}, 0, id="slow-v4"),
+        pytest.param({"locks": 2000, "reclaim_pause_s": 0.015, "versions": [3]}, 0, id="slow-v3"),
+        pytest.param({}, 20, id="outage"),
+        pytest.param({"locks": 100, "reclaim_pause_s": 0.05, "versions": [3]}, 20, id="interrupted"),
+    ],
+)
+def test_a_late_holder_keeps_its_locks(bed, habits, outage_s):
+    host = lock_node(bed)
+    with Lockers(bed, addresses=bed.holders()[host], **habits) as lockers:
+        holders = [mount for locker, mount in lockers.mounts.items() if locker.role == "holder"]
+        try:
+            if outage_s and habits:
+                bed.cluster.tool(host, "disable")
+                wait_until("it has begun to reclaim", lambda: holders[0].reclaims_s, timeout_s=120)
+            with cut_off(bed, holders) if outage_s else nullcontext():
+                bed.cluster.tool(host, "disable")
+                time.sleep(outage_s)
+            wait_until(
+                "all have come by themselves", lambda: all(m.reclaims_s for m in holders), timeout_s=120
+            )
+            check(lockers)
+            assert min(len(mount.reclaims_s) for mount in holders) >= habits.get("locks", 1)
+        finally:
+            lockers.close()
+            bed.cluster.tool(host, "enable")
+            bed.wait_balanced()
+
+
+@pytest.mark.long
+def test_the_end_of_one_mount_leaves_the_lock_of_the_other(bed, release):
+    with NfsHost(bed.lab) as machine:
+        ending, staying = (MOUNTS[4](machine, address, EXPORT) for address in bed.addresses[:2])
+        file = staying.open("two-mounts")
+        assert staying.lock(file)
+        if release < 7:
+            bed.lab.wait_for("n0", "ctdbctl status | grep 'uses two public addresses'")
+            ending.unmount()
+        else:
+            first, second = map(bed.host_of, bed.addresses[:2])
+            bed.ctl(f"ip move {ending.address} {second[1:]}")
+            ending.open("after-the-move")
+            ending.unmount()
+            time.sleep(3)
+            bed.ctl(f"ip move {staying.address} {first[1:]}")
+            staying.write(file, 0, b"still locked")
+            assert staying.reclaims_s
+        assert not file.lost
+        staying.unmount()
+
+
+@pytest.mark.long
+def test_a_planned_move_does_not_wait_for_a_client_that_holds_nothing(bed, release):
+    if release < 6:
+        pytest.skip("this release does not tell what its clients hold")
+    address = bed.addresses[0]
+    with NfsHost(bed.lab) as machine:
+        MOUNTS[4](machine, address, EXPORT)
+        bed.lab.wait_for("n0", f"ctdb pfetch ctdb_nfs.tdb role@{address} | grep {machine.name}")
+    bed.ctl(f"ip move {address} {other_than(bed, bed.host_of(address))[1:]}")
+    bed.wait_no_grace()
+
+
+@pytest.mark.long
+def test_a_server_that_hangs_is_replaced(bed):
+    host = lock_node(bed)
+    with Lockers(bed) as lockers:
+        hung = bed.lab.shell(host, f"cat {GANESHA_PID_FILE}").strip()
+        bed.kill_nfs_server(host, "STOP")
+        check(lockers)
+        bed.lab.shell(host, f"test ! -e /proc/{hung}")
+        bed.wait_balanced()
+        check(lockers)
+
+
+@pytest.mark.long
+def test_a_server_that_has_to_be_killed_at_a_stop_is_evicted(bed):
+    host, before = lock_node(bed), logged(bed, "are evicted")
+    with Lockers(bed) as lockers:
+        bed.kill_nfs_server(host, "STOP")
+        bed.stop_daemon(host)
+        check(lockers)
+        assert logged(bed, "are evicted") - before
+    bed.start_daemon(host)
+    bed.wait_balanced()
+
+
+@pytest.mark.long
+def test_locks_outlive_the_agent(bed):
+    host, before = lock_node(bed), logged(bed, "have reclaimed")
+    with Lockers(bed) as lockers:
+        bed.lab.shell(host, "kill -KILL $(cat /run/ctdb/nfs-clients.pid)")
+        wait_until(
+            "a new agent has taken over", lambda: logged(bed, "have reclaimed") - before, timeout_s=120
+        )
+        check(lockers)
+
+
+@pytest.mark.long
+def test_a_client_that_has_mounted_the_clusters_name_is_told_to_reclaim():
+    name = f"{NAME}.{domain.REALM}".lower()
+    with Bed(StackSpec(3, "4.17", domain=True), ["nfs"]) as bed, Lockers(bed, [3], name=name) as lockers:
+        bed.cluster.tool(lock_node(bed), "disable")
+        check(lockers)
+        assert all(mount.reclaims_s for locker, mount in lockers.mounts.items() if locker.role == "holder")

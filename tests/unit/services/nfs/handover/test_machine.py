@@ -1,0 +1,287 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The hand-over keeps each lock through any faults, and other clients wait no longer than they must."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import replace
+
+import pytest
+
+from ctdbpy.services.nfs.handover.core import inputs
+from ctdbpy.services.nfs.handover.core.grace import Grace
+from ctdbpy.services.nfs.handover.core.local_roles import LocalRoles
+from ctdbpy.services.nfs.handover.core.orphans import Orphans
+from ctdbpy.services.nfs.handover.core.peers import NOTICE_S, Peers
+from tests.unit.services.nfs.handover.world import ADDRESSES, SHIPPED, A, B, C, LostLock, World
+
+FAULTS = (
+    "lose_power",
+    "ban",
+    "drain",
+    "stop_daemon",
+    "kill_daemon",
+    "kill_server",
+    "kill_agent",
+    "move_one",
+    "blackout",
+)
+KERNEL = replace(SHIPPED, has_online_grace=False, releases_by_address=False, grace_s=50)
+SERVERS = (
+    SHIPPED,
+    replace(SHIPPED, releases_by_address=False),
+    replace(SHIPPED, is_forwarding=False),
+    replace(SHIPPED, is_forwarding=False, releases_by_address=False, grace_s=10),
+    KERNEL,
+    replace(KERNEL, is_forwarding=False),
+)
+#: From a move to the end of the last grace period, with the slowest jobs of the model.
+PROMPT_S = 13
+
+
+def busy(seed=0, traits=SHIPPED):
+    world = World(seed, traits)
+    for version in (4, 3) if traits.has_online_grace else (3,):
+        for address in ADDRESSES:
+            world.client(address, version, locks=2)
+    world.settle()
+    return world
+
+
+def run_faults(seed):
+    world = busy(seed, SERVERS[seed % len(SERVERS)])
+    dice = world.dice
+    for _ in range(6):
+        if len(world.healthy) == 1 or dice.random() < 0.3:
+            for node in world.nodes:
+                world.boot(node)
+        fault, node = dice.choice(FAULTS), dice.choice(world.healthy)
+        world.log.append(f"{world.now_s:.2f} {fault} {node.pnn}")
+        getattr(world, fault)(node)
+        world.run(dice.choice([0, 1, 4, 15]) * dice.random())
+    # Without a lock node, an NFSv3 client is also awaited at the addresses that shared a node with its own.
+    world.settle(timeout_s=world.traits.grace_s + (25 if world.traits.is_forwarding else 55))
+
+
+@pytest.mark.parametrize(
+    "seed", [*range(12), *(pytest.param(n, marks=pytest.mark.long) for n in range(12, 300))]
+)
+def test_no_lock_is_lost_in_overlapping_faults(seed):
+    run_faults(seed)
+
+
+@pytest.mark.release
+@pytest.mark.parametrize(
+    ("owner", "name", "mutant"),
+    [
+        (Orphans, "roles", lambda *_: []),
+        (Peers, "allow_release", lambda _: True),
+        (LocalRoles, "_storage_wait_s", lambda *_: 0),
+        (LocalRoles, "_hits", lambda *_: False),
+        (LocalRoles, "resume", lambda _: None),
+        (Grace, "is_missing", False),
+    ],
+)
+def test_the_model_notices_a_missing_rule(monkeypatch, owner, name, mutant):
+    monkeypatch.setattr(owner, name, mutant)
+
+    def run_all():
+        for seed in range(100):
+            run_faults(seed)
+
+    with pytest.raises(LostLock):
+        run_all()
+
+
+def test_an_unused_address_moves_without_a_grace_period():
+    world = busy()
+    for node in (*world.nodes, None):
+        world.move("192.0.2.9", node)
+    assert world.settle() == 0
+
+
+def test_nfsv3_locks_need_no_grace_period_while_the_lock_node_lives():
+    world = World()
+    world.client(B, 3)
+    world.settle()
+    world.move(B, world.lock_node)
+    world.move(B, world.nodes[2])
+    world.lose_power(world.nodes[2])
+    assert world.settle() == 0
+
+
+@pytest.mark.parametrize("fault", ["ban", "drain", "stop_daemon", "kill_daemon", "kill_server"])
+def test_no_timeout_has_to_pass_when_the_lock_node_leaves(fault):
+    world = busy()
+    getattr(world, fault)(world.lock_node)
+    assert world.settle() < PROMPT_S + NOTICE_S
+
+
+def test_a_client_that_returns_to_a_node_is_seen_to_arrive():
+    world = busy()
+    for pnn in (1, 0, 1, 0):
+        world.move(A, world.nodes[pnn])
+        assert 0 < world.settle() < PROMPT_S
+
+
+@pytest.mark.parametrize("version", [3, 4])
+@pytest.mark.parametrize(
+    ("habits", "outage_s"),
+    [({"interval_s": 40}, 0), ({"locks": 220}, 0), ({}, 35), ({"interval_s": 40}, 70)],
+    ids=["idle", "slow", "outage", "idle-and-outage"],
+)
+def test_the_grace_period_waits_for_a_late_holder(version, habits, outage_s):
+    world = World()
+    client = world.client(A, version, **habits)
+    world.settle()
+    client.is_cut_off = True
+    world.later(outage_s, setattr, client, "is_cut_off", False)
+    world.lose_power(world.nodes[0])
+    world.settle()
+    assert world.records.of(A if version == 4 else "lock-node").has_clients
+
+
+def test_an_outage_in_the_middle_of_the_reclaims_costs_no_lock():
+    world = World()
+    client = world.client(A, locks=20)
+    world.settle()
+    world.move(A, world.nodes[1])
+    world.run(6)
+    assert 0 < len(client.to_reclaim) < 20
+    client.is_cut_off = True
+    world.later(20, setattr, client, "is_cut_off", False)
+    assert world.settle() > 20
+
+
+def test_a_planned_move_does_not_wait_for_an_idle_client_that_holds_nothing():
+    world = World()
+    world.client(A, locks=0, interval_s=40)
+    world.settle()
+    world.move(A, world.nodes[1])
+    assert world.settle() < PROMPT_S
+
+
+def test_a_dead_client_is_waited_for_once():
+    world = World()
+    world.client(A)
+    world.settle()
+    world.clients.clear()
+    world.lose_power(world.nodes[0])
+    assert 90 < world.settle() < 90 + PROMPT_S
+    assert any("have not come to reclaim: 198.51.100.1" in line for line in world.log)
+    world.lose_power(world.holder(A))
+    assert world.settle() == 0
+
+
+def test_a_client_whose_lease_has_ended_is_not_waited_for():
+    world = World()
+    world.client(A)
+    world.settle()
+    world.clients.clear()
+    world.run(95)
+    world.lose_power(world.nodes[0])
+    assert world.settle() == 0
+
+
+def test_the_end_of_one_mount_leaves_the_record_of_the_other():
+    world = World()
+    first, second = (world.client(address, host="198.51.100.7") for address in (A, B))
+    world.settle()
+    world.move(A, world.nodes[1])
+    world.settle()
+    first.unmount()
+    world.run(100)
+    assert (world.records.of(A).v4, world.records.of(B).v4) == (set(), {second.name})
+    world.move(B, world.nodes[2])
+    assert world.settle() < PROMPT_S
+
+
+def test_the_clients_of_a_removed_address_are_given_up():
+    world = World()
+    world.client(C)
+    world.settle()
+    world.move(C, None)
+    world.run(60)
+    world.clients.clear()
+    assert 90 < world.settle() < 90 + PROMPT_S
+    assert C not in world.records.roles
+
+
+def test_a_stopped_node_keeps_no_other_in_a_grace_period():
+    world = World(traits=replace(SHIPPED, hides_clients=True))
+    world.client(C)
+    world.settle()
+    world.ban(world.nodes[2])
+    world.nodes[2].request("release", C)
+    world.settle()
+    world.clients.clear()
+    world.move(C, None)
+    assert world.settle() < 90 + PROMPT_S
+
+
+def test_clients_are_not_given_up_while_no_node_is_healthy():
+    world = busy()
+    for node in world.nodes:
+        world.set_health(node, "unhealthy")
+    world.nodes[1].set_server(None)
+    world.run(120)
+    world.nodes[1].start_server()
+    world.settle()
+
+
+def test_clients_wait_until_the_file_system_has_freed_the_old_locks():
+    world = busy()
+    world.lose_power(world.lock_node, evicted_after_s=120)
+    assert 120 < world.settle() < 120 + PROMPT_S
+
+
+def test_locks_that_the_file_system_never_frees_end_in_a_warning():
+    world = busy(traits=replace(SHIPPED, release_timeout_s=60))
+    world.lose_power(world.lock_node, evicted_after_s=1000)
+    world.run(55)
+    with pytest.raises(LostLock, match="the file system still has"):
+        world.run(10)
+    assert any("no sentinel lock" in line for line in world.log)
+
+
+def test_a_server_that_does_not_renew_its_grace_period_is_kept_from_its_clients():
+    world = busy()
+    world.clients[0].interval_s = 40
+    world.run(1)
+    world.move(A, world.nodes[1])
+    world.nodes[2].dbus_hangs_until_s = world.now_s + 20
+    world.run(10)
+    assert world.reach(C, 4) is None
+    world.settle()
+
+
+def test_an_address_is_served_although_the_database_cannot_be_written():
+    world = busy()
+    world.is_disk_full = True
+    world.move(B, world.nodes[2])
+    assert world.settle() < 10 + PROMPT_S
+    world.is_disk_full = False
+    world.run(2)
+    assert world.records.of(B).pnn == 2
+
+
+def test_clients_that_release_0_3_has_recorded_reclaim():
+    world = busy()
+    old = {key: value for key, value in world.values.items() if not key.startswith(b"role@")}
+    assert json.loads(old[b"version-4@1"]) == [world.clients[1].name]
+    world.values = old | {b"version-4@7": b'["198.51.100.99-(4:gone)"]'}
+    world.health = {}
+    for node in world.nodes:
+        world.power_off(node)
+    for node in world.nodes:
+        world.boot(node)
+    world.take_over()
+    world.settle()
+    assert not world.records.unplaced
+
+
+def test_a_node_of_release_0_3_can_ask_for_a_grace_period():
+    world = World()
+    world.settle()
+    world.nodes[0].post(inputs.HoldReceived())
+    assert world.settle() >= SHIPPED.grace_s
