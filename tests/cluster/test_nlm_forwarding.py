@@ -302,6 +302,9 @@ def test_nothing_stays_behind_once_the_server_has_stopped(stage: Stage) -> None:
 @pytest.mark.release
 def test_systemd_networkd_leaves_the_routes_alone(stage: Stage, asker: Asker) -> None:
     lab = stage.lab
+    # networkd would replace the lab's address, and the kernel deletes all routes of an address with it.
+    lab.shell("n0", f"ip -4 address flush dev priv0; ip address add {stage.nodes[0]}/24 dev priv0")
+    assert stage.part("n0", "0", "ensure") == "restored"
     lab.shell("n0", f"ip rule add fwmark 7 lookup 777; ip route add default via {stage.nodes[1]} table 777")
     lab.shell("n0", "mkdir -p /run/dbus /run/systemd; dbus-daemon --system --fork")
     # With a read-only /sys it does not wait for udev.
