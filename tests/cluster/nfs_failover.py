@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""NFS on a real cluster file system, with two Linux clients: one holds locks, and its rival asks for them.
+"""NFS servers that are configured by hand, on a real cluster file system, for a lock holder and its rival.
 
 The holder's address can be on n0 or n1, and the rival's only on n2. The lock node is n0 or n1, too. So each
 power loss hits both the holder's server and the lock node, and the rival is always on another node.
@@ -8,7 +8,6 @@ power loss hits both the holder's server and the lock node, and the rival is alw
 from __future__ import annotations
 
 import shutil
-from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
 
@@ -19,8 +18,7 @@ from ctdbpy.lab.services import Cluster
 from ctdbpy.lab.stack import images
 from ctdbpy.lab.stack.storage import FILE_SYSTEMS, CephFs
 from ctdbpy.services.nfs.servers.ganesha import WITHOUT_NFSACL
-from tests.cluster import lock_user
-from tests.cluster.guest import Guest, NodeGuest
+from tests.cluster.guest import NodeGuest
 
 HOLDER_ADDRESS, RIVAL_ADDRESS = "10.78.0.200", "10.78.0.202"
 ADDRESSES = {"n0": HOLDER_ADDRESS, "n1": HOLDER_ADDRESS, "n2": RIVAL_ADDRESS}
@@ -72,11 +70,22 @@ def in_parallel(action, *items):
         return list(pool.map(action, *items))
 
 
+def lock_node_of(shell):
+    return "n" + shell("n2", "ctdb pfetch ctdb_nfs.tdb lock-node").split()[0]
+
+
+def assert_locked(shell, paths):
+    """The file system has to have the locks of NFS clients, too."""
+    for path in paths:
+        lock = f"from fcntl import *; lockf(open('{path}', 'r+'), LOCK_EX | LOCK_NB)"
+        assert "BlockingIOError" in shell("n2", f'python3 -ISc "{lock}" 2>&1 || true'), path
+
+
 class Nas:
     """Three nodes that export /cluster. A subclass has `boot(host)`, and `shell(host, script)`."""
 
     def lock_node(self):
-        return "n" + self.shell("n2", "ctdb pfetch ctdb_nfs.tdb lock-node").split()[0]
+        return lock_node_of(self.shell)
 
     def wait_for(self, host, script):
         wait_until(
@@ -206,7 +215,7 @@ def enable_scripts(etc, names):
 def ganesha_nas(release, fs, tunables=None):
     kind = FILE_SYSTEMS[fs]
     image = images.prepare(GANESHAS[release], "ctdbpy", [*kind.packages, *PACKAGES, _FSALS[fs][0]])
-    with Lab(nodes=3, clients=2, servers=kind.servers, image=str(image), cluster=kind.cluster) as lab:
+    with Lab(nodes=3, clients=1, servers=kind.servers, image=str(image), cluster=kind.cluster) as lab:
         yield GaneshaNas(lab, release, fs, tunables)
 
 
@@ -214,63 +223,9 @@ def ganesha_nas(release, fs, tunables=None):
 def kernel_nas():
     packages = [*PACKAGES, "systemd", "kmod", "nfs-kernel-server", "ceph-common"]
     image = images.prepare(images.default_samba(), "ctdbpy", packages)
-    with Lab(nodes=3, clients=2, servers=CephFs.servers) as lab, closing(KernelNas(lab, image)) as nas:
+    with Lab(nodes=3, clients=1, servers=CephFs.servers) as lab, closing(KernelNas(lab, image)) as nas:
         try:
             yield nas
         except (AssertionError, LabError):
             nas.print_services()
             raise
-
-
-class StolenLock(AssertionError):
-    """The rival has got one of the holder's locks."""
-
-
-class Clients:
-    """Both clients. The holder has a mount for each of `versions`, and the rival for each of `contested`."""
-
-    def __init__(self, nas, versions, contested=None):
-        self._nas = nas
-        nas.shell("n2", f"cd /cluster; mkdir {' '.join(versions)}")
-        self.holder, self.rival = in_parallel(lambda n: Guest(nas.lab, f"c{n}", f"10.78.0.{140 + n}"), (0, 1))
-        self._versions = {self.holder: versions, self.rival: contested or versions}
-        in_parallel(self._mount, self._versions, (HOLDER_ADDRESS, RIVAL_ADDRESS))
-        self._start(self.holder, "hold")
-        self._wait_for_attempts(self.holder)
-        self._start(self.rival, "steal")
-
-    def check(self):
-        """Wait until the holder writes and the rival is denied. The file system must have the locks, too."""
-        self._wait_for_attempts(self.holder)
-        self._wait_for_attempts(self.rival)
-        for version in self._versions[self.rival]:
-            lock = f"from fcntl import *; lockf(open('/cluster/{version}/held', 'a'), LOCK_EX | LOCK_NB)"
-            assert "BlockingIOError" in self._nas.shell("n2", f'python3 -ISc "{lock}" 2>&1 || true'), version
-        assert "failed to reclaim" not in self.holder.console()
-
-    def close(self):
-        self.holder.close()
-        self.rival.close()
-
-    def _mount(self, guest, address):
-        guest.run("rpcbind && rpc.statd --no-notify", timeout_s=TIMEOUT_S)
-        for version in self._versions[guest]:
-            mount = f"mount -t nfs -o vers={version},proto=tcp {address}:/cluster/{version} /mnt/{version}"
-            guest.run(f"mkdir /mnt/{version} && {mount}", timeout_s=TIMEOUT_S)
-
-    def _start(self, guest, role):
-        guest.start(f"python3 -IS {lock_user.__file__} {role} /mnt/*", "attempts")
-
-    def _wait_for_attempts(self, guest):
-        """Wait for two attempts on each mount, because the first may have begun earlier."""
-
-        def attempts():
-            counted = guest.run("sort /tmp/attempts | uniq -c", timeout_s=TIMEOUT_S)
-            if lock_user.STOLEN in counted:
-                raise StolenLock(counted)
-            rows = [line.split() for line in counted.splitlines()]
-            assert all(row[2:] == ["ok"] for row in rows), f"{counted}\n{guest.console()[-300:]}"
-            return Counter({place: int(count) for count, place, _ in rows})
-
-        wanted = attempts() + Counter({f"/mnt/{version}": 2 for version in self._versions[guest]})
-        wait_until(f"{guest.address} goes on", lambda: attempts() >= wanted, timeout_s=TIMEOUT_S, pause_s=3)

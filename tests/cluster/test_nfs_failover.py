@@ -1,51 +1,75 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Linux clients keep their NFS locks through power losses on real cluster file systems, against a rival."""
+"""Linux clients keep their NFS locks through repeated power losses, with servers that are configured by hand.
+
+`test_nfs_linux_clients` has NFS-Ganesha on CephFS as it is shipped.
+"""
 
 from __future__ import annotations
 
-from contextlib import closing
+from contextlib import closing, contextmanager
 
 import pytest
 
-from tests.cluster.nfs_failover import HOLDER_ADDRESS, Clients, StolenLock, ganesha_nas, kernel_nas
+from tests.cluster.linux_lockers import BOTH, LinuxLockers, StolenLock
+from tests.cluster.nfs_failover import (
+    HOLDER_ADDRESS,
+    RIVAL_ADDRESS,
+    TIMEOUT_S,
+    assert_locked,
+    ganesha_nas,
+    kernel_nas,
+)
 from tests.cluster.test_qualify_real import look
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(7200)]
 
 ROUNDS = 10
-BOTH = ("3", "4.2")
 TUNABLES = {"PauseTolerance": 2, "MonitorInterval": 60}
 
 
-def lose_power(nas, clients, rounds):
+@contextmanager
+def held_locks(nas, versions, contested=None):
+    """Yields a function that checks the locks."""
+
+    def check():
+        lockers.check()
+        assert_locked(nas.shell, lockers.contested_files())
+
+    pairs = [(HOLDER_ADDRESS, RIVAL_ADDRESS)]
+    with closing(LinuxLockers(nas.lab, "/cluster", pairs, versions, contested, TIMEOUT_S)) as lockers:
+        lockers.boot()
+        with lockers.holding():
+            yield check
+
+
+def lose_power(nas, check):
     """The holder's node, which is the lock node, loses power in each round. A planned move follows."""
-    clients.check()
-    for number in range(rounds):
+    check()
+    for number in range(ROUNDS):
         lost = nas.lock_node()
         print(f"round {number}: {lost} loses power", flush=True)
         nas.shell(lost, f"ip address | grep -F {HOLDER_ADDRESS}/")
         nas.lab.power_off(lost)
-        clients.check()
+        check()
         nas.boot(lost)
-        clients.check()
+        check()
     moved = nas.lock_node()
     nas.shell(moved, "ctdb disable")
-    clients.check()
+    check()
     nas.shell(moved, "ctdb enable")
 
 
+def test_no_lock_is_lost_or_stolen_with_ganesha_on_glusterfs():
+    with ganesha_nas(4, "gluster", TUNABLES) as nas, held_locks(nas, BOTH, ["3"]) as check:
+        lose_power(nas, check)
+
+
 @pytest.mark.parametrize(
-    ("release", "fs", "contested", "rounds"),
-    [
-        pytest.param(15, "cephfs", BOTH, 1, marks=pytest.mark.release(large=True)),
-        (15, "cephfs", BOTH, ROUNDS),
-        (4, "gluster", ["3"], ROUNDS),
-    ],
+    ("release", "fs"), [pytest.param(15, "cephfs", marks=pytest.mark.release(large=True)), (4, "gluster")]
 )
-def test_no_lock_is_lost_or_stolen_with_ganesha(release, fs, contested, rounds):
-    with ganesha_nas(release, fs, TUNABLES) as nas, closing(Clients(nas, BOTH, contested)) as clients:
-        lose_power(nas, clients, rounds)
-        # `qualify` sees the same cluster recover.
+def test_qualify_sees_the_locks_of_a_lost_node_become_free(release, fs):
+    with ganesha_nas(release, fs, TUNABLES) as nas:
+        nas.wait_healthy()
         (result,) = look(
             nas.lab, "/cluster", only=("locks.silent",), cut_off=2, nfs_export="/cluster"
         ).results
@@ -59,11 +83,12 @@ def test_no_lock_is_lost_or_stolen_with_ganesha(release, fs, contested, rounds):
 )
 @pytest.mark.parametrize("release", [4, 6])
 def test_on_glusterfs_an_nfsv4_lock_counts_on_other_nodes(release):
-    with ganesha_nas(release, "gluster", TUNABLES) as nas, closing(Clients(nas, ["4.2"])) as clients:
+    with ganesha_nas(release, "gluster", TUNABLES) as nas:
         assert "FSAL GLUSTER" in nas.cluster.log("n0").read_text()
-        clients.check()
+        with held_locks(nas, ["4.2"]) as check:
+            check()
 
 
 def test_no_lock_is_lost_or_stolen_with_the_kernels_server():
-    with kernel_nas() as nas, closing(Clients(nas, ("3",))) as clients:
-        lose_power(nas, clients, ROUNDS)
+    with kernel_nas() as nas, held_locks(nas, ["3"]) as check:
+        lose_power(nas, check)
