@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """The hand-over of NFS state with real servers: whom the grace period waits for, and when there is none.
 
-test_nfs_failover.py takes a Linux client through each kind of fault.
+test_nfs_linux_clients.py takes Linux clients through each kind of fault.
 """
 
 from __future__ import annotations
