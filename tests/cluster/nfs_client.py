@@ -16,6 +16,7 @@ the other jobs of a client's host: a port mapper, and a status monitor that keep
     restart ADDRESS               tell the server that this machine has restarted, as its status monitor would
     connect_4 ADDRESS             become a client of NFSv4.0 there, and keep the connection
     find_lock_port ADDRESS        from now on use the lock manager's port that the port mapper there names
+    use_privileged_ports          from now on call NFS from ports below 1024: at most 400 calls a minute
     over PROTOCOL                 from now on speak NLM by "udp" (always from one port) or "tcp"
 """
 
@@ -67,6 +68,7 @@ class Client:
         self._credential = oncrpc.unix_credential(machine=machine)
         self._protocol = "udp"
         self._lock_port = 599
+        self._source: str | None = None
         self._udp = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
         self._udp.bind(("0.0.0.0", 0))
         self._tcp: dict[str, socket.socket] = {}
@@ -159,6 +161,9 @@ class Client:
         self._lock_port = oncrpc.port_of(address, _LOCKS, self._protocol, timeout_s=_LIMIT_S)
         return self._lock_port
 
+    def use_privileged_ports(self) -> None:
+        self._source = "0.0.0.0"
+
     def over(self, protocol: str) -> str:
         self._protocol = protocol
         return protocol
@@ -181,7 +186,13 @@ class Client:
 
     def _nfs(self, address: str, procedure: int, arguments: bytes) -> XdrReader:
         reply = oncrpc.call(
-            address, _NFS, procedure, arguments, timeout_s=_LIMIT_S, credential=self._credential
+            address,
+            _NFS,
+            procedure,
+            arguments,
+            timeout_s=_LIMIT_S,
+            source=self._source,
+            credential=self._credential,
         )
         _expect(reply)
         return reply

@@ -279,6 +279,7 @@ def nfs_client(host, machine):
         try:
             assert json.loads(process.stdout.readline()) == "ready"
             ask("over", "tcp")
+            ask("use_privileged_ports")
             yield ask
         finally:
             process.kill()

@@ -31,6 +31,7 @@ class NfsExport(Answer):
         is_managed: False if it was made by hand. Such an export is never changed or removed.
         problem: What keeps clients from using it on the node that has answered.
         is_full: It is writable, and its file system is full.
+        privileged_port: Clients have to call from a port below 1024. Unknown for an export by hand.
     """
 
     path: str
@@ -43,6 +44,7 @@ class NfsExport(Answer):
     free_bytes: int | None
     problem: str
     is_full: bool = False
+    privileged_port: bool | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,7 +80,13 @@ def list_(cluster: Cluster) -> NfsExports:
             problem=usage.problem(is_read_only=export["read_only"]) or problem,
         )
 
-    rows = [describe(each, each["root_squash"]) for each in state["managed"]]
+    rows = [
+        replace(
+            describe(each, each["root_squash"]),
+            privileged_port=each.get("privileged_port", not state["is_ganesha"]),
+        )
+        for each in state["managed"]
+    ]
     rows += [describe(each, None) for each in state["by_hand"]]
     return NfsExports(tuple(sorted(rows, key=lambda each: each.path)), stale_warnings(outage))
 
@@ -93,6 +101,7 @@ def add(
     group: str = "",
     read_only: bool = False,
     root_squash: bool = True,
+    privileged_port: bool = True,
 ) -> Done:
     """Export a directory by NFS on all nodes. The first export enables 60.nfs.
 
@@ -104,8 +113,11 @@ def add(
             owner: 'users'.
         read_only: Clients cannot write.
         root_squash: A client's root counts as an anonymous user.
+        privileged_port: Clients have to call from a port below 1024. Otherwise any user of a client can claim
+            to be another user.
     """
     new = Export(normalize(path), normalize_clients(clients), read_only, root_squash, owner, group)
+    new = replace(new, privileged_port=privileged_port)
 
     def edit(current: Current) -> Changes:
         if current.document.find(new):
@@ -126,6 +138,7 @@ def set_(
     clients: tuple[str, ...] = (),
     read_only: bool | None = None,
     root_squash: bool | None = None,
+    privileged_port: bool | None = None,
 ) -> Done:
     """Change an export on all nodes, also for clients that have mounted it.
 
@@ -133,8 +146,10 @@ def set_(
         clients: Addresses, networks, host names, @netgroups, or '*' for all. Replaces the list.
         read_only: Clients cannot write.
         root_squash: A client's root counts as an anonymous user.
+        privileged_port: Clients have to call from a port below 1024. Otherwise any user of a client can claim
+            to be another user.
     """
-    if not clients and read_only is None and root_squash is None:
+    if not clients and read_only is None and root_squash is None and privileged_port is None:
         raise InvalidArgument(f"cannot change {path!r}: no setting is given")
     allowed = normalize_clients(clients) if clients else []
     path = str(Path(path))
@@ -147,6 +162,7 @@ def set_(
                 clients=allowed or old.clients,
                 read_only=old.read_only if read_only is None else read_only,
                 root_squash=old.root_squash if root_squash is None else root_squash,
+                privileged_port=old.privileged_port if privileged_port is None else privileged_port,
             )
         )
 

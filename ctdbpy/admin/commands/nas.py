@@ -216,7 +216,11 @@ def _with_derived(value: Value, old: Value | None) -> Value:
     if isinstance(value, Share):
         return replace(value, acls=value.acls is not False)
     if isinstance(value, Export) and isinstance(old, Export):
-        return replace(value, id=value.id or old.id, fsal=old.fsal)
+        is_privileged = old.privileged_port if value.privileged_port is None else value.privileged_port
+        return replace(value, id=value.id or old.id, fsal=old.fsal, privileged_port=is_privileged)
+    if isinstance(value, Export) and value.privileged_port is None and not value.id:
+        # One with an id comes from a dump, and keeps the clients that it had.
+        return replace(value, privileged_port=True)
     if isinstance(value, Target) and isinstance(old, Target):
         sizes = {each.file: each.size for each in old.luns}
         return replace(

@@ -40,7 +40,8 @@ def format_rows(entries: list[Answer], *columns: str) -> str:
             + (", continuous" if each.get("is_continuous") else "")
             + "".join(f", {name}" for name in each.get("purposes", ()))
             + (", snapshots" if each.get("snapshots") else "")
-            + (", root" if each.get("root_squash") is False else ""),
+            + (", root" if each.get("root_squash") is False else "")
+            + (", any port" if each.get("privileged_port") is False else ""),
             # Some file systems report no size. They are not full.
             "size": _format_size(each["size_bytes"] or None),
             "free": _format_size(each["free_bytes"] if each["size_bytes"] else None),

@@ -186,7 +186,8 @@ class Export:
     """An NFS export. id: part of each file handle, so it is never reused; 0 until it is committed.
 
     fsal: the parameters with which NFS-Ganesha reaches CephFS or GlusterFS itself, and the `Path` there. None
-    if the server uses the node's mount.
+    if the server uses the node's mount. privileged_port: clients must call from a port below 1024. None: it
+    was added before there was a choice, so the kernel's server demands that, and NFS-Ganesha does not.
     """
 
     KIND: ClassVar = "export"
@@ -200,6 +201,7 @@ class Export:
     group: str = ""
     id: int = 0
     fsal: dict[str, str] | None = None
+    privileged_port: bool | None = None
 
     @property
     def identity(self) -> str:

@@ -39,7 +39,7 @@ def connect(event: ScriptEvent) -> Connection:
 
 def read(event: ScriptEvent) -> Document:
     """This node's copy of the document. A commit changes the copies of all active nodes at once."""
-    records = share_database.fetch(event, _KEY, _SETUP_KEY, export_table.KEY)
+    records = share_database.fetch(event, _KEY, _SETUP_KEY, export_table.KEY, export_table.PORTS_KEY)
     return decode(records.__getitem__)
 
 
@@ -78,9 +78,11 @@ def wake(_event: ScriptEvent) -> None:
 def encode(document: Document) -> dict[bytes, bytes]:
     """The records of the database."""
     table = export_table.ExportTable(next_id=document.next_export_id, exports=_old_exports(document))
+    ports = {each.id: each.privileged_port for each in document.values(Export)}
     return {
         _KEY: json.dumps(document.to_data(), separators=(",", ":")).encode(),
         export_table.KEY: json.dumps(table).encode() if table["next_id"] > export_table.IDS.start else b"",
+        export_table.PORTS_KEY: json.dumps(ports).encode() if ports else b"",
         _SETUP_KEY: b"yes" if _has_samba(document) else b"",
     }
 
@@ -91,7 +93,7 @@ def decode(fetch: Callable[[bytes], bytes]) -> Document:
         document = Document.from_data(json.loads(fetch(_KEY))) if fetch(_KEY) else Document()
     except ValueError as error:
         raise CheckError(f"cannot read the cluster's desired state: {error}") from None
-    _take_over_exports(document, export_table.decode(fetch(export_table.KEY)))
+    _take_over_exports(document, export_table.decode(fetch(export_table.KEY), fetch(export_table.PORTS_KEY)))
     if bool(fetch(_SETUP_KEY)) != _has_samba(document):
         for value in (SambaSetup(), Service(SAMBA)):
             document.entries.pop(entries.key_of(value), None)
@@ -124,6 +126,7 @@ def _take_over_exports(document: Document, table: export_table.ExportTable) -> N
     document.next_export_id = max(document.next_export_id, table["next_id"])
     known = {each["path"]: each for each in _old_exports(document)}
     for each in table["exports"]:
+        is_privileged = each.pop("privileged_port", None)
         if known.pop(each["path"], None) != each:
             export = Export(each["path"], each["clients"], each["read_only"], each["root_squash"])
             old = document.find(export) or export
@@ -135,6 +138,10 @@ def _take_over_exports(document: Document, table: export_table.ExportTable) -> N
             )
             if document.find(Service(NFS)) is None:
                 _take_over(document, Service(NFS))
+        wanted = document.entries[entries.key_of(Export(each["path"], []))].wanted
+        if wanted and is_privileged is not None:
+            # An older release drops this field when it changes the export.
+            wanted.setdefault("privileged_port", is_privileged)
     for path in known:
         del document.entries[entries.key_of(Export(path, []))]
 

@@ -13,6 +13,8 @@ from ctdbpy.errors import CheckError, InvalidArgument
 from ctdbpy.services.storage.shared_directory import normalize
 
 KEY: Final = b"exports"
+#: `privileged_port` by id. Older releases take a row of KEY with a field that they do not know for a change.
+PORTS_KEY: Final = b"export-ports"
 #: Lower ids are left to exports that are made by hand. NFS-Ganesha's ids have 16 bits.
 IDS: Final = range(1000, 1 << 16)
 #: Raise this when an unchanged export gets another text, so that running servers are updated.
@@ -28,7 +30,7 @@ _FSAL_PARAMETERS: Final = ("Name", "Path", "User_Id", "Filesystem", "Hostname", 
 class Export(TypedDict):
     """An export. export_id: part of each file handle, so it is the same on all nodes and never reused.
 
-    fsal: as in `nas.entries.Export`.
+    fsal, privileged_port: as in `nas.entries.Export`.
     """
 
     path: str
@@ -37,6 +39,7 @@ class Export(TypedDict):
     read_only: bool
     root_squash: bool
     fsal: NotRequired[dict[str, str]]
+    privileged_port: NotRequired[bool]
 
 
 class ExportTable(TypedDict):
@@ -46,17 +49,20 @@ class ExportTable(TypedDict):
     exports: list[Export]
 
 
-def decode(record: bytes) -> ExportTable:
-    """Parse and check the record, which may be empty. Raises CheckError."""
+def decode(record: bytes, ports_record: bytes = b"") -> ExportTable:
+    """Parse and check the records, which may be empty. Raises CheckError."""
     if not record:
         return ExportTable(next_id=IDS.start, exports=[])
     try:
         table: ExportTable = json.loads(record)
+        ports = json.loads(ports_record or "{}")
         for each in table["exports"]:
             each["path"], each["export_id"] = normalize(each["path"]), int(each["export_id"])
             each["clients"] = normalize_clients(each["clients"])
             each["read_only"], each["root_squash"] = bool(each["read_only"]), bool(each["root_squash"])
             check_fsal(each.get("fsal", {}))
+            if (is_privileged := ports.get(str(each["export_id"]))) is not None:
+                each["privileged_port"] = bool(is_privileged)
     except (ValueError, TypeError, KeyError, AttributeError, InvalidArgument) as error:
         raise CheckError(f"cannot read the exports in the cluster's database: {error}") from None
     return table
@@ -109,12 +115,14 @@ def format_for_ganesha(exports: Iterable[Export]) -> str:
             # With a cached size, a client appends over what a client of another node has written.
             "Attr_Expiration_Time = 0;",
         ]
+        if "privileged_port" in each:
+            lines.append(f"PrivilegedPort = {str(each['privileged_port']).lower()};")
         if name == "GLUSTER":
             # With NFSv4, clients of two nodes could get the same lock.
             lines.append("Protocols = 3;")
             fsal["Volpath"] = inner_path
-        if name != "VFS" and not each["read_only"]:
-            # For the sentinel lock. Of the node's own users, only root has such a port.
+        if (name != "VFS" or each.get("privileged_port")) and not each["read_only"]:
+            # For the sentinel lock and `qualify`. Of the node's own users, only root has such a port.
             rights = "Access_Type = RW; Squash = No_Root_Squash; PrivilegedPort = true;"
             lines.append(f"CLIENT {{ Clients = 127.0.0.1; {rights} }}")
         parameters = "".join(f' {key} = "{value}";' for key, value in fsal.items())
@@ -135,5 +143,6 @@ def format_for_kernel(exports: Iterable[Export]) -> str:
         options = (
             f"{'ro' if each['read_only'] else 'rw'},sync,no_subtree_check,{squash},fsid={each['export_id']}"
         )
+        options += "" if each.get("privileged_port", True) else ",insecure"
         text += " ".join([path, *(f"{client}({options})" for client in each["clients"])]) + "\n"
     return text

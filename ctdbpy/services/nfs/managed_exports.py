@@ -15,7 +15,7 @@ from typing import Final, TypedDict
 from ctdbpy.conditions import codes
 from ctdbpy.errors import CheckError, ClientError, CtdbpyError, ServiceError, StoreError
 from ctdbpy.services.nfs import export_table, setup
-from ctdbpy.services.nfs.export_table import KEY, Export
+from ctdbpy.services.nfs.export_table import KEY, PORTS_KEY, Export
 from ctdbpy.services.nfs.local_state import is_forwarding, state_dir
 from ctdbpy.services.nfs.locking import nlm_forwarding
 from ctdbpy.services.nfs.servers import ganesha_cache
@@ -60,7 +60,7 @@ def inspect(event: ScriptEvent, *, cached: bool = False) -> NfsState:
     if cached:
         managed = state.read(state_dir(event) / "exports.written") or []
     else:
-        managed = export_table.decode(share_database.fetch(event, KEY)[KEY])["exports"]
+        managed = _read_table(event) or []
     server = configured_server(event)
     is_installed = bool(shutil.which("ganesha.nfsd" if isinstance(server, Ganesha) else "exportfs"))
     ganesha, is_new = server if isinstance(server, Ganesha) and is_installed else None, setup.is_new(server)
@@ -132,12 +132,11 @@ def _write_file(event: ScriptEvent, server: NfsServer) -> list[Export] | None:
     if isinstance(server, Ganesha):
         ganesha_cache.record(server)
     try:
-        record = share_database.fetch(event, KEY)[KEY]
+        exports = _read_table(event)
     except (ClientError, StoreError) as error:
         raise CheckError(f"cannot read the exports in the cluster's database: {error}") from None
-    if not record:
+    if exports is None:
         return None
-    exports = export_table.decode(record)["exports"]
     written_file = state_dir(event) / "exports.written"
     written = state.read(written_file) or []
     format_file = state_dir(event) / "exports.format"
@@ -153,6 +152,11 @@ def _write_file(event: ScriptEvent, server: NfsServer) -> list[Export] | None:
         state.write(format_file, export_table.FORMAT)
     server.write_exports(exports)
     return exports
+
+
+def _read_table(event: ScriptEvent) -> list[Export] | None:
+    records = share_database.fetch(event, KEY, PORTS_KEY)
+    return export_table.decode(records[KEY], records[PORTS_KEY])["exports"] if records[KEY] else None
 
 
 def _pending_file(event: ScriptEvent) -> Path:

@@ -136,6 +136,7 @@ const exportFields = (row) => [
   { name: "clients", label: "Clients", value: row.clients, required: true, help: "Hosts or networks, such as 192.0.2.0/24, with commas between them." },
   { name: "read_only", label: "Read-only", value: row.is_read_only },
   { name: "root_squash", label: "Treat root on the clients as nobody (root squash)", value: row.root_squash },
+  { name: "privileged_port", label: "Admit only ports below 1024, so that users cannot claim to be others", value: row.privileged_port ?? false },
 ];
 
 export const FORMS = {
@@ -157,7 +158,7 @@ export const FORMS = {
       : "this turns it on: open files and locks will survive the loss of a node. For the first such share smbd restarts, which ends all SMB connections",
   }),
   "share-remove": (share) => openForm("share-remove", { subject: share, values: { share } }),
-  "export-add": () => openForm("export-add", { staysOpen: true, fields: [PATH, ...OWNERS, ...exportFields({ clients: [], is_read_only: false, root_squash: true })] }),
+  "export-add": () => openForm("export-add", { staysOpen: true, fields: [PATH, ...OWNERS, ...exportFields({ clients: [], is_read_only: false, root_squash: true, privileged_port: true })] }),
   "export-set": (path) => openForm("export-set", {
     staysOpen: true, subject: path, values: { path },
     fields: exportFields(lists.exports.rows.find((row) => row.is_managed && row.path === path)),

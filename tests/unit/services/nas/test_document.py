@@ -160,6 +160,15 @@ def test_an_older_release_finds_its_records_and_its_changes_are_taken_over():
     )
 
 
+def test_an_export_still_demands_a_privileged_port_after_an_older_release_has_changed_it():
+    records = store.encode(settled(replace(DATA, privileged_port=True)))
+    assert records[export_table.KEY] == store.encode(settled(DATA))[export_table.KEY]
+    changed = store.encode(settled(replace(DATA, read_only=True)))
+    del changed[export_table.PORTS_KEY]
+    (export,) = store.decode((records | changed).get).values(Export)
+    assert export.read_only and export.privileged_port
+
+
 def test_entries_and_fields_of_a_later_release_are_kept():
     data = settled(DOCS).to_data()
     data["entries"]["share/docs"]["wanted"]["colour"] = "red"
