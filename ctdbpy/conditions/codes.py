@@ -1151,6 +1151,22 @@ EXPORT_REFUSED: Final = _code(
 EXPORTS_NOT_APPLIED: Final = _code(
     "exports_not_applied", _WARNING, "{error}", "The node cannot apply the cluster's managed exports."
 )
+NFS_ACLS_IGNORED: Final = _code(
+    "nfs_acls_ignored",
+    _WARNING,
+    "the export {path!r} can admit users whom an ACL excludes, and refuse others: this NFS-Ganesha ignores "
+    "ACLs, such as that of {example!r}; {fix}",
+    "The server goes by a file's mode alone, and gives the file's group all that the ACL's mask allows.",
+    subject="path",
+)
+NFS_ACL_MISREAD: Final = _code(
+    "nfs_acl_misread",
+    _WARNING,
+    "this NFS-Ganesha refuses all users in directories that have only a default ACL, such as {example!r}",
+    "The FSAL CEPH of NFS-Ganesha 4.3 and 6.5 ignores the mode of such a directory.",
+    "run 'setfacl --mask -m m::-,d:m::-' on each such directory, which changes nobody's permissions",
+    subject="path",
+)
 NFS_CACHE_ON: Final = _code(
     "nfs_cache_on",
     _WARNING,

@@ -3,7 +3,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from pathlib import PurePosixPath
 from typing import Final
 
@@ -11,6 +11,8 @@ from ctdbpy.config.schema.storage import CEPHFS, GLUSTERFS
 from ctdbpy.services.nas.entries import NFS, Export
 from ctdbpy.services.nfs.locking import nlm_forwarding
 from ctdbpy.services.nfs.managed_exports import NfsState
+from ctdbpy.services.nfs.servers import ganesha_acls
+from ctdbpy.services.nfs.servers.ganesha_acls import AclFault
 from ctdbpy.services.storage import locations, shared_directory
 
 _FSALS: Final = {CEPHFS: "CEPH", GLUSTERFS: "GLUSTER"}
@@ -63,6 +65,26 @@ def fuse_warning(path: str) -> str:
     """For an export that uses a FUSE mount."""
     repair = f"; install {_package(path)} on all nodes, and add it again" if locations.kind_of(path) else ""
     return f"WARNING: it is on a FUSE mount, so clients may get stale file handles after a failover{repair}"
+
+
+def prepare_acls(export: Export, states: Collection[NfsState]) -> Iterator[str]:
+    """Fit the ACL of a new export's directory to these servers. Yields what they will still get wrong."""
+    fsal = (export.fsal or {}).get("Name", "VFS")
+    faults = {each.get("acl_faults", {}).get(fsal) for each in states}
+    if AclFault.IGNORES_ACLS in faults:
+        yield (
+            "WARNING: this NFS-Ganesha ignores ACLs, so NFS clients can open folders that an ACL closes; "
+            f"if you use ACLs, {ganesha_acls.REPAIRS[fsal]}"
+        )
+    if (fault := AclFault.NEEDS_ACCESS_ACL) in faults:
+        ganesha_acls.complete(export.path)
+        if example := ganesha_acls.find_misread(export.path, fault):
+            yield f"WARNING: {ganesha_acls.describe(fault, fsal, export.path, example)}"
+    if AclFault.IGNORES_MODE in faults and ganesha_acls.find_misread(export.path, AclFault.IGNORES_MODE, 0):
+        yield (
+            "this NFS-Ganesha gives a new file all that the directory's default ACL allows, "
+            "also if the client asks for a private one"
+        )
 
 
 def describe_locks(export: Export, share: str) -> str:

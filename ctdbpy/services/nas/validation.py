@@ -132,6 +132,10 @@ class _Validation:
                 if (key, share.path) not in views and (old := self._document.find(share)):
                     with _blaming(key):
                         self._renew_permissions(share, old)
+            servers = [each["nfs"] for each in self._checks.values() if each["nfs"]]
+            for key, export in self._put(Export).items():
+                for text in export_checks.prepare_acls(export, servers) if (key, export.path) in views else ():
+                    self._note(text)
             for key, target in self._put(Target).items():
                 with _blaming(key):
                     self._changes[key] = replace(

@@ -18,7 +18,7 @@ from ctdbpy.services.nfs import export_table, setup
 from ctdbpy.services.nfs.export_table import KEY, PORTS_KEY, Export
 from ctdbpy.services.nfs.local_state import is_forwarding, state_dir
 from ctdbpy.services.nfs.locking import nlm_forwarding
-from ctdbpy.services.nfs.servers import ganesha_cache
+from ctdbpy.services.nfs.servers import ganesha_acls, ganesha_cache
 from ctdbpy.services.nfs.servers.base import ConfiguredExport, NfsServer
 from ctdbpy.services.nfs.servers.ganesha import Ganesha
 from ctdbpy.services.nfs.servers.selection import configured_server
@@ -37,6 +37,7 @@ class NfsState(TypedDict):
 
     fsals: those that NFS-Ganesha has. mounts_by_pseudo: its NFSv3 clients mount the same paths as NFSv4's.
     why_not_forward: why 61.nlm-forward must not be enabled without being asked for, or "".
+    acl_faults: see `ganesha_acls.faults`.
     """
 
     is_ganesha: bool
@@ -46,6 +47,7 @@ class NfsState(TypedDict):
     has_warnings: bool
     has_glusterd: bool
     fsals: list[str]
+    acl_faults: dict[str, str]
     mounts_by_pseudo: bool
     is_forwarding: bool
     why_not_forward: str
@@ -72,7 +74,8 @@ def inspect(event: ScriptEvent, *, cached: bool = False) -> NfsState:
         is_running=is_installed and _is_running(server),
         has_warnings=is_installed and not is_new and bool(server.configuration_warnings()),
         has_glusterd=any(Path("/var/lib/glusterd/vols").glob("*")),
-        fsals=ganesha.fsals if ganesha else [],
+        fsals=sorted(ganesha.fsal_libraries) if ganesha else [],
+        acl_faults=ganesha_acls.faults(ganesha) if ganesha else {},
         mounts_by_pseudo=is_new or bool(ganesha and ganesha.configuration().is_on("mount_path_pseudo")),
         is_forwarding=is_forwarding(event),
         why_not_forward=nlm_forwarding.why_not_on_host() if is_ours else _NOT_NEW,
@@ -108,6 +111,8 @@ def monitor(event: ScriptEvent, server: NfsServer) -> None:
             event.conditions.append(codes.EXPORT_REFUSED(path=path, error=reason))
         if isinstance(server, Ganesha):
             event.conditions.extend(ganesha_cache.conditions(server))
+            exports = state.read(state_dir(event) / "exports.written") or []
+            event.conditions.extend(ganesha_acls.check(server, exports))
     except (CtdbpyError, OSError) as error:
         event.conditions.append(codes.EXPORTS_NOT_APPLIED(error=error))
 

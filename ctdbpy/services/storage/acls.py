@@ -63,6 +63,16 @@ def posix_entries(mode: int, grants: Iterable[tuple[Account, Access]]) -> list[P
     return sorted(entries, key=lambda each: (each[0], each[2]))
 
 
+def masked_entries(mode: int) -> list[PosixEntry]:
+    """The permissions of a mode, with a mask. A file system keeps an access ACL only if it has one."""
+    return sorted([*posix_entries(mode, ()), (_MASK, mode >> 3 & 7, -1)])
+
+
+def names_accounts(value: bytes) -> bool:
+    """Whether a value of ACCESS_XATTR has entries for further users or groups."""
+    return any(tag in (_USER, _GROUP) for tag, _, _ in struct.iter_unpack("<HHI", value[4:]))
+
+
 def pack_posix(entries: Iterable[PosixEntry]) -> bytes:
     """The value of ACCESS_XATTR or DEFAULT_XATTR."""
     packed = (struct.pack("<HHI", tag, bits, number & 0xFFFFFFFF) for tag, bits, number in entries)

@@ -346,11 +346,11 @@ class Ganesha(NfsServer):
         return GaneshaConfiguration(self.config_file, without=self._exports_file)
 
     @property
-    def fsals(self) -> list[str]:
-        """The names of the FSALs that are installed."""
+    def fsal_libraries(self) -> dict[str, Path]:
+        """The FSALs that are installed, by name."""
         patterns = ("lib*/ganesha/libfsal*.so", "lib/*/ganesha/libfsal*.so", "local/lib*/ganesha/libfsal*.so")
         found = (each for pattern in patterns for each in Path("/usr").glob(pattern))
-        return sorted({each.stem.removeprefix("libfsal").upper() for each in found})
+        return {each.stem.removeprefix("libfsal").upper(): each for each in found}
 
     def write_exports(self, exports: list[Export]) -> None:
         cache_block = self.configuration_by_hand().turn_directory_cache_off()

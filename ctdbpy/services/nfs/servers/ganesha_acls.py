@@ -1,0 +1,183 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""What builds of NFS-Ganesha get wrong about POSIX ACLs, and where that affects an export.
+
+The server checks permissions itself. Whether it knows ACLs depends on its build options and on backported
+fixes, so this looks at the FSAL's library, not at the release's number.
+
+Source: nfs-ganesha 4.3, 6.5 and 15.13, src/FSAL/FSAL_CEPH/ and src/FSAL/FSAL_VFS/vfs/attrs.c.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import re
+import stat
+from collections import deque
+from collections.abc import Iterator
+from contextlib import suppress
+from enum import StrEnum
+from itertools import islice
+from pathlib import Path
+from typing import Final
+
+from ctdbpy.conditions import codes
+from ctdbpy.conditions.condition import Condition
+from ctdbpy.services.nfs.export_table import Export
+from ctdbpy.services.nfs.servers.base import read_optional
+from ctdbpy.services.nfs.servers.ganesha import Ganesha
+from ctdbpy.services.runtime import state
+from ctdbpy.services.runtime.directories import probe_in_child
+from ctdbpy.services.storage import acls
+
+#: A health check looks at each export's directory, and at this many names below all of them together.
+_NAMES_MAX: Final = 100
+_TIMEOUT_S: Final = 3.0
+_REPORTED_MAX: Final = 5
+
+
+class AclFault(StrEnum):
+    """A fault of a FSAL."""
+
+    #: It goes by the mode, whose group bits are the ACL's mask.
+    IGNORES_ACLS = "ignores ACLs"
+    #: It refuses all users in a directory that has a default ACL, but no access ACL.
+    NEEDS_ACCESS_ACL = "needs an access ACL"
+    #: Below a default ACL it creates files with the mode 0666, whatever the client has asked for.
+    IGNORES_MODE = "ignores the mode"
+
+
+#: By FSAL, what ends IGNORES_ACLS.
+REPAIRS: Final = {
+    "VFS": "use Debian 13's NFS-Ganesha, or the kernel's server",
+    "CEPH": "set 'client_acl_type = posix_acl' in [client] of ceph.conf, and restart each node's ctdbpyd",
+}
+
+
+def faults(server: Ganesha) -> dict[str, str]:
+    """By the name of each installed FSAL that has one, its AclFault. Raises OSError."""
+    libraries = server.fsal_libraries
+    found: dict[str, str] = {}
+    if "VFS" in libraries and b"posix_acl_2_fsal_acl" not in libraries["VFS"].read_bytes():
+        found["VFS"] = AclFault.IGNORES_ACLS
+    if "CEPH" in libraries:
+        code = libraries["CEPH"].read_bytes()
+        ceph_conf = read_optional(Path(server.configuration().value("Ceph_Conf", "/etc/ceph/ceph.conf")))
+        is_configured = re.search(r"(?m)^\s*client[ _-]acl[ _-]type\s*=\s*\"?posix_acl", ceph_conf)
+        if b"client_acl_type" not in code and not is_configured:
+            found["CEPH"] = AclFault.IGNORES_ACLS
+        elif b"acl_from_mode" not in code:
+            found["CEPH"] = AclFault.NEEDS_ACCESS_ACL
+        elif b"find_entry" in code:
+            found["CEPH"] = AclFault.IGNORES_MODE
+    return found
+
+
+def check(server: Ganesha, exports: list[Export]) -> list[Condition]:
+    """Complete the ACLs that ctdbctl has set, and report others that the server misreads.
+
+    While the file system does not answer, the last result holds. Raises CheckError and OSError.
+    """
+    known = faults(server) if exports else {}
+    fsals = {each["path"]: each.get("fsal", {}).get("Name", "VFS") for each in exports}
+    affected = {
+        path: known[name]
+        for path, name in fsals.items()
+        if known.get(name) in (AclFault.IGNORES_ACLS, AclFault.NEEDS_ACCESS_ACL)
+    }
+    if not affected:
+        return []
+
+    def probe(path: str) -> str:
+        if affected[path] == AclFault.NEEDS_ACCESS_ACL:
+            complete(path)
+        return find_misread(path, affected[path], _NAMES_MAX // len(affected))
+
+    directory = server.event.state_dir("export-acls")
+    with suppress(TimeoutError):
+        results = probe_in_child(list(affected), probe, state=directory, timeout_s=_TIMEOUT_S)
+        pairs = zip(affected, results, strict=True)
+        state.write(directory / "misread", {path: each for path, each in pairs if isinstance(each, str)})
+    return [
+        describe(affected[path], fsals[path], path, example)
+        for path, example in state.read_dict(directory / "misread").items()
+        if example and path in affected
+    ][:_REPORTED_MAX]
+
+
+def describe(fault: str, fsal: str, path: str, example: str) -> Condition:
+    """The condition for an export in which `find_misread` has found this example."""
+    if fault == AclFault.IGNORES_ACLS:
+        return codes.NFS_ACLS_IGNORED(path=path, example=example, fix=REPAIRS[fsal])
+    return codes.NFS_ACL_MISREAD(path=path, example=example)
+
+
+def find_misread(path: str, fault: str, names_max: int = _NAMES_MAX) -> str:
+    """A directory or file near the top of an export that a fault affects, or "". May hang."""
+    for each in islice(_walk(path), 1 + names_max):
+        with suppress(OSError):
+            access = _attribute(each, acls.ACCESS_XATTR)
+            if fault == AclFault.IGNORES_ACLS:
+                # Where Samba keeps Windows ACLs, any user can close a folder further down.
+                is_affected = acls.names_accounts(access) or bool(_attribute(each, acls.WINDOWS_XATTR))
+            elif fault == AclFault.NEEDS_ACCESS_ACL:
+                is_affected = not access and bool(_attribute(each, acls.DEFAULT_XATTR))
+            else:
+                is_affected = bool(_attribute(each, acls.DEFAULT_XATTR))
+            if is_affected:
+                return os.fsencode(each).decode(errors="replace")
+    return ""
+
+
+def complete(path: str) -> None:
+    """If a directory's default ACL only repeats its mode, add masks. Nobody's permissions change.
+
+    Then it has an access ACL, and so has each directory that is created in it.
+    """
+    # If this fails, `find_misread` finds the directory.
+    with suppress(OSError):
+        directory = os.open(path, os.O_DIRECTORY | os.O_NOFOLLOW)
+        try:
+            # A user of a share could have replaced a parent by a link.
+            if os.readlink(opened := f"/proc/self/fd/{directory}") == path:
+                _add_masks(f"{opened}/.")
+        finally:
+            os.close(directory)
+
+
+def _add_masks(path: str) -> None:
+    status = os.stat(path)
+    mode = stat.S_IMODE(status.st_mode)
+    old, new = acls.posix_entries(mode, ()), acls.masked_entries(mode)
+    default = _attribute(path, acls.DEFAULT_XATTR)
+    if _attribute(path, acls.ACCESS_XATTR) or default not in map(acls.pack_posix, (old, new)):
+        return
+    if windows := _attribute(path, acls.WINDOWS_XATTR):
+        # smbd ignores a Windows ACL that has the hash of another POSIX ACL.
+        before, after = (acls.hash_posix(each, status.st_uid, status.st_gid, mode) for each in (old, new))
+        if before not in windows and after not in windows:
+            return
+        os.setxattr(path, acls.WINDOWS_XATTR, windows.replace(before, after))
+    for name in (acls.DEFAULT_XATTR, acls.ACCESS_XATTR):
+        os.setxattr(path, name, acls.pack_posix(new))
+
+
+def _walk(top: str) -> Iterator[str]:
+    """All paths, level by level."""
+    yield top
+    directories = deque([top])
+    while directories:
+        with suppress(OSError), os.scandir(directories.popleft()) as entries:
+            for entry in entries:
+                yield entry.path
+                if entry.is_dir(follow_symlinks=False):
+                    directories.append(entry.path)
+
+
+def _attribute(path: str, name: str) -> bytes:
+    try:
+        return os.getxattr(path, name, follow_symlinks=False)
+    except OSError as error:
+        if error.errno in (errno.ENODATA, errno.EOPNOTSUPP):
+            return b""
+        raise
