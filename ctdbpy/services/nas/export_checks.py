@@ -87,14 +87,19 @@ def prepare_acls(export: Export, states: Collection[NfsState]) -> Iterator[str]:
         )
 
 
-def describe_locks(export: Export, share: str) -> str:
+def describe_locks(export: Export, share: str, *, is_managed: bool) -> str:
     """What holds for files that are both in an export and in a share."""
     both = f"the share {share!r} and {export} have files in common"
     if (export.fsal or {}).get("Name") == _FSALS[GLUSTERFS]:
         return f"WARNING: {both}, but on GlusterFS, NFS clients can get locks that SMB clients hold"
+    caching = (
+        "the share gets 'oplocks = no' if either is writable, so that SMB clients cache no data or locks"
+        if is_managed
+        else "SMB clients cache data and locks unless the share has 'oplocks = no'"
+    )
     return (
-        f"{both}: byte-range locks hold between SMB and NFS, but SMB's share modes do not bind NFS clients, "
-        "and SMB clients cache data and locks unless the share has 'oplocks = no'"
+        f"{both}: byte-range locks hold between SMB and NFS, but SMB's share modes and Deny entries "
+        f"do not bind NFS clients; {caching}"
     )
 
 

@@ -13,7 +13,7 @@ from typing import Final
 
 from ctdbpy.services.nas import entries
 from ctdbpy.services.nas.document import Document
-from ctdbpy.services.nas.entries import HOMES, Continuous, Share, Value
+from ctdbpy.services.nas.entries import HOMES, Continuous, Export, Share, Value
 from ctdbpy.services.smb.smb_conf import (
     CONTINUOUS,
     FILEID,
@@ -30,6 +30,8 @@ from ctdbpy.services.storage.snapshot_schedule import NAME_FORMAT
 _COMPUTED: Final = "ctdbpy:vfs objects"
 #: This prefix and the name of a parameter of `_purpose_parameters` keep the value that was last set.
 _LAST: Final = "ctdbpy:last "
+#: Marks an `oplocks = no` that was set because an export has files of the share.
+_EXPORTED: Final = "ctdbpy:exported"
 #: These are set once, and may be changed by hand.
 _INITIAL: Final = {"guest ok": "no", "inherit permissions": "yes", SEARCH_ASKS: "no", MANAGED: "yes"}
 _PARAMETERS: Final = {
@@ -88,11 +90,11 @@ class RegistryShares:
         return changed
 
     def plan(self, document: Document, *, is_leader: bool) -> Plan:
-        """Write the entries that are not settled. In the others only `vfs objects` is kept up to date.
+        """Write the entries that are not settled. Of the others, only `vfs objects` and `oplocks` change.
 
         is_leader: [global] may differ between the nodes, so only one of them may pass on its modules.
         """
-        plan = Plan()
+        plan, exports = Plan(), document.values(Export)
         for key in document.keys(Share):
             share, section = document.value(key), self._managed(key)
             if not isinstance(share, Share):
@@ -105,6 +107,8 @@ class RegistryShares:
                 continue
             else:
                 wanted = self._parameters(share, section)
+            if section or wanted:
+                wanted |= _oplocks(share, section, exports)
             if update := {name: value for name, value in wanted.items() if section.get(name) != value}:
                 plan.updates[self._names.get(key, share.name)] = update
         return plan
@@ -201,6 +205,17 @@ def describe_change(wanted: Share, served: Share | None) -> str:
     names = [text for name, text in _PARAMETERS.items() if getattr(served, name) != getattr(wanted, name)]
     kept = f" ({FILEID} is kept in it)" if MODULES in names and wanted.fileid is not None else ""
     return f"changed in {', '.join(map(repr, names))}{kept}"
+
+
+def _oplocks(share: Share, section: Section, exports: list[Export]) -> dict[str, str | None]:
+    """An SMB client with an oplock or a lease hides its locks and writes from NFS. A value by hand stays."""
+    shared = f"{share.path}/"
+    exported = (f"{each.path}/" for each in exports if not (each.read_only and share.read_only))
+    if any(shared.startswith(each) or each.startswith(shared) for each in exported):
+        return {} if "oplocks" in section else {"oplocks": "no", _EXPORTED: "yes"}
+    if _EXPORTED in section and section.get("oplocks") == "no":
+        return {"oplocks": None, _EXPORTED: None}
+    return {_EXPORTED: None}
 
 
 def _changed_purposes(share: Share, section: Section) -> dict[str, str | None]:

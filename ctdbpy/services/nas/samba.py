@@ -227,12 +227,16 @@ def _reload(run: Run) -> None:
             if configuration.value("global", name) != "yes":
                 run.conditions.append(codes.SAMBA_NOT_SET_UP(parameter=name))
                 break
-    modules_file = run.event.state_dir("nas") / "modules"
-    modules = sorted({each.get(MODULES, "") for each in configuration.sections.values()})
-    if due or gone or modules != state.read(modules_file):
+    # These parameters can change without their share's entry.
+    derived_file = run.event.state_dir("nas") / "derived"
+    derived = [
+        sorted({each.get(MODULES, "") for each in configuration.sections.values()}),
+        sorted(name for name, each in configuration.sections.items() if "oplocks" in each),
+    ]
+    if due or gone or derived != state.read(derived_file):
         served = set(map(entries.canonical, configuration.sections))
         smbd.reload_shares(run.event, removed=[each.name for each in gone if each.identity not in served])
-        state.write(modules_file, modules)
+        state.write(derived_file, derived)
     for value in gone:
         run.record(value)
     for value in due:

@@ -36,7 +36,7 @@ from ctdbpy.services.nas.entries import (
     V,
 )
 from ctdbpy.services.nas.inspection import Directory, NodeCheck
-from ctdbpy.services.nfs import managed_exports
+from ctdbpy.services.nfs import managed_exports, overlap
 from ctdbpy.services.runtime import commands
 from ctdbpy.services.runtime.actions import action, script_options
 from ctdbpy.services.runtime.event import ScriptEvent
@@ -317,7 +317,7 @@ class _Validation:
         with script_options(NFS, self._event.name) as event:
             exports = managed_exports.inspect.function(event)["by_hand"]
         for each in exports:
-            if each["is_mounted"] and shared_directory.overlaps(share.path, each["path"]):
+            if overlap.common_directory(each, share.path):
                 raise ServiceError(
                     f"cannot use {share.path!r} for Time Machine: it overlaps the export {each['path']!r}, "
                     "so NFS and SMB clients could lock the same range"
@@ -397,7 +397,8 @@ class _Validation:
                 shares | new if (entries.key_of(export), export.path) in views else new
             ).items():
                 if shared_directory.overlaps(export.path, path):
-                    self._note(export_checks.describe_locks(export, name))
+                    is_managed = name in new or self._document.find(Share(name, "")) is not None
+                    self._note(export_checks.describe_locks(export, name, is_managed=is_managed))
                     return
 
     def _note(self, text: str) -> None:

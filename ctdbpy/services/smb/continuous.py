@@ -19,20 +19,25 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Final
 
+from ctdbpy.config.schema.storage import CEPHFS, GLUSTERFS
 from ctdbpy.errors import CheckError, ServiceError
 from ctdbpy.host.files.atomic import rewrite_file
+from ctdbpy.services.nfs import overlap
 from ctdbpy.services.nfs.servers.selection import configured_server
 from ctdbpy.services.runtime import commands
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.smb import dcerpcd, defaults, file_ids, open_ids, registry, smbd
 from ctdbpy.services.smb.smb_conf import (
     CONTINUOUS,
+    MODULES,
     PERSISTENT,
     SYNCED_WRITES,
     ConfigurationCache,
     SambaConfiguration,
     main_file,
+    split_list,
 )
+from ctdbpy.services.storage.locations import Location
 
 #: smbd grants no durable or persistent handle on a share whose state the kernel has, too.
 _DURABLE_SHARE: Final = {
@@ -165,17 +170,27 @@ def _missing_settings(configuration: SambaConfiguration, required: _Sections) ->
 
 
 def _nfs_conflict(event: ScriptEvent, configuration: SambaConfiguration, share: str) -> str:
-    if not event.is_enabled("60.nfs"):
+    if not event.is_enabled("60.nfs") or not (place := _place_of(configuration, share)):
         return ""
-    if directory := configuration.directory_of(share):
-        shared = Path(directory.directory).resolve()
-        for exported in (Path(each.directory).resolve() for each in configured_server(event).exports()):
-            if shared.is_relative_to(exported) or exported.is_relative_to(shared):
-                return (
-                    f"the NFS export '{exported}' has files of the share {share!r}: "
-                    "with 'posix locking = no', NFS and SMB clients can lock the same range"
-                )
+    for export in configured_server(event).all_exports():
+        if overlap.common_directory(export, place):
+            return (
+                f"the NFS export '{export['path']}' has files of the share {share!r}: "
+                "with 'posix locking = no', NFS and SMB clients can lock the same range"
+            )
     return ""
+
+
+def _place_of(configuration: SambaConfiguration, share: str) -> str | Location:
+    """A share's directory on this host, or inside the storage that its VFS module reaches; "" if unknown."""
+    path = configuration.text(share, "path")
+    for module in split_list(configuration.text(share, MODULES)):
+        if module in ("ceph", "ceph_new"):
+            return Location(CEPHFS, configuration.text(share, f"{module}:filesystem"), path)
+        if module == "glusterfs":
+            return Location(GLUSTERFS, configuration.text(share, "glusterfs:volume") or share, path)
+    directory = configuration.directory_of(share)
+    return directory.directory if directory else ""
 
 
 # -- changing ----------------------------------------------------------------------------------

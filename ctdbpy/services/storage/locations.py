@@ -34,6 +34,11 @@ class Location:
     user: str = ""
     server: str = ""
 
+    def is_within(self, other: Location) -> bool:
+        """Whether it lies at or below the other. Ceph's default file system may be any of the named ones."""
+        is_same = self.kind == other.kind and (self.name == other.name or "" in (self.name, other.name))
+        return is_same and PurePosixPath("/", self.path).is_relative_to(PurePosixPath("/", other.path))
+
 
 def kind_of(path: str) -> str:
     """CEPHFS, GLUSTERFS, or "" for another file system. The path must not lead through symbolic links."""

@@ -57,6 +57,7 @@ class ConfiguredExport(TypedDict):
     """An export in an administrator's own file. is_mounted: its path is a directory of this host.
 
     pseudo: where NFSv4 clients of NFS-Ganesha find its files.
+    location: with the FSAL CEPH or GLUSTER, the kind, name and path of a `Location`.
     """
 
     path: str
@@ -65,6 +66,7 @@ class ConfiguredExport(TypedDict):
     read_only: bool
     is_mounted: bool
     pseudo: NotRequired[str]
+    location: NotRequired[list[str]]
 
 
 class NfsServer(ABC):
@@ -295,6 +297,10 @@ class NfsServer(ABC):
     @abstractmethod
     def exports_by_hand(self) -> list[ConfiguredExport]:
         """The exports in all its files but that of `write_exports`."""
+
+    @abstractmethod
+    def all_exports(self) -> list[ConfiguredExport]:
+        """The managed exports, and those by hand."""
 
     @abstractmethod
     def write_exports(self, exports: list[Export]) -> None:

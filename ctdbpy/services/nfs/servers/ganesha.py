@@ -341,6 +341,9 @@ class Ganesha(NfsServer):
     def exports_by_hand(self) -> list[ConfiguredExport]:
         return self.configuration_by_hand().describe_exports()
 
+    def all_exports(self) -> list[ConfiguredExport]:
+        return self.configuration().describe_exports()
+
     def configuration_by_hand(self) -> GaneshaConfiguration:
         """Its configuration without the managed exports. Raises ServiceError."""
         return GaneshaConfiguration(self.config_file, without=self._exports_file)

@@ -12,6 +12,7 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Final
 
+from ctdbpy.config.schema.storage import CEPHFS, GLUSTERFS
 from ctdbpy.errors import CheckError
 from ctdbpy.host.files.atomic import rewrite_file
 from ctdbpy.services.nfs.servers.base import ConfiguredExport
@@ -67,6 +68,10 @@ class GaneshaConfiguration:
                 )
                 if (pseudo := _values(export, "Pseudo")) and "PSEUDO" not in _fsals(export):
                     described["pseudo"] = pseudo[0]
+                if "CEPH" in _fsals(export):
+                    described["location"] = [CEPHFS, _first(export, "Filesystem"), path]
+                elif "GLUSTER" in _fsals(export):
+                    described["location"] = [GLUSTERFS, _first(export, "Volume"), _first(export, "Volpath")]
                 found.append(described)
         return found
 
@@ -175,7 +180,7 @@ class GaneshaConfiguration:
     def _cache_fixes(self, export: str) -> Iterator[str]:
         own = _values(export, "Attr_Expiration_Time")
         if (own or _values(self._defaults, "Attr_Expiration_Time")) != ["0"]:
-            path = next(iter(_values(export, "Path")), "")
+            path = _first(export, "Path")
             block = f"the export of '{path}'" if own else "the block EXPORT_DEFAULTS"
             yield f"'Attr_Expiration_Time = 0' in {block}"
         if self.caches_directories:
@@ -260,6 +265,10 @@ def _values(text: str, name: str, value: str = _VALUE) -> list[str]:
     """The values of a parameter. What only looks like one inside a quoted string does not count."""
     found = re.finditer(rf"{_QUOTED}|\b{name}\s*=\s*({value})", text, re.IGNORECASE)
     return [_unquote(each[1].strip()) for each in found if each[1] is not None]
+
+
+def _first(text: str, name: str) -> str:
+    return next(iter(_values(text, name)), "")
 
 
 def _blocks(text: str, name: str) -> Iterator[str]:

@@ -116,11 +116,12 @@ class KernelServer(NfsServer):
         return shutil.which("rpc.rquotad") is not None
 
     def exports(self) -> list[Share]:
+        return list(dict.fromkeys(Share(each["path"], not each["read_only"]) for each in self.all_exports()))
+
+    def all_exports(self) -> list[ConfiguredExport]:
         # The table of what is exported now is empty while the server is stopped.
-        found = _parse(read_optional(self._ETAB)) or self.exports_by_hand() + _parse(
-            read_optional(self._exports_file)
-        )
-        return list(dict.fromkeys(Share(each["path"], not each["read_only"]) for each in found))
+        served = _parse(read_optional(self._ETAB))
+        return served or self.exports_by_hand() + _parse(read_optional(self._exports_file))
 
     def exports_by_hand(self) -> list[ConfiguredExport]:
         files = [self._etc / "exports", *sorted(self._etc.glob("exports.d/*.exports"))]

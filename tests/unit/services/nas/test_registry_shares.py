@@ -9,7 +9,7 @@ import pytest
 
 from ctdbpy.errors import InvalidArgument
 from ctdbpy.services.nas.document import Document
-from ctdbpy.services.nas.entries import Share, key_of
+from ctdbpy.services.nas.entries import Export, Share, key_of
 from ctdbpy.services.nas.registry_shares import RegistryShares
 
 KEY = "share/docs"
@@ -143,3 +143,17 @@ def test_a_release_that_lacks_the_new_fields_leaves_a_share_as_it_is(share):
 def test_settings_that_cannot_work_are_refused(settings, reason):
     with pytest.raises(InvalidArgument, match=reason):
         replace(DOCS, **settings).check()
+
+
+@pytest.mark.parametrize("by_hand", [None, "yes", "no"])
+@pytest.mark.parametrize(("path", "derived"), [("/fs", "no"), (f"{DOCS.path}/a", "no"), ("/fs/docs2", None)])
+def test_a_share_has_no_oplocks_while_it_is_exported_unless_they_are_set_by_hand(path, derived, by_hand):
+    document, sections = served()
+    sections["docs"] |= {"oplocks": by_hand} if by_hand else {}
+    before, export = dict(sections["docs"]), Export(path, ["*"])
+    document.propose({key_of(export): export})
+    reconcile(document, sections)
+    assert sections["docs"].get("oplocks") == (by_hand or derived)
+    document.propose({key_of(export): None})
+    reconcile(document, sections)
+    assert sections["docs"] == before
