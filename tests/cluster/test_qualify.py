@@ -26,10 +26,11 @@ PACE = Pace("test", seconds=0.4, agents_per_node=2, pause_s=0, rounds=20, files=
 #: Tests of the file system that other tests below prove: a configuration breaks them, or every FUSE file
 #: system does.
 PROVED_BELOW = {"places.lock", "hints.leases", "hints.notify", "locks.silent"}
+#: The group "nfs" needs real servers: see test_nfs_exports_shipped.py.
 MISTAKES = [
     test.name
     for test in table.TESTS
-    if test.name.partition(".")[0] not in table.INDEPENDENT_GROUPS and test.name not in PROVED_BELOW
+    if test.name.partition(".")[0] not in (*table.INDEPENDENT_GROUPS, "nfs") and test.name not in PROVED_BELOW
 ]
 _LIMIT_S = 60.0
 

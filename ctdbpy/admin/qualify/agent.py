@@ -23,13 +23,25 @@ from ctdbpy.admin.qualify.actions import (
     leases_notify,
     network,
     nfs,
+    nfs_data,
     races,
 )
 from ctdbpy.admin.qualify.actions.state import AgentState
 
 ACTIONS: Final[Mapping[str, Callable[..., object]]] = {
     name: function
-    for module in (address_moves, contention, facts, files, isolation, leases_notify, network, nfs, races)
+    for module in (
+        address_moves,
+        contention,
+        facts,
+        files,
+        isolation,
+        leases_notify,
+        network,
+        nfs,
+        nfs_data,
+        races,
+    )
     for name, function in inspect.getmembers(module, inspect.isfunction)
     if function.__module__ == module.__name__ and not name.startswith("_")
 }

@@ -13,6 +13,7 @@ from ctdbpy.admin.qualify.checks import (
     locks,
     names,
     network,
+    nfs,
     nodes,
     shared_paths,
 )
@@ -34,6 +35,7 @@ TESTS: Final[tuple[Test, ...]] = (
     *names.TESTS,
     *attributes.TESTS,
     *leases_notify.TESTS,
+    nfs.TEST,
     failover.TEST,
 )
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Just enough of an NFSv3 client to find a file as root, and to lock one byte of it.
+"""Just enough of an NFSv3 client to find a file as root, to write to it, and to lock one byte of it.
 
 Source: RFC 1813 (NFSv3, MOUNT and NLM 4).
 """
@@ -19,7 +19,11 @@ from ctdbpy.net.rpc.oncrpc import RpcService
 from ctdbpy.wire.xdr import XdrReader, opaque, uint
 
 _TIMEOUT_S: Final = 10.0
-_MNT, _LOOKUP, _CREATE, _UNLOCK, _NM_LOCK = 1, 3, 8, 4, 22
+_MNT, _UNLOCK, _NM_LOCK = 1, 4, 22
+_GETATTR, _LOOKUP, _WRITE, _CREATE, _RENAME = 1, 3, 7, 8, 14
+_FILE_SYNC: Final = 2
+#: The server asks the client to retry, as in a grace period.
+JUKEBOX: Final = 10008
 
 
 class NlmStatus(IntEnum):
@@ -69,6 +73,20 @@ class Nfs3Client:
         """Create an empty file that does not exist yet."""
         guarded_with_mode = uint(1) + uint(1) + uint(0o600) + uint(0) * 5
         self._nfs(_CREATE, opaque(directory) + opaque(name.encode()) + guarded_with_mode)
+
+    def rename(self, directory: bytes, old: str, new: str) -> None:
+        """Give a file another name in its directory."""
+        self._nfs(_RENAME, b"".join(opaque(directory) + opaque(name.encode()) for name in (old, new)))
+
+    def size(self, file: bytes) -> int:
+        """A file's size in bytes."""
+        attributes = self._nfs(_GETATTR, opaque(file))
+        attributes.read(20)  # Type, mode, links, uid and gid.
+        return int.from_bytes(attributes.read(8))
+
+    def write(self, file: bytes, offset: int, data: bytes) -> None:
+        """Write a few bytes to stable storage."""
+        self._nfs(_WRITE, opaque(file) + struct.pack(">QII", offset, len(data), _FILE_SYNC) + opaque(data))
 
     def lock(self, lock: NlmLock, *, is_reclaim: bool = False) -> NlmStatus:
         """Ask for a lock, without waiting for it."""

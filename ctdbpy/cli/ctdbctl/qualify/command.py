@@ -60,7 +60,7 @@ _EXIT_CODES: Final = {"qualified": 0, "not qualified": 3, "not tested": 4}
     "--nfs",
     default="",
     metavar="EXPORT",
-    help="With --cut-off: also lock by NFSv3, where PATH is this export.",
+    help="PATH as NFSv3 clients mount it. With --cut-off, NFS locks are measured, too.",
 )
 @click.option(
     "--spare-address", default="", metavar="IP/PREFIX", help="Also move this unused address around."
@@ -105,8 +105,6 @@ def qualify(
         report = saved_reports.newest(path)
     elif path is None:
         raise click.UsageError("name the directory where the cluster file system is mounted")
-    elif nfs and cut_off is None:
-        raise click.UsageError("--nfs measures a failover, and needs --cut-off NODE")
     else:
         only = tuple(each.strip() for each in tests.split(",") if each.strip())
         _validate_spare_address(spare_address)
