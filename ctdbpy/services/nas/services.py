@@ -101,7 +101,8 @@ def _switch(run: Run, value: Service) -> str:
         domain.ensure_applied(event, record)
     if script == NFS and not event.is_enabled(NFS):
         with script_options(NFS, event.name) as nfs_event:
-            nfs_setup.configure_if_new(nfs_event)
+            is_old = any(each.privileged_port is None for each in run.document.values(entries.Export))
+            nfs_setup.configure_if_new(nfs_event, has_old_clients=is_old)
     is_changed = enable(run, script)
     script_setup.mark_set_up(event, script)
     return "enabled" if is_changed else ""

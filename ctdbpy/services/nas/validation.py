@@ -134,7 +134,9 @@ class _Validation:
                         self._renew_permissions(share, old)
             servers = [each["nfs"] for each in self._checks.values() if each["nfs"]]
             for key, export in self._put(Export).items():
-                for text in export_checks.prepare_acls(export, servers) if (key, export.path) in views else ():
+                for text in (
+                    export_checks.prepare_acls(export, servers) if (key, export.path) in views else ()
+                ):
                     self._note(text)
             for key, target in self._put(Target).items():
                 with _blaming(key):
@@ -350,6 +352,11 @@ class _Validation:
                     self._note(f"NFSv3 clients mount it as {fsal['Path']!r}; see 'mount_path_pseudo'")
         if new and not any(each["is_enabled"] for each in states.values()):
             self._forward_locks_if_possible()
+        has_new_kernel_server = any(each.get("is_new") and not each["is_ganesha"] for each in states.values())
+        if has_new_kernel_server and new and all(each.privileged_port is not None for each in new.values()):
+            self._note(
+                "clients mount it by NFSv3, because the kernel's server loses NFSv4 locks in a failover"
+            )
         self._result["used_ids"] = [
             e["export_id"] or 0 for state in states.values() for e in state["by_hand"]
         ]

@@ -29,7 +29,7 @@ from ctdbpy.services.storage import share_database
 
 SCRIPT: Final = "60.nfs"
 #: Such a server may have clients with locks, or listen at ports that are not forwarded.
-_NOT_NEW: Final = "the NFS server is not a newly installed NFS-Ganesha"
+_NOT_NEW: Final = "the NFS server is not a newly installed one"
 
 
 class NfsState(TypedDict):
@@ -42,6 +42,7 @@ class NfsState(TypedDict):
 
     is_ganesha: bool
     is_installed: bool
+    is_new: bool
     is_enabled: bool
     is_running: bool
     has_warnings: bool
@@ -70,6 +71,7 @@ def inspect(event: ScriptEvent, *, cached: bool = False) -> NfsState:
     return NfsState(
         is_ganesha=isinstance(server, Ganesha),
         is_installed=is_installed,
+        is_new=is_new,
         is_enabled=event.is_enabled(SCRIPT),
         is_running=is_installed and _is_running(server),
         has_warnings=is_installed and not is_new and bool(server.configuration_warnings()),

@@ -1,17 +1,19 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Configures an NFS-Ganesha that is as its package has installed it, so that locks survive a failover.
+"""Configures an NFS server that is as its package has installed it, so that locks survive a failover.
 
 docs/how-to/nfs.md explains each setting.
 """
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 from typing import Final
 
 from ctdbpy.host.files.atomic import replace_file, rewrite_file
-from ctdbpy.services.nfs.servers.base import NfsServer
+from ctdbpy.services.nfs.servers.base import NfsServer, read_optional, write_if_changed
 from ctdbpy.services.nfs.servers.ganesha import WITHOUT_NFSACL, Ganesha
+from ctdbpy.services.nfs.servers.kernel import KernelServer
 from ctdbpy.services.nfs.servers.selection import configured_server
 from ctdbpy.services.runtime import commands, service_control
 from ctdbpy.services.runtime.event import ScriptEvent
@@ -31,10 +33,27 @@ _SINCE_6: Final = "\n    Enable_UDP = false; Allow_Set_Io_Flusher_Fail = true;"
 _EXPIRY: Final = " Max_Alive_Time_For_Expired_Client = 120;"
 _EPOCH: Final = b'EPOCH_EXEC="/usr/bin/shuf -i 1-2147483647 -n 1"\n'
 _TIMEOUT_S: Final = 30
+_KERNEL_FILE: Final = "nfs.conf.d/ctdbpy.conf"
+_KERNEL_SETTINGS: Final = """{marker} All nodes need the same ports.
+[statd]
+port = {server.status_port}
+ha-callout = {server.event.base}/statd-callout
+[mountd]
+port = {server.mount_port}
+[lockd]
+port = {server.lock_port}
+udp-port = {server.lock_port}
+"""
+_WITHOUT_V4: Final = "[nfsd]\n# NFSv4 clients would lose their locks in a failover.\nvers4 = n\n"
+_KERNEL_CHOICE: Final = re.compile(r"(?mi)^\s*(port|udp-port|ha-callout|vers[\d.]+|include)\s*=")
 
 
 def is_new(server: NfsServer) -> bool:
-    """Whether this is an NFS-Ganesha that nobody has configured or put into service."""
+    """Whether this is a server that nobody has configured or put into service."""
+    if isinstance(server, KernelServer):
+        files = [server.etc / "nfs.conf", *server.etc.glob("nfs.conf.d/*.conf")]
+        is_configured = any(_KERNEL_CHOICE.search(read_optional(each)) for each in files)
+        return not (is_configured or server.event.is_enabled("60.nfs") or server.all_exports())
     return (
         isinstance(server, Ganesha)
         and not server.event.is_enabled("60.nfs")
@@ -44,7 +63,9 @@ def is_new(server: NfsServer) -> bool:
 
 
 def is_ours_to_start(server: NfsServer) -> bool:
-    """Whether this is an NFS-Ganesha out of service that `configure_if_new` will configure, or has."""
+    """Whether this is a server out of service that `configure_if_new` will configure, or has."""
+    if isinstance(server, KernelServer) and (server.etc / _KERNEL_FILE).exists():
+        return not server.event.is_enabled("60.nfs")
     return is_new(server) or (
         isinstance(server, Ganesha)
         and not server.event.is_enabled("60.nfs")
@@ -53,12 +74,15 @@ def is_ours_to_start(server: NfsServer) -> bool:
     )
 
 
-def configure_if_new(event: ScriptEvent) -> None:
+def configure_if_new(event: ScriptEvent, *, has_old_clients: bool) -> None:
     """Configure such a server, and rpc.statd. Raises ServiceError and OSError.
 
     A node that was added later has another node's files already, and only has to mask the units.
+    has_old_clients: an export comes from an earlier release, so its clients may use any version of NFS.
     """
     server = configured_server(event)
+    if isinstance(server, KernelServer) and is_ours_to_start(server):
+        _configure_kernel(server, keeps_v4=has_old_clients)
     if not (isinstance(server, Ganesha) and is_ours_to_start(server)):
         return
     is_systemd = service_control.is_systemd(server.event)
@@ -83,6 +107,14 @@ def configure_if_new(event: ScriptEvent) -> None:
         marker=_MARKER, lock_port=server.lock_port, newer=newer, expiry=_EXPIRY if newer else ""
     )
     rewrite_file(server.config_file.resolve(), server.config_file.read_bytes() + text.encode())
+
+
+def _configure_kernel(server: KernelServer, *, keeps_v4: bool) -> None:
+    if service_control.is_systemd(server.event):
+        _run("systemctl", "mask", "rpc-statd-notify")
+    if is_new(server):
+        text = _KERNEL_SETTINGS.format(marker=_MARKER, server=server)
+        write_if_changed(server.etc / _KERNEL_FILE, text if keeps_v4 else text + _WITHOUT_V4)
 
 
 def _run(*argv: str) -> None:

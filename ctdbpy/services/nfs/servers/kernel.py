@@ -42,12 +42,12 @@ class KernelServer(NfsServer):
     def __init__(self, event: ScriptEvent) -> None:
         super().__init__(event)
         self._threads = str(event.option_int("CTDB_NFS_THREADS", 8, minimum=1, maximum=10000))
-        self._etc = Path(event.option("CTDB_SYS_ETCDIR", "/etc"))
-        self._exports_file = self._etc / "exports.d" / "ctdbpy.exports"
-        mount_port = event.option_int("CTDB_NFS_MOUNT_PORT", 597, minimum=1, maximum=65535)
+        self.etc = Path(event.option("CTDB_SYS_ETCDIR", "/etc"))
+        self._exports_file = self.etc / "exports.d" / "ctdbpy.exports"
+        self.mount_port = event.option_int("CTDB_NFS_MOUNT_PORT", 597, minimum=1, maximum=65535)
         # The systemd unit runs exportfs and rpc.mountd as well. The server's threads belong to the kernel.
         self._unit = Daemon(("nfs-kernel-server", "nfs-server"), ("rpc.nfsd", self._threads), "nfsd")
-        self._mountd = Daemon(("nfs-mountd",), ("rpc.mountd", "--port", str(mount_port)), "rpc.mountd")
+        self._mountd = Daemon(("nfs-mountd",), ("rpc.mountd", "--port", str(self.mount_port)), "rpc.mountd")
 
     def _start_nfs(self) -> None:
         self._start_threads()
@@ -124,7 +124,7 @@ class KernelServer(NfsServer):
         return served or self.exports_by_hand() + _parse(read_optional(self._exports_file))
 
     def exports_by_hand(self) -> list[ConfiguredExport]:
-        files = [self._etc / "exports", *sorted(self._etc.glob("exports.d/*.exports"))]
+        files = [self.etc / "exports", *sorted(self.etc.glob("exports.d/*.exports"))]
         return _parse("\n".join(read_optional(file) for file in files if file != self._exports_file))
 
     def write_exports(self, exports: list[Export]) -> None:
