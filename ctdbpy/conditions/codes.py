@@ -1167,6 +1167,12 @@ NFS_ACL_MISREAD: Final = _code(
     "run 'setfacl --mask -m m::-,d:m::-' on each such directory, which changes nobody's permissions",
     subject="path",
 )
+NFS_SETTING_LOSES_LOCKS: Final = _code(
+    "nfs_setting_loses_locks",
+    _WARNING,
+    "{problem}",
+    "With a setting of this node, NFS clients can lose their locks. The words name what to change.",
+)
 NFS_CACHE_ON: Final = _code(
     "nfs_cache_on",
     _WARNING,

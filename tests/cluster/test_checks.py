@@ -16,7 +16,7 @@ from tests.cluster.nfs_stage import ROOT, for_this_release
 
 LIMIT_S = 90
 VERSION_4_ONLY = """NFS_CORE_PARAM { Enable_NLM = false; Enable_RQUOTA = false; Protocols = 4; }
-NFSv4 { Graceless = true; RecoveryRoot = /var/lib/ctdb/nfs/ganesha; Server_Scope = "lab"; }
+NFSv4 { RecoveryRoot = /var/lib/ctdb/nfs/ganesha; Server_Scope = "lab"; }
 EXPORT_DEFAULTS { Attr_Expiration_Time = 0; } MDCACHE { Dir_Chunk = 0; }
 EXPORT { Export_Id = 1; Filesystem_Id = 77.1; Path = /cluster/share; Pseudo = /share; Protocols = 4;
     Access_Type = RW; SecType = sys; FSAL { Name = VFS; } }

@@ -57,7 +57,7 @@ done
 """
 GANESHA = (
     "NFS_CORE_PARAM { Protocols = 3, 4; MNT_Port = 597; NLM_Port = 599; Rquota_Port = 598; }\n"
-    "NFSv4 { Graceless = true; }\n"
+    "NFSv4 { Server_Scope = lab; Grace_Period = 10; }\n"
 )
 #: Writes a file by NFS through each address in turn, and notes those that were acknowledged.
 NFS_WRITER = f"""

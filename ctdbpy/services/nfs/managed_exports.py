@@ -107,7 +107,7 @@ def write_file(event: ScriptEvent, server: NfsServer) -> None:
 
 
 def monitor(event: ScriptEvent, server: NfsServer) -> None:
-    """Apply the table. A failure moves no address, because the other exports still work."""
+    """Apply the table, and report dangerous settings. Neither moves an address: the server still works."""
     try:
         for path, reason in _apply(event, server).items():
             event.conditions.append(codes.EXPORT_REFUSED(path=path, error=reason))
@@ -115,6 +115,7 @@ def monitor(event: ScriptEvent, server: NfsServer) -> None:
             event.conditions.extend(ganesha_cache.conditions(server))
             exports = state.read(state_dir(event) / "exports.written") or []
             event.conditions.extend(ganesha_acls.check(server, exports))
+        event.conditions.extend(codes.NFS_SETTING_LOSES_LOCKS(problem=each) for each in server.lock_risks())
     except (CtdbpyError, OSError) as error:
         event.conditions.append(codes.EXPORTS_NOT_APPLIED(error=error))
 

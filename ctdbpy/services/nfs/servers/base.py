@@ -205,6 +205,10 @@ class NfsServer(ABC):
         return False
 
     def configuration_warnings(self) -> list[str]:
+        """`lock_risks`, and other settings that harm clients, each with its fix."""
+        return self.lock_risks()
+
+    def lock_risks(self) -> list[str]:
         """The settings that make clients lose their locks, each with its fix."""
         return []
 

@@ -224,29 +224,17 @@ class Ganesha(NfsServer):
 
     def configuration_warnings(self) -> list[str]:
         configuration = self.configuration()
-        found = configuration.warnings()
+        found = self.lock_risks()
         if configuration.supports_takeover and not configuration.value("Grace_Period"):
             found.append(
                 "NFSv4 clients wait 90 s for new opens and locks after an address moves: "
                 "set 'Grace_Period = 5' in the block NFSv4 on all nodes; "
                 "the cluster extends it while clients are missing"
             )
-        # glusterfs_lock_op2: 4.3 closes the file of an NFSv4 lock at once; 6.5 and 9.14 ignore a denial.
-        if configuration.uses_fsal("GLUSTER", 4):
-            found.append(
-                "with the FSAL GLUSTER, NFSv4 clients of two nodes can get the same lock: "
-                "set 'Protocols = 3' for exports whose clients need locks, and enable 61.nlm-forward"
-            )
-        elif configuration.uses_fsal("GLUSTER", 3) and self.major_version >= 6:
+        if configuration.uses_fsal("GLUSTER", 3) and self.major_version >= 6:
             found.append(
                 "the FSAL GLUSTER of this NFS-Ganesha grants locks that GlusterFS denies: "
                 "it needs 61.nlm-forward, and SMB clients must not lock the same files"
-            )
-        has_nlm = configuration.value("Enable_NLM").lower() not in _OFF
-        if has_nlm and configuration.uses_fsal("CEPH", 3) and not is_forwarding(self.event):
-            found.append(
-                "when a node is lost, a client of another node can get its clients' NFSv3 locks: "
-                "enable 61.nlm-forward on all nodes"
             )
         # Source: nfs-ganesha/ntirpc issue 326. Debian 13 has a library with this fault.
         if configuration.value("Enable_UDP").lower() not in _OFF and self.major_version == 6:
@@ -258,6 +246,24 @@ class Ganesha(NfsServer):
             found.append(
                 "NFS-Ganesha 15.13 sends invalid NFSACL replies, so Linux clients cannot create files by "
                 f"NFSv3: set '{WITHOUT_NFSACL}' in the block NFS_CORE_PARAM on all nodes"
+            )
+        return found
+
+    def lock_risks(self) -> list[str]:
+        configuration = self.configuration()
+        found = configuration.warnings()
+        # glusterfs_lock_op2: 4.3 closes the file of an NFSv4 lock at once; 6.5 and 9.14 ignore a denial.
+        if configuration.uses_fsal("GLUSTER", 4):
+            found.append(
+                "with the FSAL GLUSTER, NFSv4 clients of two nodes can get the same lock: "
+                "set 'Protocols = 3' for exports whose clients need locks, and enable 61.nlm-forward"
+            )
+        has_nlm = configuration.value("Enable_NLM").lower() not in _OFF
+        has_fsal = configuration.uses_fsal("CEPH", 3) or configuration.uses_fsal("GLUSTER", 3)
+        if has_nlm and has_fsal and not is_forwarding(self.event):
+            found.append(
+                "when a node is lost, a client of another node can get its clients' NFSv3 locks: "
+                "enable 61.nlm-forward on all nodes"
             )
         return found
 

@@ -84,14 +84,20 @@ class KernelServer(NfsServer):
     def renew_grace(self) -> None:
         """Does nothing: a restart would drop the locks that clients have reclaimed."""
 
-    def configuration_warnings(self) -> list[str]:
+    def lock_risks(self) -> list[str]:
         # lockd opens its ports and begins a grace period only for its first user (fs/lockd/svc.c).
-        return [
+        found = [
             f"the NFSv3 mount '{mount.mount_point}' keeps lockd running, which then begins no grace period "
             "and ignores CTDB_NFS_LOCK_PORT: mount it with 'nolock' or by NFSv4"
             for mount in mounts.mounts_of_type("nfs")
             if "nolock" not in mount.options.split(",")
         ]
+        if "+4" in read_optional(self._VERSIONS).split():
+            found.append(
+                "NFSv4 clients of the kernel's server lose their locks when an address moves: "
+                "have them mount by NFSv3, and set 'vers4 = n' in [nfsd] of nfs.conf on all nodes"
+            )
+        return found
 
     def check_grace(self) -> None:
         """Nothing to check: the server begins a grace period by itself when it starts."""
