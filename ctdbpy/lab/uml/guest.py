@@ -19,11 +19,13 @@ _CONSOLE_TAIL_CHARS: Final = 4000
 
 #: Runs on the lab host, which keeps its address on a bridge. Standard input becomes the guest's serial line.
 _START: Final = """
-exec 3<&0 </dev/null
+exec 3<&0 </dev/null 4>/run/br-pub0.lock
+flock 4
 if ! test -e /sys/class/net/br-pub0; then
     ip link add br-pub0 address $(cat /sys/class/net/pub0/address) up type bridge
     ip address flush dev pub0; ip link set pub0 master br-pub0; ip address add {host_address}/24 dev br-pub0
 fi
+exec 4>&-
 ip tuntap add tap$$ mode tap; ip link set tap$$ master br-pub0 up
 cd {root}
 exec setarch -R env TMPDIR=/dev/shm LD_LIBRARY_PATH={libraries} {program} mem=512M seccomp=on \
