@@ -67,6 +67,8 @@ _START_HOST: Final = f"""
 test -d /var/local/nfs || cp -a /var/lib/nfs /var/local/nfs
 mount --bind /var/local/nfs /var/lib/nfs
 test ! -d {_TREE_DATA} || mount --bind {_TREE_DATA} /usr/share/ctdb
+# Other tests install the kernel's server in the same image, and 60.nfs would prefer it.
+test ! -e /usr/sbin/exportfs || mount --bind /dev/null /usr/sbin/exportfs
 mkdir -p /run/dbus /run/rpcbind /run/ganesha /run/samba
 dbus-daemon --system --fork
 """

@@ -4,6 +4,9 @@
 All hosts of a lab share the machine's clock, and the kernel has no namespaces for it. So programs first load
 a library (LD_PRELOAD), which adds some seconds to the time that the C library returns. It reads their number
 from a file that it maps into memory.
+
+NFS-Ganesha keeps the machine's time. Its threads sleep until a time of the kernel's wall clock, so they would
+sleep for as long as the jump, or not at all.
 """
 
 from __future__ import annotations
@@ -26,7 +29,9 @@ ENVIRON: Final = {"LD_PRELOAD": _LIBRARY}
 _SOURCE: Final = f"""
 #define _GNU_SOURCE
 #include <dlfcn.h>
+#include <errno.h>
 #include <fcntl.h>
+#include <string.h>
 #include <sys/mman.h>
 #include <sys/time.h>
 #include <time.h>
@@ -36,6 +41,7 @@ static long ahead_s(void)
 {{
     static const volatile long *shift;
     static const long none;
+    if (!shift && !strcmp(program_invocation_short_name, "ganesha.nfsd")) shift = &none;
     if (!shift) {{
         int fd = open("{_OFFSET_FILE}", O_RDONLY | O_CLOEXEC);
         void *page = fd < 0 ? MAP_FAILED : mmap(0, sizeof *shift, PROT_READ, MAP_SHARED, fd, 0);

@@ -43,14 +43,14 @@ def target_of(address: str) -> str:
 
 
 class Initiator:
-    """A program of tests.cluster.initiator on the client host."""
+    """A program of ctdbpy.lab.clients.initiator on the client host."""
 
     def __init__(self, lab: Lab, address: str, name: str = INITIATOR) -> None:
         self.heard: list[str] = []
         self._ours, theirs = socket.socketpair()
         self._ours.settimeout(LIMIT_S)
         self._errors = tempfile.TemporaryFile()  # noqa: SIM115 -- closed with us
-        argv = [sys.executable, "-P", "-m", "tests.cluster.initiator", address, target_of(address), name]
+        argv = [sys.executable, "-P", "-m", "ctdbpy.lab.clients.initiator", address, target_of(address), name]
         with open(theirs.detach(), "r+b", buffering=0) as talking:
             self._process: HostProcess = lab.connect(
                 "c0", argv, (talking, talking, self._errors), env={"PYTHONPATH": _ROOT}

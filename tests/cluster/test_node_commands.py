@@ -73,7 +73,7 @@ def test_added_addresses_and_removed_nodes_stay_so_after_a_restart():
 
 def use_disk(lab, *commands):
     argv = lab.client.network_argv(
-        sys.executable, "-m", "tests.cluster.initiator", ADDRESSES[0], TARGET, INITIATOR
+        sys.executable, "-m", "ctdbpy.lab.clients.initiator", ADDRESSES[0], TARGET, INITIATOR
     )
     lines = "".join(f"{each}\n" for each in ("login", *commands))
     answers = subprocess.run(argv, input=lines, text=True, capture_output=True, cwd=ROOT, timeout=120).stdout

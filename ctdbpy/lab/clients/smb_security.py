@@ -18,6 +18,7 @@ from cryptography.hazmat.primitives.ciphers.algorithms import AES
 from cryptography.hazmat.primitives.cmac import CMAC
 
 from ctdbpy.errors import LabError
+from ctdbpy.lab.bed import Bed
 from ctdbpy.lab.services import PASSWORD, USER
 from ctdbpy.lab.stack import domain
 from ctdbpy.lab.stack.stack import NAME, Stack
@@ -75,7 +76,7 @@ class Kerberos:
         self._service = f"cifs/{server}.{realm.lower()}"
 
     @classmethod
-    def of(cls, stack: Stack) -> Self | None:
+    def of(cls, stack: Stack | Bed) -> Self | None:
         """For the user of a stack; None if that is in no domain."""
         if not stack.spec.domain:
             return None

@@ -14,7 +14,7 @@ import signal
 import sys
 import time
 from collections.abc import Sequence
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Final
 
@@ -23,7 +23,7 @@ from ctdbpy.lab.screen import Screen
 from ctdbpy.lab.services import FLAVOURS
 from ctdbpy.lab.soak import report
 from ctdbpy.lab.soak.nas import Nas, NasSpec
-from ctdbpy.lab.soak.plan import ARBITER_KINDS, Kind
+from ctdbpy.lab.soak.plan import ARBITER_KINDS, NFS_KINDS, Kind
 from ctdbpy.lab.soak.run import Campaign, Soak, clock_time
 from ctdbpy.lab.stack import spec
 
@@ -38,11 +38,14 @@ def main(argv: Sequence[str] | None = None) -> int:
     parser = _parser()
     args = parser.parse_args(argv)
     args.seed = args.seed or secrets.randbelow(1_000_000) + 1
-    nas_spec = NasSpec(
-        args.nodes, spec.from_options(args, args.nodes), args.flavour, args.fencing, args.lock, args.tolerance
-    )
+    if Kind.STORAGE_STALL in args.only and args.fs in (None, "shared"):
+        args.no_nfs = True  # See `NasSpec.can_stall`.
+    services = ["smb", *["nfs"] * (not args.no_nfs), *["iscsi"] * (not args.no_iscsi)]
+    stack = spec.from_options(args, args.nodes)
+    nas_spec = NasSpec(args.nodes, stack, args.flavour, args.fencing, args.lock, args.tolerance, services)
     kinds = set(map(Kind, args.only or Kind)) - set(args.without)
-    kinds -= set() if nas_spec.stack else {Kind.STORAGE_STALL}
+    kinds -= set() if nas_spec.can_stall else {Kind.STORAGE_STALL}
+    kinds -= set() if nas_spec.serves("nfs") else NFS_KINDS
     kinds -= set() if args.flavour == "ctdbpy" else {Kind.HELPER_KILL}
     kinds -= set() if args.arbiter else ARBITER_KINDS
     if not kinds:
@@ -63,7 +66,8 @@ def main(argv: Sequence[str] | None = None) -> int:
         nas = Nas(nas_spec, args.name, stays_up=args.keep)
         nas.lab.up()
         try:
-            return _soak(nas, campaign, args)
+            with ExitStack() as cleanup:
+                return _soak(nas, campaign, args, cleanup)
         finally:
             if args.keep:
                 print(f"soak: the cluster is still up: ./dev lab sh --name {nas.lab.name} n0")
@@ -76,7 +80,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     return 1
 
 
-def _soak(nas: Nas, campaign: Campaign, args: argparse.Namespace) -> int:
+def _soak(nas: Nas, campaign: Campaign, args: argparse.Namespace, cleanup: ExitStack) -> int:
     screen, lines = Screen(), []
 
     def log(text: str) -> None:
@@ -86,8 +90,10 @@ def _soak(nas: Nas, campaign: Campaign, args: argparse.Namespace) -> int:
 
     screen.step(f"{nas.spec}; seed {campaign.seed}")
     soak, problem = Soak(nas, campaign, log), ""
+    cleanup.callback(soak.close)
     try:
         nas.start()
+        log("the cluster is set up")
         soak.run()
     except (LabError, KeyboardInterrupt) as error:
         problem = str(error) or "interrupted"
@@ -116,6 +122,7 @@ def _replay_command(args: argparse.Namespace, burst: int) -> str:
         if getattr(args, name) != getattr(defaults, name):
             words += [f"--{name}", str(getattr(args, name))]
     words += [f"--{name}" for name in ("domain", "fencing", "arbiter") if getattr(args, name)]
+    words += [f"--no-{name}" for name in ("nfs", "iscsi") if getattr(args, f"no_{name}")]
     words += [f"--{name}={kind}" for name in ("only", "without") for kind in getattr(args, name)]
     return shlex.join(words)
 
@@ -159,6 +166,8 @@ def _parser() -> argparse.ArgumentParser:
         help="two have a cluster lock or --arbiter (default: %(default)s)",
     )
     add("--flavour", choices=FLAVOURS, default="ctdbpy", help="debian runs Samba's ctdbd, for comparison")
+    add("--no-nfs", action="store_true", help="no export and no NFS clients, as with ctdbd")
+    add("--no-iscsi", action="store_true", help="no LUN and no initiator, as with ctdbd")
     add("--fencing", action="store_true", help="fence lost nodes with the lab's power switch")
     add("--lock", help="the cluster lock: a file below /cluster, '!PROGRAM ARGUMENTS', or none")
     add("--tolerance", type=int, metavar="SECONDS", help="PauseTolerance; the faults' times follow it")

@@ -52,6 +52,12 @@ def two_holders(history: History) -> Iterator[Violation]:
                 yield Violation(hold.granted_s, f"{both} both held '{hold.file}' for {seconds:.2f} s")
             if longest is None or hold.confirmed_s > longest.confirmed_s:
                 longest = hold
+    yield from (Violation(each.at_s, each.text) for each in history.lock_losses if each.is_stolen)
+
+
+def lost_locks(history: History) -> Iterator[Violation]:
+    """No server refuses the reclaim of an NFS lock, or revokes one."""
+    return (Violation(each.at_s, each.text) for each in history.lock_losses if not each.is_stolen)
 
 
 def lost_updates(history: History) -> Iterator[Violation]:
@@ -112,6 +118,7 @@ def crashes(history: History) -> Iterator[Violation]:
 
 CHECKERS: Final[dict[str, Callable[[History], Iterator[Violation]]]] = {
     "two holders": two_holders,
+    "lost NFS locks": lost_locks,
     "lost updates": lost_updates,
     "lost writes and commits": lost_writes,
     "an address on two hosts": two_hosts,

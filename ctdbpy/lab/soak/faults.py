@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import math
 import shutil
 import threading
 import time
@@ -12,13 +13,22 @@ from random import Random
 from typing import Final
 
 from ctdbpy.lab import arbiter, unit
+from ctdbpy.lab.bed import CLIENT_NETWORK, GANESHA_PID_FILE
 from ctdbpy.lab.soak.hardware import Hardware
 from ctdbpy.lab.soak.nas import FIND_DAEMON, Nas
-from ctdbpy.lab.soak.plan import Fault, Kind
+from ctdbpy.lab.soak.plan import COMMANDS, Fault, Kind
 
 _CLOCK_JUMPS_S: Final = (-86400, -3600, -90, 90, 3600, 86400)
 _HELPERS: Final = ("guard", "address_helper")
-_DRAIN_TIMEOUT_S: Final = 20.0
+_COMMAND_TIMEOUT_S: Final = 30.0
+_COMMAND_RETRY_S: Final = 4.0
+_WIDER_NETWORK: Final = "10.78.0.0/23"
+#: Changes the clients of all exports, from one of two networks to the other.
+_APPLY: Final = (
+    "file=$(mktemp) && ctdbctl dump >$file && "
+    f"sed -i 's,{CLIENT_NETWORK},{_WIDER_NETWORK},; t; s,{_WIDER_NETWORK},{CLIENT_NETWORK},' $file && "
+    "ctdbctl apply $file"
+)
 _NEED_POWER: Final = (Kind.POWER_LOSS, Kind.QUICK_REBOOT, Kind.PAUSE, Kind.STARVATION)
 _SMBD_PID_FILE: Final = "/run/samba/smbd.pid"
 #: For faults that hit a program: a file that shows that it has started since the boot.
@@ -27,22 +37,29 @@ _TARGET_FILES: Final = {
     Kind.RESTART: unit.NOTIFY_SOCKET,
     Kind.HELPER_KILL: "/run/ctdb/ctdbd.socket",
     Kind.SMBD_KILL: _SMBD_PID_FILE,
+    Kind.NFS_KILL: GANESHA_PID_FILE,
 }
 
 
 class Injector:
     """Any thread may call it. Faults end early once `stopping` is set."""
 
-    def __init__(self, nas: Nas, stopping: threading.Event) -> None:
+    def __init__(self, nas: Nas, stopping: threading.Event, log: Callable[[str], None]) -> None:
+        self._log = log
         self._nas = nas
         self._stopping = stopping
         self.hardware = Hardware(nas)
-        #: Nodes for which the administrator's drain still has to be followed by its resume.
-        self.drained: set[str] = set()
+        #: The commands that still have to undo an administrator's earlier ones, each with its node.
+        self.to_undo: set[tuple[str, str]] = set()
+        #: For each command of an administrator: whether it has succeeded.
+        self.commands: list[bool] = []
 
     def can_inject(self, fault: Fault) -> bool:
         """Return whether a fault would hit anything now: a host needs power to be paused, and so on."""
         lab = self._nas.lab
+        if fault.kind in COMMANDS:
+            targets = () if fault.kind in (Kind.EXPORT_ADD, Kind.APPLY) else (fault.host,)
+            return all(lab.power(each) == "on" for each in (fault.peer, *targets))
         if fault.kind in _TARGET_FILES:
             return lab.power(fault.host) == "on" and lab.path(fault.host, _TARGET_FILES[fault.kind]).exists()
         return fault.kind not in _NEED_POWER or lab.power(fault.host) != "off"
@@ -102,8 +119,12 @@ class Injector:
                 nas.run(host, f'{FIND_DAEMON}; test -n "$pid" && kill -KILL {helper}')
             case Kind.SMBD_KILL:
                 nas.run(host, f"kill -KILL $(cat {_SMBD_PID_FILE})")
-            case Kind.DRAIN:
-                self._drain(fault)
+            case Kind.NFS_KILL:
+                nas.run(host, f"kill -KILL $(cat {GANESHA_PID_FILE})")
+            case (
+                Kind.DRAIN | Kind.STOP | Kind.DISABLE | Kind.BAN | Kind.IP_MOVE | Kind.EXPORT_ADD | Kind.APPLY
+            ):
+                self._administer(fault, *self._commands_of(fault, random))
             case Kind.ARBITER_POWER_LOSS | Kind.ARBITER_REBOOT:
                 self._hold(fault.duration_s, hardware.without_power(arbiter.HOST))
             case Kind.ARBITER_PAUSE:
@@ -115,23 +136,60 @@ class Injector:
                 with hardware.without_power(arbiter.HOST):
                     shutil.rmtree(nas.lab.path(arbiter.HOST, arbiter.STATE), ignore_errors=True)
 
-    def resume_drained_nodes(self) -> None:
-        """Try to end each drain. Like any administrator, the soak repeats this command until it succeeds."""
-        for host in sorted(self.drained):
-            done = self._nas.run(
-                host, "ctdbctl node resume --no-wait" if self._nas.is_ours else "ctdb continue"
-            )
+    def undo_commands(self) -> None:
+        """Try each of `to_undo`. Like any administrator, the soak repeats them until they succeed."""
+        for host, command in sorted(self.to_undo):
+            done = self._nas.run(host, command)
             if done is not None and done.returncode == 0:
-                self.drained.discard(host)
+                self.to_undo.discard((host, command))
 
-    def _drain(self, fault: Fault) -> None:
-        until_s = time.monotonic() + fault.duration_s
-        drain = f"ctdbctl node drain {fault.host[1:]} --yes --clients-limit 3"
-        self._nas.run(
-            fault.peer, drain if self._nas.is_ours else f"ctdb -n {fault.host[1:]} stop", _DRAIN_TIMEOUT_S
-        )
-        self._stopping.wait(until_s - time.monotonic())
-        self.drained.add(fault.host)
+    def _commands_of(self, fault: Fault, random: Random) -> tuple[str, str]:
+        """Return an administrator's command, and the one that undoes it on the fault's host."""
+        nas, pnn, seconds = self._nas, fault.host[1:], math.ceil(fault.duration_s)
+        own = nas.run(fault.host, "ip -brief address")
+        elsewhere = [each for each in nas.addresses if not own or f"{each}/" not in own.stdout]
+        address, path = random.choice(elsewhere or nas.addresses), f"/cluster/export-{fault.seed}"
+        if not nas.is_ours:
+            return {
+                Kind.DRAIN: (f"ctdb -n {pnn} stop", "ctdb continue"),
+                Kind.STOP: (f"ctdb -n {pnn} stop", "ctdb continue"),
+                Kind.DISABLE: (f"ctdb -n {pnn} disable", "ctdb enable"),
+                Kind.BAN: (f"ctdb -n {pnn} ban {seconds}", ""),
+                Kind.IP_MOVE: (f"ctdb moveip {address} {pnn}", "ctdb ipreallocate"),
+            }[fault.kind]
+        return {
+            Kind.DRAIN: (
+                f"ctdbctl node drain {pnn} --yes --clients-limit 3",
+                "ctdbctl node resume --no-wait",
+            ),
+            Kind.STOP: (f"ctdbctl node stop {pnn} --yes --no-wait", "ctdbctl node continue --no-wait"),
+            Kind.DISABLE: (f"ctdbctl node disable {pnn} --yes --no-wait", "ctdbctl node enable --no-wait"),
+            Kind.BAN: (f"ctdbctl node ban {pnn} --seconds {seconds} --yes --no-wait", ""),
+            Kind.IP_MOVE: (f"ctdbctl ip move {address} {pnn}", "ctdbctl ip distribute"),
+            Kind.EXPORT_ADD: (
+                f"ctdbctl export add {path} {CLIENT_NETWORK}",
+                f"ctdbctl export remove {path} --yes 2>&1 | grep 'no longer exported\\|find the export'",
+            ),
+            Kind.APPLY: (_APPLY, ""),
+        }[fault.kind]
+
+    def _administer(self, fault: Fault, command: str, undo: str) -> None:
+        """A cluster in trouble refuses many commands, so the administrator retries for a while."""
+        began_s = time.monotonic()
+        while True:
+            done = self._nas.run(fault.peer, command, _COMMAND_TIMEOUT_S)
+            has_succeeded = done is not None and done.returncode == 0
+            is_late = time.monotonic() + _COMMAND_RETRY_S > began_s + self._nas.spec.lost_s
+            if has_succeeded or is_late or self._stopping.wait(_COMMAND_RETRY_S):
+                break
+        self.commands.append(has_succeeded)
+        if has_succeeded:
+            self._stopping.wait(began_s + fault.duration_s - time.monotonic())
+        else:
+            reason = done.stderr.strip().rpartition("\n")[2] if done else "no answer"
+            self._log(f"    {fault.kind} has failed on {fault.peer}: {reason}")
+        if undo:  # A command that has failed may have done a part of its work.
+            self.to_undo.add((fault.host, undo))
 
     def _hold(self, duration_s: float, *faults: AbstractContextManager[None]) -> None:
         with ExitStack() as stack:

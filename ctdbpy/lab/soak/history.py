@@ -31,6 +31,15 @@ class Hold:
 
 
 @dataclass(frozen=True, slots=True)
+class LockLoss:
+    """An NFS client has lost a lock: a rival has got it (`is_stolen`), or a server has refused it."""
+
+    at_s: float
+    text: str
+    is_stolen: bool
+
+
+@dataclass(frozen=True, slots=True)
 class ReadBack:
     """The records or commits that were acknowledged before a read, and those that it has found at `place`."""
 
@@ -124,6 +133,7 @@ class History:
     progress: dict[str, list[float]] = field(default_factory=dict)
     errors: list[tuple[float, str, str]] = field(default_factory=list)
     holds: list[Hold] = field(default_factory=list)
+    lock_losses: list[LockLoss] = field(default_factory=list)
     read_backs: list[ReadBack] = field(default_factory=list)
     arp_rounds: list[ArpRound] = field(default_factory=list)
     verdicts: list[Verdict] = field(default_factory=list)

@@ -1,14 +1,11 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The cluster of a soak, with the settings of `ctdbctl cluster init`. Its nodes boot by themselves."""
+"""The cluster of a soak: the test bed, or one with Samba's ctdbd. Its nodes boot by themselves."""
 
 from __future__ import annotations
 
 import re
-import shlex
-import shutil
-import socket
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass
@@ -18,6 +15,7 @@ from typing import Final, TypeVar
 
 from ctdbpy.errors import LabError
 from ctdbpy.lab import clock, unit
+from ctdbpy.lab.bed import SERVICES, Bed, boot_script
 from ctdbpy.lab.lab import Lab
 from ctdbpy.lab.namespaces.state_dirs import BOOT_SCRIPT, DATABASE_DIR
 from ctdbpy.lab.services import DAEMON_OUTPUT, PASSWORD, RUN_DIRECTORIES, USER, Cluster, Samba
@@ -37,8 +35,6 @@ _SMB_OPTIONS: Final = {"posix locking": "no"}
 _POSIX_SECTION: Final = (
     f"[{POSIX_SHARE}]\n\tpath = /cluster/{SHARE}\n\tread only = no\n\tposix locking = yes\n"
 )
-#: systemd waits this long for a mount, and then starts the daemon without it.
-_MOUNT_TIMEOUT_S: Final = 90
 _COMMAND_TIMEOUT_S: Final = 30.0
 #: Sets the shell variable `pid` to the process id of the daemon.
 FIND_DAEMON: Final = f"pid=$(cat {' '.join(f'{each}/ctdbd.pid' for each in RUN_DIRECTORIES)} 2>/dev/null)"
@@ -60,7 +56,7 @@ class NasSpec:
     """`stack`: None for this machine's Samba and a shared directory.
 
     `lock`: the setting `cluster lock`, "none", or None for a file if the cluster cannot do without.
-    `tolerance_s`: None for the default of `PauseTolerance`.
+    `tolerance_s`: None for the default of `PauseTolerance`. `services`: ctdbd serves only SMB.
     """
 
     nodes: int
@@ -69,6 +65,15 @@ class NasSpec:
     fencing: bool = False
     lock: str | None = None
     tolerance_s: int | None = None
+    services: Collection[str] = SERVICES
+
+    def serves(self, service: str) -> bool:
+        return service == "smb" or (self.flavour == "ctdbpy" and service in self.services)
+
+    @property
+    def can_stall(self) -> bool:
+        """A shared directory can be paused only behind FUSE, from where NFS-Ganesha cannot export it."""
+        return self.stack is not None and (self.stack.fs != "shared" or not self.serves("nfs"))
 
     @property
     def lost_s(self) -> float:
@@ -81,21 +86,33 @@ class NasSpec:
 
 
 class Nas:
-    """The nodes, a host for SMB clients (c0), and one that watches the addresses (c1)."""
+    """The nodes, a host for clients (c0), and one that watches the addresses (c1)."""
 
     def __init__(self, spec: NasSpec, name: str | None, *, stays_up: bool) -> None:
         self.spec = spec
         self.is_ours = spec.flavour == "ctdbpy"
-        needs_lock = (spec.nodes == 2 and not (spec.stack and spec.stack.arbiter)) or not self.is_ours
-        lock = needs_lock if spec.lock is None else spec.lock != "none" and spec.lock
-        tunables = (
-            {"PauseTolerance": spec.tolerance_s} if self.is_ours and spec.tolerance_s is not None else {}
-        )
+        lock = spec.lock is None or (spec.lock != "none" and spec.lock)
         self.addresses = [f"10.78.0.{200 + number}" for number in range(spec.nodes)]
         self.user = USER
         self.storage: ClusterFileSystem | None = None
         self._stack: Stack | None = None
-        if spec.stack:
+        self.bed: Bed | None = None
+        if self.is_ours:
+            options = {"--lock": spec.lock, "--pause-tolerance": spec.tolerance_s}
+            self.bed = bed = Bed(
+                spec.stack or spec.nodes,
+                list(filter(spec.serves, SERVICES)),
+                name=name,
+                clients=2,
+                stays_up=stays_up,
+                share=POSIX_SHARE,
+                init_options=[f"{option}={value}" for option, value in options.items() if value is not None],
+                fencing=spec.fencing,
+                can_stall=spec.can_stall,
+                environ=clock.ENVIRON,
+            )
+            self.cluster, self.storage, self.user = bed.cluster, bed.storage, bed.user
+        elif spec.stack:
             self._stack = stack = Stack(
                 spec.stack,
                 spec.flavour,
@@ -103,12 +120,9 @@ class Nas:
                 clients=2,
                 stays_up=stays_up,
                 share=SHARE,
-                tunables=tunables,
                 fencing=spec.fencing,
-                storage_driver=self.is_ours,
                 smb_options=_SMB_OPTIONS,
                 cluster_lock=lock,
-                cluster_file=True,
                 environ=clock.ENVIRON,
             )
             self.cluster, self.storage, self.user = stack.cluster, stack.storage, stack.user
@@ -118,14 +132,10 @@ class Nas:
                 spec.flavour,
                 scripts=_SCRIPTS,
                 public_addresses=[f"{address}/24" for address in self.addresses],
-                tunables=tunables,
                 fencing=spec.fencing,
                 cluster_lock=lock,
-                cluster_file=True,
                 environ=clock.ENVIRON,
                 priority=True,
-                tolerates_pauses=True,
-                secure=self.is_ours,
             )
         self.cluster.is_supervised = True
         self.lab = self.cluster.lab
@@ -144,6 +154,19 @@ class Nas:
             self.lab.power_off(host)
             self.lab.limit_disk(host, DISK_MB)
             self.lab.power_on(host)
+        if self.bed:
+            self.bed.start()
+            # `share add` cannot switch POSIX locks off, so the other share is a copy that is made by hand.
+            settings = self.lab.shell("n0", f"net conf showshare {POSIX_SHARE}").partition("\n")[2]
+            section = f"[{SHARE}]\n{settings}\tposix locking = no\n"
+        else:
+            self._start_ctdbd()
+            section = _POSIX_SECTION
+        for host in self.hosts:
+            with self.lab.path(host, "/etc/samba/smb.conf").open("a", encoding="utf-8") as file:
+                file.write(section)
+
+    def _start_ctdbd(self) -> None:
         if self._stack:
             self._stack.start()
         else:
@@ -154,9 +177,9 @@ class Nas:
             self.cluster.wait_healthy()
             samba.add_user(USER, PASSWORD)
         for host in self.hosts:
-            with self.lab.path(host, "/etc/samba/smb.conf").open("a", encoding="ascii") as file:
-                file.write(_POSIX_SECTION)
-            self.lab.path(host, BOOT_SCRIPT).write_text(self._boot_script(host), encoding="utf-8")
+            self.lab.path(host, BOOT_SCRIPT).write_text(
+                boot_script(self.cluster, self.storage, host), "utf-8"
+            )
 
     def run(
         self, host: str, script: str, timeout_s: float = _COMMAND_TIMEOUT_S
@@ -178,11 +201,8 @@ class Nas:
 
     def ask_unit(self, host: str, request: str) -> None:
         """Send a request to the unit of a node's daemon, if that runs (`lab.unit`)."""
-        with (
-            socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK) as sender,
-            suppress(OSError),
-        ):
-            sender.sendto(request.encode(), str(self.lab.path(host, unit.NOTIFY_SOCKET)))
+        with suppress(OSError):
+            unit.send_request(self.lab.path(host, unit.NOTIFY_SOCKET), request)
 
     def measure(self, host: str) -> Size | None:
         """Return the present size of a node; None if its daemon does not run."""
@@ -195,7 +215,7 @@ class Nas:
     def crashes(self) -> Iterator[Crash]:
         """Yield the exits that nobody has asked for, and the tracebacks, since the last call."""
         for host in self.hosts:
-            for path in sorted(self.cluster.log(host).parent.iterdir()):
+            for path in sorted(filter(Path.is_file, self.cluster.log(host).parent.iterdir())):
                 text = self._read_new(path)
                 for at_s, kind, number in unit.read_events(text):
                     if kind == unit.ENDED:
@@ -216,21 +236,6 @@ class Nas:
         logs = [self.lab.path(host, "/var/log/ceph/ceph-mds.a.log") for host in self.lab.layout.servers]
         return sum(
             path.read_bytes().count(b"--- end dump of recent events") for path in logs if path.exists()
-        )
-
-    def save_logs(self, directory: Path) -> None:
-        """Copy /var/log of the nodes and servers."""
-        for host in (*self.hosts, *self.lab.layout.servers):
-            with suppress(shutil.Error):  # Sockets cannot be copied, and files come and go.
-                shutil.copytree(self.lab.path(host, "/var/log"), directory / host, dirs_exist_ok=True)
-
-    def _boot_script(self, host: str) -> str:
-        mount = shlex.join(["sh", "-ec", self.storage.boot_script(host)]) if self.storage else ":"
-        attempts = shlex.quote(f"until {mount}; do sleep 1; done")
-        return (
-            f"timeout --foreground {_MOUNT_TIMEOUT_S} sh -c {attempts}\n"
-            f"mkdir -p {' '.join(RUN_DIRECTORIES)}\n"
-            f"exec {shlex.join(self.cluster.service_command(host))} >>{DAEMON_OUTPUT} 2>&1\n"
         )
 
     def _unit_events(self, host: str) -> list[tuple[float, str, int]]:

@@ -31,8 +31,15 @@ class Kind(StrEnum):
     DAEMON_KILL = "daemon-kill"
     HELPER_KILL = "helper-kill"
     SMBD_KILL = "smbd-kill"
+    NFS_KILL = "nfs-kill"
     RESTART = "restart"
     DRAIN = "drain"
+    STOP = "stop"
+    DISABLE = "disable"
+    BAN = "ban"
+    IP_MOVE = "ip-move"
+    EXPORT_ADD = "export-add"
+    APPLY = "apply"
     ARBITER_POWER_LOSS = "arbiter-power-loss"
     ARBITER_REBOOT = "arbiter-reboot"
     ARBITER_PAUSE = "arbiter-pause"
@@ -41,6 +48,7 @@ class Kind(StrEnum):
 
 
 ARBITER_KINDS: Final = frozenset(each for each in Kind if each.startswith("arbiter"))
+NFS_KINDS: Final = frozenset((Kind.NFS_KILL, Kind.EXPORT_ADD, Kind.APPLY))
 
 _WEIGHTS: Final = dict.fromkeys(Kind, 2) | {
     Kind.POWER_LOSS: 4,
@@ -48,8 +56,12 @@ _WEIGHTS: Final = dict.fromkeys(Kind, 2) | {
     Kind.PAUSE: 5,
     Kind.SWITCH_OUTAGE: 3,
     Kind.ONE_WAY_CUT: 3,
+    Kind.NFS_KILL: 3,
+    Kind.IP_MOVE: 3,
     Kind.BLACKOUT: 0,
 }
+#: An administrator runs these on the fault's `peer`.
+COMMANDS: Final = (Kind.DRAIN, Kind.STOP, Kind.DISABLE, Kind.BAN, Kind.IP_MOVE, Kind.EXPORT_ADD, Kind.APPLY)
 #: A burst begins with one of these, for longer than the tolerance, so that the others can hit its recovery.
 _OPENERS: Final = (
     *(Kind.POWER_LOSS, Kind.QUICK_REBOOT, Kind.PAUSE, Kind.UNPLUGGED),
@@ -60,11 +72,13 @@ _HITS_ALL: Final = (
     Kind.BLACKOUT,
     Kind.SWITCH_OUTAGE,
     Kind.STORAGE_STALL,
+    Kind.EXPORT_ADD,
+    Kind.APPLY,
     *ARBITER_KINDS - {Kind.ARBITER_CUT},
 )
 _INSTANT: Final = (
     *(Kind.QUICK_REBOOT, Kind.DAEMON_KILL, Kind.HELPER_KILL, Kind.SMBD_KILL, Kind.RESTART),
-    *(Kind.ARBITER_REBOOT, Kind.ARBITER_EMPTY_DISK),
+    *(Kind.ARBITER_REBOOT, Kind.ARBITER_EMPTY_DISK, Kind.IP_MOVE, *NFS_KINDS),
 )
 #: Leaks show only in a daemon that lives long. So one daemon is spared for this many bursts. The last of them
 #: has a blackout, and then it is the next daemon's turn.

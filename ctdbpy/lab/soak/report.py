@@ -26,6 +26,8 @@ def results(soak: Soak) -> Iterator[tuple[str, str, bool | None]]:
     )
     yield "faults", f"{faults} in {len(bursts)} bursts and {minutes:.1f} minutes", None
     yield "recoveries", f"{len(history.recoveries_s)}; {at_recoveries} faults came as one began", None
+    if soak.commands:
+        yield "administrators' commands", f"{sum(soak.commands)} of {len(soak.commands)} succeeded", None
     if soak.fenced:
         yield "fenced nodes that the soak powered on", str(soak.fenced), None
     if times := [each.whole_s - each.healed_s for each in bursts if each.whole_s and each.healed_s]:
@@ -37,6 +39,18 @@ def results(soak: Soak) -> Iterator[tuple[str, str, bool | None]]:
     records, commits = sum(soak.workloads.records.values()), len(soak.workloads.commits)
     holds = sum(bool(each.written) for each in history.holds)
     yield "acknowledged", f"{records:,} records, {commits:,} commits, {holds:,} locks and opens", None
+    if nfs := soak.workloads.nfs:
+        appends = ", ".join(
+            f"{len(each):,} appends by NFSv{version}" for version, each in nfs.appends.items()
+        )
+        yield "acknowledged by NFS", f"{appends}, {nfs.reclaims:,} reclaims", None
+        yield (
+            "errors of NFS clients",
+            f"{len(nfs.errors)}, first: {nfs.errors[0]}" if nfs.errors else "none",
+            None,
+        )
+    if iscsi := soak.workloads.iscsi:
+        yield "acknowledged by iSCSI", f"{len(iscsi.progress):,} blocks", None
     if history.sizes:
         (host, started_s), count = Counter((each.host, each.started_s) for each in history.sizes).most_common(
             1
@@ -72,7 +86,7 @@ def diagnose(soak: Soak) -> str:
 def save(soak: Soak, directory: Path, texts: dict[str, str]) -> None:
     """Write the hosts' logs, the history, and these texts by file name."""
     directory.mkdir(parents=True, exist_ok=True)
-    soak.nas.save_logs(directory)
+    soak.nas.lab.save_logs(directory)
     history = {"monotonic_zero_s": time.time() - time.monotonic(), **dataclasses.asdict(soak.history)}
     for name, text in {**texts, "history.json": json.dumps(history, default=sorted)}.items():
         (directory / name).write_text(f"{text}\n", encoding="utf-8")

@@ -14,7 +14,7 @@ from typing import Final
 from ctdbpy.errors import LabError
 from ctdbpy.lab.soak.checkers import CHECKERS, Violation, longest_wait_s
 from ctdbpy.lab.soak.faults import Injector
-from ctdbpy.lab.soak.history import Burst, History, Level, ReadBack
+from ctdbpy.lab.soak.history import Burst, History, Level
 from ctdbpy.lab.soak.nas import Nas
 from ctdbpy.lab.soak.observers import Observers
 from ctdbpy.lab.soak.plan import Fault, Kind, plan_burst
@@ -68,9 +68,10 @@ class Soak:
         #: The first of the latest bursts that have all left a warning.
         self._warned_since: Burst | None = None
         self._failures: list[Exception] = []
-        self.workloads = Workloads(nas, self.history, self._stopping)
+        self.workloads = Workloads(nas, self.history, self._stopping, log)
         self._observers = Observers(nas, self.history, self._stopping, self.workloads.is_usable)
-        self._injector = Injector(nas, self._stopping)
+        self._injector = Injector(nas, self._stopping, log)
+        self.commands = self._injector.commands
 
     def run(self) -> None:
         """Run the campaign. Raises `LabError` if the lab fails, or the cluster does not begin to serve."""
@@ -85,6 +86,11 @@ class Soak:
                 self._run_bursts()
         finally:
             self._stopping.set()
+
+    def close(self) -> None:
+        """End the NFS clients. Until then the cluster has their locks, for a diagnosis."""
+        if self.workloads.nfs:
+            self.workloads.nfs.close()
 
     def _run_bursts(self) -> None:
         campaign, bursts = self._campaign, self.history.bursts
@@ -152,9 +158,9 @@ class Soak:
                     for host in self._injector.hardware.power_on_fenced_nodes():
                         self.fenced += 1
                         self._log(f"  the cluster has left {host} off; it gets its power back")
-                self._injector.resume_drained_nodes()
+                self._injector.undo_commands()
                 lacks = list(self._lacks_for_clients(since_s))
-                has_asked_nodes = not lacks or bool(self._injector.drained)
+                has_asked_nodes = not lacks or bool(self._injector.to_undo)
                 lacks = lacks or list(self._lacks_in_verdicts(worst)) or list(self._read_back())
                 if not lacks or time.monotonic() - since_s > self._campaign.patience_s:
                     return lacks
@@ -168,7 +174,7 @@ class Soak:
     def _lacks_for_clients(self, since_s: float) -> Iterator[str]:
         recent_s = max(since_s, time.monotonic() - _RECENT_S)
         answers = dict(self._observers.hosts)
-        yield from (f"the drain of {host} cannot be ended" for host in sorted(self._injector.drained))
+        yield from (f"{host} refuses: {command}" for host, command in sorted(self._injector.to_undo))
         for address, hosts in answers.items():
             if len(hosts) != 1:
                 yield f"{address} is on {' and '.join(hosts) or 'no host'}"
@@ -197,16 +203,7 @@ class Soak:
                 yield from (f"{host} says: {line}" for line in lines if not _EXPIRING.match(line))
 
     def _read_back(self) -> Iterator[str]:
-        """Read all records, each writer's at another address, and all commits on each node."""
-        addresses = self.nas.addresses
-        results: dict[str, ReadBack | None] = {
-            f"the records of {address}": self.workloads.read_records(address, addresses[index - 1])
-            for index, address in enumerate(addresses)
-        }
-        commits = self.nas.on_all_nodes(self.workloads.read_commits)
-        results |= {
-            f"the commits on {host}": each for host, each in zip(self.nas.hosts, commits, strict=True)
-        }
+        results = self.workloads.read_back()
         self.history.read_backs = [each for each in results.values() if each]
         yield from (f"{name} cannot be read" for name, each in results.items() if each is None)
 
@@ -218,9 +215,14 @@ class Soak:
             longest_wait_s(history.progress[each], burst.began_s, burst.whole_s)
             for each in history.writers.values()
         )
+        others = ""
+        for kind in ("NFSv4", "NFSv3", "iSCSI"):
+            if clients := [times for name, times in history.progress.items() if kind in name]:
+                wait_s = max(longest_wait_s(each, burst.began_s, burst.whole_s) for each in clients)
+                others += f", {kind} for {wait_s:.0f} s"
         self._log(
             f"  whole after {burst.whole_s - burst.healed_s:.0f} s; "
-            f"the writers have waited for {', '.join(f'{each:.0f}' for each in waits)} s"
+            f"the SMB writers have waited for {', '.join(f'{each:.0f}' for each in waits)} s{others}"
         )
         lines = history.verdicts[-1].text.splitlines()
         warnings = [
@@ -232,6 +234,8 @@ class Soak:
 
     def _check(self, burst: Burst, lacks: list[str]) -> None:
         self.history.crashes += self.nas.crashes()
+        if self.workloads.nfs:
+            self.workloads.nfs.record_losses()
         found = [(name, each) for name, checker in CHECKERS.items() for each in checker(self.history)]
         if lacks:
             text = f"not whole after {self._campaign.patience_s:g} s: {'; '.join(lacks)}"

@@ -2,7 +2,8 @@
 """The clients of a soak. They work all the time, reconnect after any error, and record what they are told.
 
 Each address has a writer, and a contender for each of `CONTESTED`. Each node commits to a persistent database
-with Samba's dbwrap_tool. No client caches anything, so each answer is the server's.
+with Samba's dbwrap_tool. No client caches anything, so each answer is the server's. An iSCSI initiator
+writes to the LUN, and `nfs_workloads` has the NFS clients.
 """
 
 from __future__ import annotations
@@ -18,9 +19,11 @@ from random import Random
 from typing import Final
 
 from ctdbpy.lab.clients import smb
+from ctdbpy.lab.clients.iscsi import IscsiWriter
 from ctdbpy.lab.services import PASSWORD
 from ctdbpy.lab.soak.history import History, Hold, ReadBack
 from ctdbpy.lab.soak.nas import POSIX_SHARE, SHARE, Nas
+from ctdbpy.lab.soak.nfs_workloads import NfsWorkloads
 
 #: The files for which clients compete, with their shares. "open" is opened exclusively, others are locked.
 CONTESTED: Final = {"open": SHARE, "lock": SHARE, "posix-lock": POSIX_SHARE}
@@ -34,13 +37,16 @@ _PROBE_TIMEOUT_S: Final = 10.0
 _RECORD_BYTES: Final = 16
 _READ_BYTES: Final = 1 << 16
 _DBWRAP_TOOL: Final = "dbwrap_tool --persistent soak.tdb"
+_ISCSI_WRITER: Final = "the iSCSI writer"
 _BUSY: Final = (smb.SHARING_VIOLATION, smb.LOCK_NOT_GRANTED, smb.LOCK_CONFLICT)
 
 
 class Workloads:
     """The clients. While `hurry` is set, holders let go at once, so that each contender gets its turn."""
 
-    def __init__(self, nas: Nas, history: History, stopping: threading.Event) -> None:
+    def __init__(
+        self, nas: Nas, history: History, stopping: threading.Event, log: Callable[[str], None]
+    ) -> None:
         self._nas = nas
         self._history = history
         self._stopping = stopping
@@ -49,6 +55,16 @@ class Workloads:
         #: By address: how many records its writer has had acknowledged.
         self.records = dict.fromkeys(nas.addresses, 0)
         self.commits: list[str] = []
+        self.nfs = (
+            NfsWorkloads(nas.bed, history, stopping, log) if nas.bed and nas.spec.serves("nfs") else None
+        )
+        self.iscsi: IscsiWriter | None = None
+        if nas.bed and nas.spec.serves("iscsi"):
+            self.iscsi = IscsiWriter(
+                nas.bed,
+                _INTERVAL_S,
+                lambda text: history.errors.append((time.monotonic(), _ISCSI_WRITER, text)),
+            )
 
     def loops(self) -> Iterator[Callable[[], None]]:
         """Yield one function for each client. They run until the soak stops, in the clients' network."""
@@ -62,6 +78,28 @@ class Workloads:
             yield partial(
                 self._commit, host, self._history.progress.setdefault(f"the committer on {host}", [])
             )
+        if self.nfs:
+            yield from self.nfs.loops()
+        if self.iscsi:
+            self._history.progress[_ISCSI_WRITER] = self.iscsi.progress
+            yield partial(self.iscsi.run, self._stopping)
+
+    def read_back(self) -> dict[str, ReadBack | None]:
+        """Read all that was acknowledged: each writer's records at another address, commits on each node."""
+        nas = self._nas
+        results = {
+            f"the records of {address}": self.read_records(address, nas.addresses[index - 1])
+            for index, address in enumerate(nas.addresses)
+        }
+        for host, commits in zip(nas.hosts, nas.on_all_nodes(self.read_commits), strict=True):
+            results[f"the commits on {host}"] = commits
+        if self.nfs:
+            results |= {
+                f"the appends by NFSv{each}": self.nfs.read_appends(each) for each in self.nfs.appends
+            }
+        if self.iscsi:
+            results["the iSCSI disk"] = _read_blocks(self.iscsi)
+        return results
 
     def is_usable(self, address: str) -> bool:
         """Return whether a new client can log in at an address, and write a new file."""
@@ -193,6 +231,14 @@ class Workloads:
                 progress.append(time.monotonic())
             if self._stopping.wait(_COMMIT_INTERVAL_S):
                 return
+
+
+def _read_blocks(writer: IscsiWriter) -> ReadBack | None:
+    try:
+        acknowledged, found = (frozenset(map(str, each)) for each in writer.read_back())
+    except OSError:
+        return None
+    return ReadBack(time.monotonic(), "iSCSI blocks", writer.address, acknowledged, found)
 
 
 def _open(connection: smb.SmbConnection, name: str, sharing: int = smb.SHARE_ALL) -> bytes:

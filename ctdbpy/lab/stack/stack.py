@@ -39,6 +39,13 @@ def check_size(spec: StackSpec) -> None:
         raise LabError(f"cannot give {spec.nodes} nodes an arbiter: it is for two")
 
 
+def copy_out(lab: Lab, host: str, directory: str) -> Path:
+    """Return a copy of a directory, as a node reads it."""
+    copy = lab.shell(host, "mktemp -d").strip()
+    lab.shell(host, f"cp -R {directory}/. {copy}", timeout_s=_COPY_TIMEOUT_S)
+    return lab.path(host, copy)
+
+
 class Stack:
     """Nodes with a public address each, which serve one share to one user.
 
@@ -174,9 +181,7 @@ class Stack:
 
     def copy_out(self, host: str) -> Path:
         """Return a directory with a copy of the share, as a node reads it."""
-        copy = self.lab.shell(host, "mktemp -d").strip()
-        self.lab.shell(host, f"cp -R /cluster/{self.share}/. {copy}", timeout_s=_COPY_TIMEOUT_S)
-        return self.lab.path(host, copy)
+        return copy_out(self.lab, host, f"/cluster/{self.share}")
 
     def holders(self) -> dict[str, list[str]]:
         """Return the public addresses that the kernel of each node has. All nodes have to be running."""

@@ -57,6 +57,11 @@ class ClusterFileSystem(ABC):
     def __init__(self, lab: Lab) -> None:
         self._lab = lab
 
+    @property
+    def failover_nfs_versions(self) -> Sequence[int]:
+        """The versions of NFS whose locks hold against a rival while their server dies."""
+        return self.nfs_versions
+
     @abstractmethod
     def create(self) -> None:
         """Create the file system, and start its servers."""
@@ -92,6 +97,11 @@ class SharedDirectory(ClusterFileSystem):
 
     title = "shared directory"
     cluster = "fuse"
+
+    @property
+    def failover_nfs_versions(self) -> Sequence[int]:
+        """An NFSv4 rival gets a dead server's lock before any node can begin a grace period."""
+        return (3,)
 
     def create(self) -> None:
         """Nothing to do: the lab has created the directory."""

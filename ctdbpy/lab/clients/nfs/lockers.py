@@ -84,6 +84,7 @@ class Lockers:
     - is_idle: holders do not write. They only renew their leases, until `report` has them write once.
     - locks: how many each holder has. Its rival asks for the one that is reclaimed last.
     - name, reclaim_pause_s: as for `NfsMount`. log: gets each problem when it happens.
+    - interval_s: each client's pause between two requests.
     """
 
     def __init__(
@@ -97,6 +98,7 @@ class Lockers:
         locks: int = 1,
         name: str = "",
         reclaim_pause_s: float = 0.0,
+        interval_s: float = _INTERVAL_S,
         log: Callable[[str], None] = lambda _text: None,
     ) -> None:
         following = dict(itertools.pairwise(bed.addresses))
@@ -109,6 +111,9 @@ class Lockers:
             for each in addresses or bed.addresses
         ]
         self.mounts: dict[Locker, NfsMount] = {}
+        #: By client: when its requests have succeeded.
+        self.progress: dict[Locker, list[float]] = {}
+        self._interval_s = interval_s
         self._lab = bed.lab
         self._path = path
         self._is_idle = is_idle
@@ -143,7 +148,7 @@ class Lockers:
         for pair in self._pairs:
             for locker, step in ((pair.holder, self._hold), (pair.rival, self._contend)):
                 host = self._hosts.enter_context(NfsHost(self._lab, patience_s=math.inf))
-                self._served_s[locker] = 0.0
+                self._served_s[locker], self.progress[locker] = 0.0, []
                 thread = threading.Thread(target=self._run, args=(locker, host, pair, step), daemon=True)
                 self._threads.append(thread)
                 thread.start()
@@ -153,12 +158,17 @@ class Lockers:
         deadline_s = time.monotonic() + timeout_s
         late = self._wait_served([pair.rival for pair in self._pairs], time.monotonic(), deadline_s)
         self._probed_s = time.monotonic()
-        deadline_s = max(deadline_s, self._probed_s + 10 * _INTERVAL_S)
+        deadline_s = max(deadline_s, self._probed_s + 10 * self._interval_s)
         late += self._wait_served([pair.holder for pair in self._pairs], self._probed_s, deadline_s)
         # A rival may have got its answer before the cluster has missed the holder's node.
         late += self._wait_served([pair.rival for pair in self._pairs], time.monotonic(), deadline_s + 1)
-        report, self._report = self._report, LockReport()
+        report = self.take_report()
         report.stuck = [f"{each} still waits after {timeout_s:g} s" for each in dict.fromkeys(late)]
+        return report
+
+    def take_report(self) -> LockReport:
+        """Return the report so far without waiting, and begin a new one."""
+        report, self._report = self._report, LockReport()
         return report
 
     def close(self) -> None:
@@ -180,7 +190,7 @@ class Lockers:
         self, locker: Locker, host: NfsHost, pair: _Pair, step: Callable[[NfsMount, _Pair], bool]
     ) -> None:
         with suppress(UnmountedError):
-            while not self._stopping.wait(_INTERVAL_S):
+            while not self._stopping.wait(self._interval_s):
                 began_s = time.monotonic()
                 try:
                     if locker not in self.mounts:
@@ -199,6 +209,7 @@ class Lockers:
                 waits_s[locker] = max(waits_s.get(locker, 0.0), time.monotonic() - began_s)
                 if is_served:
                     self._served_s[locker] = began_s
+                    self.progress[locker].append(time.monotonic())
             if locker in self.mounts:
                 with suppress(NfsError):
                     self.mounts[locker].unmount()
@@ -241,5 +252,5 @@ class Lockers:
 
     def _note(self, problems: list[str], text: str) -> None:
         if text not in problems:
-            problems.append(text)
             self._log(text)
+            problems.append(text)

@@ -8,7 +8,18 @@ from dataclasses import replace
 import pytest
 
 from ctdbpy.lab.soak import checkers
-from ctdbpy.lab.soak.history import ArpRound, Burst, Crash, History, Hold, Level, ReadBack, Size, Verdict
+from ctdbpy.lab.soak.history import (
+    ArpRound,
+    Burst,
+    Crash,
+    History,
+    Hold,
+    Level,
+    LockLoss,
+    ReadBack,
+    Size,
+    Verdict,
+)
 
 A, B = "10.78.0.200", "10.78.0.201"
 SIZE = Size(0, "n0", 0, memory_kb=50_000, descriptors=40, processes=20, databases=20, databases_kb=9000)
@@ -56,6 +67,8 @@ WRONG = {
         held(replace(FIRST, confirmed_s=20), Hold("lock", B, 2), SECOND),
     ),
     "a lock that is gone": ("two holders", held(replace(FIRST, is_taken=True))),
+    "a rival with an NFS lock": ("two holders", History(lock_losses=[LockLoss(1, "granted", True)])),
+    "a refused reclaim": ("lost NFS locks", History(lock_losses=[LockLoss(1, "NO_GRACE", False)])),
     "an old number": ("lost updates", held(FIRST, replace(SECOND, found=1))),
     "an empty file": ("lost updates", held(FIRST, replace(SECOND, found=0))),
     "a late write despite fencing": ("lost updates", held(*LATE_WRITE)),

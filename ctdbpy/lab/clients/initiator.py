@@ -1,13 +1,14 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """An iSCSI initiator for lab hosts: Debian's libiscsi, which needs no kernel.
 
-`python -m tests.cluster.initiator ADDRESS TARGET NAME` takes commands on standard input, one a line. `login`
-has to be the first.
+`python -m ctdbpy.lab.clients.initiator ADDRESS TARGET NAME` takes commands on standard input, one a line.
+`login` has to be the first.
 
 login [USER PASSWORD]   `in PORT`: its own port
 lun NUMBER              uses this LUN from now on, instead of LUN 1: `done` if it is ready
 write LBA COUNT WORD    writes WORD to COUNT blocks from LBA on: `done`
 read LBA COUNT WORD     `done` if these blocks hold WORD, else `differs LBA`
+checksums COUNT         `checksums N …`: the CRC-32 of each of the first COUNT blocks
 fill COUNT              writes COUNT blocks again and again: `wrote N` for each tenth that was acknowledged,
                         `again REASON` and `back SECONDS` if it has to log in again; ended by a line: `done`
 verify                  reads each block that was acknowledged last: `done`, or `differs LBA`;
@@ -27,6 +28,7 @@ import select
 import socket
 import sys
 import time
+import zlib
 from typing import Any, Final
 
 BLOCK: Final = 512
@@ -35,6 +37,7 @@ COMMAND_LIMIT_S: Final = 0
 LOGIN_LIMIT_S: Final = 30.0
 LOGIN_PAUSE_S: Final = 0.05
 
+_BLOCKS_PER_READ: Final = 256
 _NORMAL: Final = 2
 _CHECK_CONDITION: Final = 2
 _UNIT_ATTENTION: Final = 6
@@ -275,6 +278,11 @@ def obey(session: Session, filling: Filling, words: list[str]) -> None:
         case ["read", lba, count, word]:
             is_same = session.read(int(lba), int(count)) == pattern(word, int(count))
             say("done" if is_same else f"differs {lba}")
+        case ["checksums", count]:
+            starts = range(0, int(count), _BLOCKS_PER_READ)
+            data = b"".join(session.read(lba, min(_BLOCKS_PER_READ, int(count) - lba)) for lba in starts)
+            checksums = (zlib.crc32(data[at : at + BLOCK]) for at in range(0, len(data), BLOCK))
+            say(f"checksums {' '.join(map(str, checksums))}")
         case ["fill", count]:
             filling.fill(int(count))
         case ["verify"]:

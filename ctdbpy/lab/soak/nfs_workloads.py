@@ -1,0 +1,136 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The NFS clients of a soak.
+
+For each version and address there are a lock holder and its rival (`Lockers`), and an appender. The appenders
+of one version share a file: each locks it, asks for its size, and writes a record there.
+"""
+
+from __future__ import annotations
+
+import itertools
+import math
+import threading
+import time
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, suppress
+from functools import partial
+from random import Random
+from typing import Final
+
+from ctdbpy.errors import LabError
+from ctdbpy.lab.bed import EXPORT, Bed
+from ctdbpy.lab.clients.nfs import MOUNTS, Nfs3Mount, NfsError, NfsHost, NfsMount, UnmountedError
+from ctdbpy.lab.clients.nfs.lockers import Lockers
+from ctdbpy.lab.soak.history import History, LockLoss, ReadBack
+
+_LOCKERS_INTERVAL_S: Final = 0.5
+_APPEND_INTERVAL_S: Final = 1.0
+_READ_TIMEOUT_S: Final = 10.0
+_READ_BYTES: Final = 1 << 16
+_RECORD_BYTES: Final = 16
+
+
+class NfsWorkloads:
+    """`appends`: by version, each acknowledged record and its offset. `errors`: what clients have got."""
+
+    def __init__(
+        self, bed: Bed, history: History, stopping: threading.Event, log: Callable[[str], None]
+    ) -> None:
+        self._bed = bed
+        self._history = history
+        self._stopping = stopping
+        self._log = log
+        self._numbers = itertools.count(1)
+        self._hosts = ExitStack()
+        self._read_addresses = itertools.cycle(bed.addresses)
+        versions = bed.storage.failover_nfs_versions
+        self._lockers = Lockers(bed, versions, interval_s=_LOCKERS_INTERVAL_S, log=self._on_problem)
+        self._problems_s: dict[str, float] = {}
+        self.appends: dict[int, list[tuple[str, int]]] = {version: [] for version in versions}
+        self.errors: list[str] = []
+
+    @property
+    def reclaims(self) -> int:
+        """How often the holders have reclaimed their locks."""
+        return sum(len(each.reclaims_s) for each in self._lockers.mounts.values())
+
+    def loops(self) -> Iterator[Callable[[], None]]:
+        """Start the holders and rivals, and yield one function for each appender."""
+        self._hosts.callback(self._lockers.close)
+        self._lockers.start()
+        self._history.progress |= {str(each): times for each, times in self._lockers.progress.items()}
+        self._reader = self._hosts.enter_context(NfsHost(self._bed.lab, patience_s=_READ_TIMEOUT_S))
+        for version, address in itertools.product(self.appends, self._bed.addresses):
+            name = f"the NFSv{version} appender at {address}"
+            self._history.progress[name] = []
+            host = self._hosts.enter_context(NfsHost(self._bed.lab, patience_s=math.inf))
+            yield partial(self._run_appender, name, host, version, address)
+
+    def close(self) -> None:
+        self._hosts.close()
+
+    def record_losses(self) -> None:
+        """Add to the history what the holders and rivals have found since the last call."""
+        report = self._lockers.take_report()
+        self.errors += report.errors
+        for text in (*report.lost, *report.stolen):
+            self._history.lock_losses.append(LockLoss(self._problems_s[text], text, text in report.stolen))
+
+    def read_appends(self, version: int) -> ReadBack | None:
+        """Read a file by NFSv3, each time at the next address. Returns None if that fails."""
+        acknowledged, place, data = dict(self.appends[version]), next(self._read_addresses), b""
+        size = max(acknowledged.values(), default=0) + _RECORD_BYTES
+        try:
+            mount = Nfs3Mount(self._reader, place, EXPORT)
+            try:
+                file = mount.open(_file_name(version), create=False)
+                while (rest := size - len(data)) and (
+                    part := mount.read(file, len(data), min(rest, _READ_BYTES))
+                ):
+                    data += part
+            finally:
+                mount.unmount()
+        except LabError:
+            return None
+        found = frozenset(
+            each for each, offset in acknowledged.items() if data.startswith(_record(each), offset)
+        )
+        return ReadBack(time.monotonic(), f"appends by NFSv{version}", place, frozenset(acknowledged), found)
+
+    def _on_problem(self, text: str) -> None:
+        self._problems_s[text] = time.monotonic()
+        self._log(f"    {text}")
+
+    def _run_appender(self, name: str, host: NfsHost, version: int, address: str) -> None:
+        mount = None
+        with suppress(UnmountedError):
+            while not self._stopping.wait(_APPEND_INTERVAL_S):
+                try:
+                    mount = mount or MOUNTS[version](host, address, EXPORT)
+                    for file in list(mount.files):
+                        mount.close(file)
+                    self._append(mount, version, self._history.progress[name])
+                except NfsError as error:
+                    self._history.errors.append((time.monotonic(), name, str(error)))
+                    if (text := f"{name} got {error}") not in self.errors:
+                        self._log(f"    {text}")
+                    self.errors.append(text)
+
+    def _append(self, mount: NfsMount, version: int, progress: list[float]) -> None:
+        """The file stays open, since an open would make the server drop what it has cached."""
+        file, random = mount.open(_file_name(version)), Random(next(self._numbers))
+        while not self._stopping.wait(_APPEND_INTERVAL_S * random.uniform(0.5, 1.5)):
+            if mount.lock(file):
+                record, offset = str(next(self._numbers)), mount.size(file)
+                mount.write(file, offset, _record(record))
+                self.appends[version].append((record, offset))
+                mount.unlock(file)
+                progress.append(time.monotonic())
+
+
+def _file_name(version: int) -> str:
+    return f"appends-{version}"
+
+
+def _record(number: str) -> bytes:
+    return f"{number}\n".zfill(_RECORD_BYTES).encode()
