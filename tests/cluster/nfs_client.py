@@ -27,12 +27,11 @@ import os
 import queue
 import socket
 import sys
-import threading
 import time
-from contextlib import suppress
 from typing import Any, Final
 
 from ctdbpy.errors import ServiceError
+from ctdbpy.lab.clients.nfs.callbacks import CallbackServer
 from ctdbpy.net.rpc import oncrpc
 from ctdbpy.net.rpc.oncrpc import RpcService
 from ctdbpy.wire.xdr import XdrReader, opaque, uint
@@ -54,10 +53,7 @@ _STATES: Final = (
     "failed",
 )
 _LIMIT_S: Final = 10.0
-_OWN_PORT: Final = 4045
 _STATE: Final = 1
-#: The two forms of NLM procedures: a call, and a message that is not answered.
-_GRANTED: Final = (5, 10)
 
 
 class Client:
@@ -245,51 +241,9 @@ class Client:
 
     # -- the other services of a client's host ------------------------------------------------------
 
-    def serve(self, port: int) -> None:
-        """Answer calls of the port mapper, the status monitor and the lock manager at a port."""
-        datagrams = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
-        datagrams.bind(("0.0.0.0", port))
-        listener = socket.create_server(("0.0.0.0", port))
-
-        def answer() -> None:
-            while True:
-                data, sender = datagrams.recvfrom(1 << 16)
-                datagrams.sendto(self._answer(data, sender[0]), sender)
-
-        def accept() -> None:
-            while True:
-                connection, sender = listener.accept()
-                threading.Thread(target=talk, args=(connection, sender[0]), daemon=True).start()
-
-        def talk(connection: socket.socket, sender: str) -> None:
-            with connection, suppress(OSError, ServiceError):
-                while True:
-                    data = oncrpc.read_record(connection, time.monotonic() + 60)
-                    connection.sendall(oncrpc.record(self._answer(data, sender)))
-
-        threading.Thread(target=answer, daemon=True).start()
-        threading.Thread(target=accept, daemon=True).start()
-
-    def _answer(self, data: bytes, sender: str) -> bytes:
-        call = XdrReader(data)
-        xid, _call, _rpc, program, version, procedure = (call.uint() for _ in range(6))
-        for _ in ("credential", "verifier"):
-            call.uint()
-            call.opaque()
-        result = b""
-        if program == oncrpc.PORTMAPPER and procedure == 3:
-            port = _OWN_PORT if call.uint() in (oncrpc.STATUS, oncrpc.LOCK_MANAGER) else 0
-            if version == 2:
-                result = uint(port)
-            else:
-                result = opaque(f"0.0.0.0.{port >> 8}.{port & 255}".encode() if port else b"")
-        elif program == oncrpc.LOCK_MANAGER and procedure in _GRANTED:
-            if procedure == _GRANTED[0]:
-                result = opaque(call.opaque()) + uint(0)
-            self._granted.put(sender)
-        elif program == oncrpc.STATUS and procedure == 6:
-            self._notices.put((call.opaque().decode(), call.uint(), sender))
-        return uint(xid) + uint(1) + uint(0) * 4 + result
+    def serve(self) -> None:
+        """Answer calls of the port mapper, the status monitor and the lock manager."""
+        CallbackServer("0.0.0.0", self._notices.put, self._granted.put)
 
 
 def _expect(reply: XdrReader) -> None:
@@ -309,8 +263,7 @@ def _skip_change(reply: XdrReader) -> None:
 def main() -> None:
     """Take commands until standard input ends."""
     client = Client(sys.argv[1])
-    client.serve(oncrpc.PORTMAPPER_PORT)
-    client.serve(_OWN_PORT)
+    client.serve()
     print(json.dumps("ready"), flush=True)
     for line in sys.stdin:
         verb, *arguments = json.loads(line)
