@@ -37,6 +37,8 @@ def test_the_demo_runs_to_its_end() -> None:
     told = _demo("--mailboxes", "15", limit_s=280)
     assert "refused, then granted" in told
     assert "0 of 135" in told
+    assert "ok  an NFSv3 lock" in told
+    assert "ok  blocks of the iSCSI initiator" in told
 
 
 @pytest.mark.long
@@ -53,5 +55,6 @@ def test_the_demo_with_minutes_is_a_soak() -> None:
 def test_the_demo_loses_nothing_on_the_newest_samba_with_cephfs_and_a_domain() -> None:
     told = _demo("--samba", "4.25", "--fs", "cephfs", "--domain", "--mailboxes", "15", limit_s=2380)
     assert "log in as LAB\\clara" in told
+    assert "ok  an NFSv4 lock" in told
     assert "0 lost or wrong" in told
     assert "0 of 135" in told

@@ -15,6 +15,7 @@ from ctdbpy.lab.clients.handles import HandleClient
 from ctdbpy.lab.demo import voicemail
 from ctdbpy.lab.demo.client import SHARE
 from ctdbpy.lab.demo.cluster import ADDRESSES, DemoCluster
+from ctdbpy.lab.demo.nfs_and_iscsi import NfsAndIscsiClients
 from ctdbpy.lab.demo.programs import ClientProcess, acknowledged_messages
 from ctdbpy.lab.screen import Screen
 from ctdbpy.lab.waiting import wait_until
@@ -52,13 +53,19 @@ def run(demo: DemoCluster, screen: Screen, mailboxes: int) -> DemoResult:
     screen.step("The same file from two nodes: one client has it, the other is refused until it lets go")
     _show_locking(demo, screen, result)
 
-    screen.step(
-        f"A client copies a voicemail store ({mailboxes} mailboxes, {files:,} files); two leave messages"
-    )
-    victim, successor = _copy_through_a_power_cut(demo, screen, result, mailboxes, files)
+    with closing(NfsAndIscsiClients(demo.bed, screen)) as others:
+        screen.step("An NFS client locks a file and writes to it; an iSCSI initiator writes to a disk")
+        others.start()
 
-    screen.step("Every checksum, through another node and on the cluster file system")
-    _verify(demo, screen, result, mailboxes, files, successor)
+        store = f"a voicemail store ({mailboxes} mailboxes, {files:,} files)"
+        screen.step(f"An SMB client copies {store}; two leave messages")
+        victim, successor = _copy_through_a_power_cut(demo, screen, result, mailboxes, files)
+
+        screen.step("Every checksum, through another node and on the cluster file system")
+        _verify(demo, screen, result, mailboxes, files, successor)
+
+        screen.step("The NFS lock and the iSCSI disk, which were on that node, too")
+        result.rows += others.results()
 
     screen.step(f"The power of {victim} comes back")
     began_s = time.monotonic()

@@ -1,0 +1,74 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The demo's NFS clients and its iSCSI initiator. They use the address whose node loses its power."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Iterator
+from itertools import pairwise
+from typing import Final
+
+from ctdbpy.errors import LabError
+from ctdbpy.lab.bed import Bed
+from ctdbpy.lab.clients.iscsi import IscsiWriter
+from ctdbpy.lab.clients.nfs.lockers import Locker, Lockers
+from ctdbpy.lab.screen import Screen
+from ctdbpy.lab.waiting import wait_until
+
+_WRITE_INTERVAL_S: Final = 0.1
+_TIMEOUT_S: Final = 400.0
+
+
+class NfsAndIscsiClients:
+    """They work from `start` to `close`. Methods raise `LabError`."""
+
+    def __init__(self, bed: Bed, screen: Screen) -> None:
+        self._screen = screen
+        self._address, self._rival_address = bed.addresses[:2]
+        self._versions = bed.storage.failover_nfs_versions
+        self._lockers = Lockers(bed, self._versions, [self._address], log=screen.log)
+        self._writer = IscsiWriter(bed, _WRITE_INTERVAL_S)
+        self._stopping = threading.Event()
+
+    def start(self) -> None:
+        """Return when all of them work."""
+        threading.Thread(target=self._writer.run, args=(self._stopping,), daemon=True).start()
+        self._lockers.start()
+        if problems := self._lockers.report(_TIMEOUT_S).problems:
+            raise LabError(f"cannot hold an NFS lock: {'; '.join(problems)}")
+        for version in self._versions:
+            refusal = f"a rival at {self._rival_address} keeps asking, and is refused"
+            self._screen.log(f"through {self._address}: locked by NFSv{version}; {refusal}")
+        self._wait_for_a_write()
+        self._screen.log(f"through {self._address}: the initiator writes one block after the other")
+
+    def results(self) -> Iterator[tuple[str, str, bool | None]]:
+        """Wait until all of them work again, and yield the rows for the table."""
+        report = self._lockers.report(_TIMEOUT_S)
+        for version in self._versions:
+            holder = Locker("holder", version, self._address)
+            problems = [each for each in report.problems if f"NFSv{version}" in each]
+            kept = f"kept; its writes waited {report.waits_s.get(holder, 0):.2f} s"
+            self._screen.log(f"NFSv{version}: {'; '.join(problems) or 'the rival has never got the lock'}")
+            yield (
+                f"an NFSv{version} lock, with a rival at another node",
+                "; ".join(problems) or kept,
+                not problems,
+            )
+        self._wait_for_a_write()
+        try:
+            expected, found = self._writer.read_back()
+        except OSError as error:
+            raise LabError(f"cannot read the iSCSI disk: {error}") from None
+        wait_s = max(later - earlier for earlier, later in pairwise(self._writer.progress))
+        self._screen.log(f"iSCSI: the initiator has logged in again; {len(expected):,} blocks compared")
+        text = f"{len(expected):,}, {len(expected - found)} lost; it waited {wait_s:.2f} s"
+        yield "blocks of the iSCSI initiator", text, expected == found
+
+    def close(self) -> None:
+        self._stopping.set()
+        self._lockers.close()
+
+    def _wait_for_a_write(self) -> None:
+        count = len(self._writer.progress)
+        wait_until("the initiator writes", lambda: len(self._writer.progress) > count, timeout_s=_TIMEOUT_S)
