@@ -282,6 +282,7 @@ class Agent:
             problems = [self._read_error, errors.get("database"), errors.get("clients"), local.problem]
             problems += [local.clients.problem, self._sentinels.problem, self._shared_client()]
             return {"problems": list(filter(None, problems))}
+        self._link.poll()  # The event may be about a node that was lost a moment ago.
         request = inputs.Requested(next(self._request_ids), action, address)
         self._answers[request.request_id] = answered = threading.Event()
         self._post(request)

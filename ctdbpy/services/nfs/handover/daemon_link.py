@@ -7,16 +7,16 @@ docs/internals/protocol.md lists the messages.
 from __future__ import annotations
 
 import json
+import threading
 import time
 from collections.abc import Callable, Collection
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Any, Final
 
-from ctdbpy.client.connection import Connection, NoDaemon
-from ctdbpy.errors import ClientError
+from ctdbpy.client.connection import Connection, NoDaemon, TimeUp
 from ctdbpy.services.nfs.handover import database
 from ctdbpy.services.nfs.handover.core import inputs
 from ctdbpy.services.nfs.handover.core.model import Health, Report
@@ -53,6 +53,7 @@ class DaemonLink:
         self._post = post
         self._on_change = on_change
         self._receiver = Connection(socket, timeout_s=_TIMEOUT_S)
+        self._asker, self._asker_lock = Connection(socket, timeout_s=_TIMEOUT_S), threading.Lock()
         self._sender = Connection(socket, timeout_s=_SEND_TIMEOUT_S)
         self._outbox = ThreadPoolExecutor(1)
         self._cluster: inputs.ClusterChanged | None = None
@@ -64,7 +65,7 @@ class DaemonLink:
         self.lock_connections: list[tuple[str, int]] = []
         for srvid in _SRVIDS:
             self._receiver.listen(srvid)
-        self._poll()
+        self._publish(self._ask_cluster())
 
     def receive(self) -> None:
         """Post inputs until the daemon has ended."""
@@ -73,7 +74,7 @@ class DaemonLink:
             try:
                 if time.monotonic() >= due_s:
                     due_s = time.monotonic() + _POLL_S
-                    self._poll()
+                    self.poll()
                 message = self._receiver.message_to(*_SRVIDS, timeout_s=max(due_s - time.monotonic(), 0.01))
                 if message and message.srvid in _CLUSTER_SRVIDS:
                     due_s = 0.0
@@ -82,9 +83,15 @@ class DaemonLink:
                         self._on_message(message)
             except NoDaemon:
                 return
-            except ClientError:  # It hangs.
-                if self._cluster:
-                    self._publish(inputs.ClusterChanged(self._cluster.nodes, self._cluster.addresses, True))
+
+    def poll(self) -> None:
+        """Post the cluster's state if it has changed. Raises NoDaemon."""
+        with self._asker_lock:
+            try:
+                self._publish(self._ask_cluster())
+            except TimeUp:
+                if self._cluster:  # A node whose daemon hangs is out of service.
+                    self._publish(replace(self._cluster, is_recovering=True))
 
     def send_report(self, report: Report) -> None:
         self._broadcast(_SRVID_REPORT, [self.pnn, asdict(report)])
@@ -106,7 +113,7 @@ class DaemonLink:
         if message.srvid == _SRVID_REPORT:
             pnn, fields = json.loads(message.data)
             if self._cluster and pnn not in self._cluster.nodes:
-                self._poll()
+                self.poll()
             self._post(inputs.ReportReceived(int(pnn), decode_report(fields)))
         elif message.srvid == _SRVID_HOLD and message.data == b"hold":
             self._post(inputs.HoldReceived())
@@ -115,15 +122,15 @@ class DaemonLink:
         elif message.srvid == database.SRVID_CHANGED:
             self._on_change()
 
-    def _poll(self) -> None:
-        ask = self._receiver.ask
+    def _ask_cluster(self) -> inputs.ClusterChanged:
+        ask = self._asker.ask
         nodes = [each for each in ask(Control.GET_NODEMAP).nodes if not each.flags & NodeFlag.DELETED]
         ips = ask(Control.GET_PUBLIC_IPS).ips
         self.members = {each.pnn: str(each.address.host) for each in nodes}
         self.public = frozenset(each.address.host for each in ips)
         health = {each.pnn: _health(each.flags) for each in nodes if not each.flags & NodeFlag.DISCONNECTED}
         hosted = frozenset(each.address.host for each in ips if each.pnn == self.pnn)
-        self._publish(inputs.ClusterChanged(health, hosted, bool(ask(Control.GET_RECMODE))))
+        return inputs.ClusterChanged(health, hosted, self._asker.control(Control.GET_RECMODE).status != 0)
 
     def _publish(self, cluster: inputs.ClusterChanged) -> None:
         if cluster != self._cluster:
