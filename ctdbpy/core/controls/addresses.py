@@ -120,13 +120,15 @@ def _takeover(components: Components, request: ControlRequest, args: PublicIp) -
     if by_daemon:
         return _reply_when_done(components.addresses.take_over(entry))
     return _reply_when_done(
-        _take_for_client(components, entry, components.flag_reasons.pop_attribution(request))
+        _take_for_client(components, entry, args, components.flag_reasons.pop_attribution(request))
     )
 
 
-async def _take_for_client(components: Components, entry: AddressEntry, requester: str) -> str:
+async def _take_for_client(
+    components: Components, entry: AddressEntry, args: PublicIp, requester: str
+) -> str:
     """Take an address because a tool asked for it, and record the reason, which the leader does not know."""
-    error = await components.addresses.take_over(entry)
+    error = await components.addresses.take_over(entry, lambda: components.takeovers.release_elsewhere(args))
     if not error:
         state = components.state
         state.log(LogLevel.NOTICE, f"{entry.address} goes to node {state.pnn}: {requester}")
@@ -134,12 +136,14 @@ async def _take_for_client(components: Components, entry: AddressEntry, requeste
     return error
 
 
-def _release(components: Components, _request: ControlRequest, args: PublicIp) -> HandlerResult:
+async def _release(components: Components, request: ControlRequest, args: PublicIp) -> ControlReply:
+    if request.client is None and request.pnn == args.pnn != components.state.leader:
+        await components.takeovers.wait_for_run()  # See `Takeovers.release_elsewhere`.
     entry = _find(components, args.address)
     if entry is None:
         # This node does not know the address, so it does not have it.
         return OK
-    return _reply_when_done(components.addresses.release(entry, args.pnn))
+    return _to_reply(await components.addresses.release(entry, args.pnn))
 
 
 async def _reply_when_done(work: Coroutine[Any, Any, str]) -> ControlReply:

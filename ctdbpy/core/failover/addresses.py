@@ -15,7 +15,7 @@ Source: docs/reference 7.14; docs/decisions/007.
 from __future__ import annotations
 
 import errno
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from typing import Any, Final
 
 from ctdbpy.core.deadlines import earliest
@@ -54,6 +54,7 @@ LOGGED_MAX: Final = 20
 #: Flags of a node that may serve no address. An int for speed: it is tested after every input.
 _BLOCKING_FLAGS: Final = int(NodeFlag.INACTIVE | NodeFlag.DISABLED)
 
+_Exclude = Callable[[], Awaitable[str]]
 _RunEvent = Callable[..., Promise[Any]]
 
 
@@ -100,10 +101,11 @@ class LocalAddresses:
             return IN_RECOVERY
         return ""
 
-    async def take_over(self, entry: AddressEntry) -> str:
+    async def take_over(self, entry: AddressEntry, exclude: _Exclude | None = None) -> str:
         """Take an address.
 
         Returns "" when it is on its interface, or an error. Scripts may still run then.
+        exclude: unless the leader has seen to it, makes sure that no other node has the address.
         """
         if problem := self.why_not_take():
             return problem
@@ -116,13 +118,21 @@ class LocalAddresses:
             if entry.needs_takeip and entry.address not in self._takeips:
                 self._start_takeip(entry)
             return ""
-        return await self._take_over(entry, interface)
+        return await self._take_over(entry, interface, exclude)
 
-    async def _take_over(self, entry: AddressEntry, interface: str) -> str:
+    async def _take_over(self, entry: AddressEntry, interface: str, exclude: _Exclude | None) -> str:
         request_serial = self._next_serial(entry)
         self.table.set_local(entry, interface)
         entry.is_assigned = False
         entry.needs_takeip = True
+        if exclude:
+            problem = await exclude() or self.why_not_take()
+            if entry.request_serial != request_serial:
+                return SUPERSEDED
+            if problem:
+                self.table.clear_local(entry)
+                self.takeover_run_reason = problem
+                return problem
         self._state.log(LogLevel.NOTICE, f"takes {cidr(entry)} on interface {interface}")
         if scripts_first := self._state.scripts_first:
             self._start_takeip(entry)

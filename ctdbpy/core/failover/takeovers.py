@@ -26,8 +26,9 @@ from ctdbpy.core.procedures import Promise, Runner
 from ctdbpy.core.state import State
 from ctdbpy.wire.codecs import I32
 from ctdbpy.wire.constants import BROADCAST_CONNECTED, NodeFlag, RunState
+from ctdbpy.wire.controls import Control
 from ctdbpy.wire.srvids import SRVID_SERVER_RANGE, SRVID_TAKEOVER_RUN, in_range, srvid_of_server
-from ctdbpy.wire.structures import SrvidMessage
+from ctdbpy.wire.structures import PublicIp, SrvidMessage
 
 #: The answer to a request if the run failed: -EAGAIN.
 _EAGAIN: Final = -11
@@ -85,7 +86,8 @@ class Takeovers:
         self._needs_verify = False
         self._retry_s: float | None = None
         self._lease_expiry_s: float | None = None
-        self._busy = False
+        #: Resolved when the current run has moved its addresses.
+        self._moving: Promise[None] | None = None
         self._rebalance: set[int] = set()
         self._last_flags: tuple[NodeFlag, ...] = ()
         self._last_srvid = 0
@@ -138,6 +140,29 @@ class Takeovers:
         if self._disabled_until_s is None or not (self.is_scheduled and self._is_softly_disabled):
             return self._disabled_until_s
         return min(self._disabled_until_s, self._disabled_since_s + SOFTLY_DISABLED_S)
+
+    async def wait_for_run(self) -> None:
+        """Wait until this node's current run, if any, has moved its addresses."""
+        if self._moving is not None:
+            await self._moving
+
+    async def release_elsewhere(self, address: PublicIp) -> str:
+        """Have all other nodes release an address that this node claims for a tool. Returns an error, or "".
+
+        A run may have given it to another node since the tool had it released. So the leader is asked first,
+        and answers when that run is over. Later runs see this node's claim.
+        """
+        state, timeout_s = self._state, 3.0 * max(self._state.tunables.takeover_timeout, 1)
+        await self.wait_for_run()
+        others = [pnn for pnn in state.active() if pnn != state.pnn]
+        for nodes in ([p for p in others if p == state.leader], [p for p in others if p != state.leader]):
+            calls = [
+                self._routing.call(p, Control.RELEASE_IP, address.pack(), timeout_s=timeout_s) for p in nodes
+            ]
+            for pnn, call in zip(nodes, calls, strict=True):
+                if not (reply := await call).is_good:
+                    return f"node {pnn} has not released {address.address.host}: {reply.error}"
+        return ""
 
     async def hand_over(self) -> None:
         """After this node has dropped its addresses to shut down, wait until other nodes serve them.
@@ -200,7 +225,7 @@ class Takeovers:
             return
         self._check_flags()
         self._reenable_if_due()
-        if self._busy or self._retry_s is not None:
+        if self._moving is not None or self._retry_s is not None:
             return
         if not (self._requests or self.is_scheduled or self._needs_verify):
             return
@@ -210,8 +235,8 @@ class Takeovers:
         if wait_s > 0:
             self._lease_expiry_s = state.now_s + wait_s
             return
-        self._busy = True
-        self._runner.spawn("takeover run", self._run())
+        self._moving = Promise()
+        self._runner.spawn("takeover run", self._run(self._moving))
 
     def _reset_as_follower(self) -> None:
         state = self._state
@@ -266,7 +291,7 @@ class Takeovers:
 
     # -- the run ------------------------------------------------------------------------------------------
 
-    async def _run(self) -> None:
+    async def _run(self, moving: Promise[None]) -> None:
         state = self._state
         requests: list[_Request] = []
         rebalance: set[int] = set()
@@ -301,7 +326,8 @@ class Takeovers:
                 await run.move()
         finally:
             # The next run need not wait for the event scripts of this one.
-            self._busy = False
+            self._moving = None
+            moving.resolve(None)
         if run.was_stopped:
             self._requests.extendleft(reversed(requests))
             if not self.is_scheduled:

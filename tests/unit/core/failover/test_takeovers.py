@@ -478,6 +478,22 @@ def test_shortly_after_moveip_a_nodes_failure_moves_addresses_after_a_moment(wha
     assert cluster.counts()[node] == 0
 
 
+@pytest.mark.parametrize("source", range(3))
+def test_a_run_in_the_middle_of_a_slow_moveip_puts_no_address_on_two_nodes(source: int) -> None:
+    cluster = Addressed()
+    address, target = min(cluster.nodes[source].host.carried), (source + 1) % 3
+    cluster.ask(target, Control.DISABLE_NODE)
+    cluster.message(SRVID_DISABLE_IP_CHECK, U32.pack(20))
+    moved = PublicIp(target, SockAddr(address)).pack()
+    for pnn in {0, 1, 2} - {target}:
+        assert cluster.ask(pnn, Control.RELEASE_IP, moved)[0] == 0
+    cluster.ask(source, Control.DISABLE_NODE)
+    cluster.advance(2)
+    assert cluster.holders()[address] == [(source + 2) % 3]
+    assert cluster.ask(target, Control.TAKEOVER_IP, moved)[0] == 0
+    assert cluster.holders()[address] == [target]
+
+
 def test_an_address_that_a_tool_left_on_no_node_is_taken_when_runs_are_enabled_again() -> None:
     cluster = Addressed()
     (holder,) = cluster.holders()[ADDRESSES[0]]
