@@ -247,6 +247,7 @@ class Components:
             self.lock_consistency,
             self.step_down,
             self.election,
+            self.shared_disk,
             self.monitor,
             self.addresses,
             self.address_repair,

@@ -12,6 +12,7 @@ from __future__ import annotations
 from typing import Final
 
 from ctdbpy.conditions import codes
+from ctdbpy.core.deadlines import earliest
 from ctdbpy.core.effects import LogLevel
 from ctdbpy.core.inputs import DiskChanged, DiskPeerChanged, DiskPeerState, DiskState
 from ctdbpy.core.state import State
@@ -45,6 +46,8 @@ class SharedDisk:
         #: What is wrong with the disk, "" if nothing is.
         self._error = ""
         self._is_reported = True
+        #: When the disk state of a lost node is certain, although it has not changed.
+        self.deadline_s: float | None = None
 
     def on_path_changed(self, changed: DiskChanged) -> None:
         """This node's path to the disk has changed."""
@@ -72,8 +75,13 @@ class SharedDisk:
         if not self._is_reported:
             self._is_reported = True
             self._report()
+        self.deadline_s = None
         for pnn, peer_state in disk.peers.items():
             self._explain(pnn, peer_state)
+
+    def wake(self, now_s: float) -> None:
+        """Call `reconcile`."""
+        self.reconcile()
 
     # -- helpers --------------------------------------------------------------------------------------
 
@@ -102,10 +110,10 @@ class SharedDisk:
             self._reported_states.pop(pnn, None)
             return
         broken_s = state.liveness.link_broken_since_s.get(pnn, state.started_s)
-        is_newer = (
-            self._changed_s[pnn] >= broken_s - SELF_FENCE_LEAD_S or state.now_s >= broken_s + DETECTION_MAX_S
-        )
-        if is_newer and self._reported_states.get(pnn) is not peer_state:
+        certain_s = broken_s + DETECTION_MAX_S
+        if self._changed_s[pnn] < broken_s - SELF_FENCE_LEAD_S and state.now_s < certain_s:
+            self.deadline_s = earliest(self.deadline_s, certain_s)
+        elif self._reported_states.get(pnn) is not peer_state:
             self._reported_states[pnn] = peer_state
             if (explanation := _EXPLANATIONS.get(peer_state)) is not None:
                 state.log(LogLevel.NOTICE, f"node {pnn}: {explanation}")

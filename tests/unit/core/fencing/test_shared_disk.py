@@ -82,3 +82,14 @@ def test_a_node_that_still_writes_after_its_loss_is_cut_off() -> None:
     assert "disk" not in standing[NodeFlag.DISCONNECTED].text, "what it wrote may be older than its loss"
     cluster.advance(DETECTION_MAX_S)
     assert "it still writes to the shared disk" in standing[NodeFlag.DISCONNECTED].text
+
+
+def test_the_reason_for_a_lost_node_does_not_wait_for_another_timer() -> None:
+    cluster = with_disk()
+    cluster.give(1, DiskPeerChanged(0, DiskPeerState.ALIVE))
+    cluster.advance(10.123)
+    lose(cluster, 0)
+    node = cluster.nodes[1]
+    due_s = node.node.state.liveness.link_broken_since_s[0] + DETECTION_MAX_S
+    cluster.advance(due_s - node.now_s + 0.001)
+    assert logged(cluster, 1, "it still writes to the shared disk")
