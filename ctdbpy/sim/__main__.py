@@ -69,10 +69,9 @@ def main() -> int:
     parser.add_argument(
         "--pause-tolerance",
         type=int,
-        default=0,
         dest="pause_tolerance_s",
         metavar="S",
-        help="PauseTolerance (default 0)",
+        help="PauseTolerance (default 0; with --mixed: by seed)",
     )
     parser.add_argument(
         "--mixed", action="store_true", help="as --everyday, and the seed decides all options but --faults"
@@ -93,6 +92,7 @@ def main() -> int:
     if options.scenario:
         return _play(options.scenario, update=options.update)
     options.only = tuple(name for name in options.only.split(",") if name)
+    tolerance_s, options.pause_tolerance_s = options.pause_tolerance_s, options.pause_tolerance_s or 0
     chosen = {each.name: getattr(options, each.name) for each in fields(runs.RunSpec) if each.name != "seed"}
     specs = runs.make_specs(options.seed, options.runs, **chosen)
     if options.mixed:
@@ -104,6 +104,8 @@ def main() -> int:
             )
             for each in specs
         ]
+        if tolerance_s is not None:
+            specs = [replace(each, pause_tolerance_s=tolerance_s) for each in specs]
     if options.trace:
         return _report(_print_results(map(partial(runs.run_spec, with_trace=True), specs), len(specs)))
     return _report(_print_results(_run_all(specs, options.jobs), len(specs)))

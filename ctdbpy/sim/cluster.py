@@ -50,7 +50,7 @@ class SimCluster(Testbed):
     def inject_faults(self, faults: int) -> None:
         """Inject faults, one after the other, while clients work."""
         for _ in range(faults):
-            self.world.run_to_fault(self.world.random.uniform(0.05, 1.5))
+            self.world.run_to_fault(self.faults.duration_s(0.05, 1.5))
             self.start_clients()
             self.faults.inject_one()
 

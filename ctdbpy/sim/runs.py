@@ -10,6 +10,7 @@ from random import Random
 from typing import Any, Final
 
 from ctdbpy.sim.cluster import SimCluster
+from ctdbpy.wire.tunables import Tunables
 
 #: (number of nodes, weight) of the clusters. Most are small: these find nearly all bugs.
 SIZES: Final = ((2, 15), (3, 45), (4, 12), (5, 12), (6, 5), (7, 4), (9, 3), (12, 2), (16, 2))
@@ -27,6 +28,8 @@ MIXED: Final = (
     ("remote", 0.06),
     ("nesting", 0.4),
 )
+#: (PauseTolerance, weight) of mixed runs. With a short one, more failovers overlap with other faults.
+MIXED_TOLERANCES_S: Final = ((0, 35), (1, 15), (3, 15), (Tunables().pause_tolerance, 35))
 _SWITCHES: Final = (
     "watchdogs",
     "disks",
@@ -109,6 +112,12 @@ def has_odd_locks(seed: int) -> bool:
     return Random(f"odd locks {seed}").random() < ODD_LOCKS_SHARE
 
 
+def tolerance_s_of(seed: int) -> int:
+    """The PauseTolerance of a mixed run with this seed."""
+    seconds, weights = zip(*MIXED_TOLERANCES_S, strict=True)
+    return int(Random(f"tolerance {seed}").choices(seconds, weights)[0])
+
+
 def make_specs(
     first: int,
     runs: int,
@@ -153,6 +162,7 @@ def mixed_spec(seed: int, faults: int = FAULTS, *, arbiter: bool = False) -> Run
         everyday=True,
         nesting=has["nesting"],
         arbiter=arbiter,
+        pause_tolerance_s=tolerance_s_of(seed),
     )
 
 

@@ -50,7 +50,7 @@ from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import INVALID_GENERATION, ControlFlag, RunState
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.records import RecordHeader, db_id_of
-from ctdbpy.wire.timeouts import watchdog_timeout_s
+from ctdbpy.wire.timeouts import pause_allowance_s, watchdog_timeout_s
 from ctdbpy.wire.tunables import Tunables
 
 DATABASE: Final = "simulated.tdb"
@@ -169,7 +169,10 @@ class Testbed:
         self.disk = SimSharedDisk(self.world) if disks else None
         self.switch = PowerSwitch(self.world, self.nodes, disks=disks) if fencing else None
         self.history = RunHistory(
-            self.nodes, is_lossless=bool(only) and LOSSLESS_FAULTS.issuperset(only), arbiter=self.arbiter
+            self.nodes,
+            is_lossless=bool(only) and LOSSLESS_FAULTS.issuperset(only),
+            arbiter=self.arbiter,
+            pause_allowance_s=pause_allowance_s(pause_tolerance_s),
         )
         self._transaction_lock = TransactionLock(self.history.is_excluded)
         self.lineage = self._transaction_lock.lineage

@@ -356,6 +356,11 @@ def a_leader_that_was_paused_fences(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(PowerSwitch, "may_fence", lambda _self, _node, _decided_s: True)
 
 
+def a_minority_fences(patch: pytest.MonkeyPatch) -> None:
+    minority_may_lead(patch)
+    a_leader_that_was_paused_fences(patch)
+
+
 def a_command_is_never_ended(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(PowerSwitch, "stop", lambda _self, _node, _pnn: None)
 

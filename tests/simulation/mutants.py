@@ -15,6 +15,7 @@ import pytest
 
 from ctdbpy.sim.checkers.invariants import Violation
 from ctdbpy.sim.runs import run
+from ctdbpy.wire.tunables import Tunables
 from tests.simulation import arbiter_mistakes, history_mistakes, mistakes, site_mistakes
 from tests.simulation.reverted_fixes import FIXES, STALE_NAME
 
@@ -56,6 +57,7 @@ class Mutant:
     locks: bool = False
     files: bool = False
     arbiter: bool = False
+    pause_tolerance_s: int = 0
 
     def apply(self, patch: pytest.MonkeyPatch) -> None:
         """Make the mistake, in nodes that do not check themselves."""
@@ -101,6 +103,7 @@ def hunt(mutant: Mutant) -> Verdict:
                     locks=mutant.locks,
                     files=mutant.files,
                     arbiter=mutant.arbiter,
+                    pause_tolerance_s=mutant.pause_tolerance_s,
                 )
             except Violation as violation:
                 noticed = Verdict(mutant, violation.checker, seed, str(violation))
@@ -206,6 +209,21 @@ TABLE: tuple[Mutant, ...] = (
     Mutant("a record's rsn stays as it moves", mistakes.rsn_stays, ("RsnRises",)),
     Mutant("the end of a lease is ignored", mistakes.lease_is_ignored, ("MinorityStops",), _NETWORK),
     Mutant("a minority may lead", mistakes.minority_may_lead, ("MajorityOnly",), ("long_pause", "power")),
+    *(
+        Mutant(
+            f"{name} with the default tolerance",
+            patch,
+            (checker,),
+            faults,
+            fencing=fencing,
+            pause_tolerance_s=Tunables().pause_tolerance,
+        )
+        for name, patch, checker, faults, fencing in (
+            ("a lease never ends", mistakes.lease_is_ignored, "MinorityStops", _NETWORK, False),
+            ("a minority leads", mistakes.minority_may_lead, "MajorityOnly", ("long_pause", "power"), False),
+            ("a minority fences", mistakes.a_minority_fences, "FencingNeedsQuorum", ("isolate",), True),
+        )
+    ),
     Mutant("everybody leads", mistakes.everybody_leads, ("OneLeader", "Converges"), _NETWORK),
     Mutant("a generation is used again", mistakes.generation_is_used_again, ("OneLeader",)),
     Mutant("the cluster lock is not taken", mistakes.lock_is_not_taken, ("LeaderHoldsLock",), _NETWORK, 2),

@@ -7,6 +7,7 @@ A failing seed prints the command that replays it.
 from __future__ import annotations
 
 import os
+from dataclasses import replace
 
 import pytest
 
@@ -17,6 +18,7 @@ from ctdbpy.sim.faults.injector import FAULTS, FENCING_FAULTS, RARE_FAULTS
 from ctdbpy.sim.runs import run
 from ctdbpy.sim.scenarios import play
 from ctdbpy.sim.testbed import LOSSLESS_FAULTS
+from ctdbpy.wire.tunables import Tunables
 
 #: The faults in each run of a long campaign.
 CAMPAIGN_FAULTS = 8
@@ -58,7 +60,7 @@ FOUND_BY_CAMPAIGNS = [
     (2, 7014912),
     (5, 7016797),
 ]
-#: The same, from mixed runs.
+#: The same, from mixed runs without a pause tolerance.
 FOUND_MIXED = [
     122,
     720,
@@ -225,7 +227,12 @@ def test_clusters_of_all_kinds_survive_everyday_troubles(share: slice) -> None:
 @pytest.mark.long
 @pytest.mark.parametrize("seed", FOUND_MIXED)
 def test_mixed_runs_that_found_a_mistake_pass(seed: int) -> None:
-    _replay(runs.mixed_spec(seed, CAMPAIGN_FAULTS))
+    _replay(replace(runs.mixed_spec(seed, CAMPAIGN_FAULTS), pause_tolerance_s=0))
+
+
+def test_the_mixed_runs_of_every_tier_have_the_default_tolerance_and_none(share: slice) -> None:
+    drawn = {runs.mixed_spec(seed).pause_tolerance_s for seed in range(1, 1 + 40)[share]}
+    assert drawn >= {0, Tunables().pause_tolerance}
 
 
 @pytest.mark.long

@@ -76,7 +76,7 @@ class FencingNeedsQuorum(Checker):
                     f"(its holder: {self._lock.holder})"
                 )
             return
-        since_s = node.world.now_s - LIVENESS_WINDOW_S
+        since_s = node.world.now_s - LIVENESS_WINDOW_S - self.history.pause_allowance_s
         # Until its first heartbeat arrives, a node counts as upstream's daemon does: by its link.
         by_link = {pnn: node.network.last_received_s(node.pnn, pnn) for pnn in node.node.state.linked}
         live_peers = [

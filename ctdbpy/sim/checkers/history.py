@@ -79,6 +79,8 @@ class RunHistory:
     #: An administrator or a disk has claimed to have the last commits, perhaps wrongly.
     may_be_stale: bool = False
     arbiter: SimArbiter | None = None
+    #: What PauseTolerance adds to a lease, and to a vote of the arbiter.
+    pause_allowance_s: int = 0
 
     def votes_for(self, node: SimNode, since_s: float) -> list[int]:
         """The node itself, and the arbiter if that has given the node its vote since this time."""

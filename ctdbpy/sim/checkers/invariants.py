@@ -36,7 +36,7 @@ DOWNTIME_SHARE: Final = 0.02
 #: Larger shares for faults that only show after a recovery has taken seconds.
 DOWNTIME_SHARES: Final = {"hung_disk": 0.15, "loses_packets": 0.6}
 #: A leader may count on nodes that sent a heartbeat within this time: a node that has died since may have
-#: confirmed the lease before.
+#: confirmed the lease before. PauseTolerance extends this time as it does the lease.
 LIVENESS_WINDOW_S: Final = 0.6
 #: A host that was paused may process another node's exit report this much later.
 EXIT_REPORT_DELAY_S: Final = 10.0
@@ -339,7 +339,7 @@ class MajorityOnly(Checker):
         leader = self.history.nodes[generation.leader]
         if not leader.node.state.quorum_config.needs_majority:
             return
-        since_s = leader.world.now_s - LIVENESS_WINDOW_S
+        since_s = leader.world.now_s - LIVENESS_WINDOW_S - self.history.pause_allowance_s
         live_peers = [
             pnn for pnn in leader.peers if self._network.last_received_s(leader.pnn, pnn) >= since_s
         ]

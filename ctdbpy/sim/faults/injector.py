@@ -102,6 +102,8 @@ LONG_CUT_S: Final = 5.0
 POLL_S: Final = 0.02
 #: `stop_and_pause` pauses a stopped node within this time, in which it freezes its databases.
 STOPS_WITHIN_S: Final = 0.005
+#: The share of pauses, and of times between two faults, that PauseTolerance makes longer.
+OUTLASTING_SHARE: Final = 0.5
 
 
 class FaultInjector:
@@ -164,6 +166,12 @@ class FaultInjector:
                 or getattr(self._background, name)
             )
             inject(node)
+
+    def duration_s(self, least_s: float, most_s: float) -> float:
+        """A random time. Some are longer by the tolerance, or nearly no fault would cause a failover."""
+        random, allowance_s = self._world.random, self._cluster.history.pause_allowance_s
+        seconds = random.uniform(least_s, most_s)
+        return seconds + allowance_s if allowance_s and random.random() < OUTLASTING_SHARE else seconds
 
     def heal(self) -> None:
         """Repair power, network, disks and the lock, and continue stopped nodes.
@@ -253,10 +261,10 @@ class FaultInjector:
         node.pause(self._world.random.uniform(0.01, 0.8))
 
     def _long_pause(self, node: SimNode) -> None:
-        node.pause(self._world.random.uniform(1.0, 8.0))
+        node.pause(self.duration_s(1.0, 8.0))
 
     def _stall(self, node: SimNode) -> None:
-        node.stall(self._world.random.uniform(0.1, 6.0))
+        node.stall(self.duration_s(0.1, 6.0))
 
     def _slow(self, node: SimNode) -> None:
         node.slow_down(self._world.random.uniform(0.5, 3.0))
@@ -280,7 +288,7 @@ class FaultInjector:
     def _stop_and_pause(self, node: SimNode) -> None:
         self._stop(node)
         delay_s = self._world.random.uniform(0.0, STOPS_WITHIN_S)
-        seconds = self._world.random.uniform(0.3, 6.0)
+        seconds = self.duration_s(0.3, 6.0)
         node.host_later(delay_s, lambda: node.pause(seconds))
 
     def _disk_full(self, node: SimNode) -> None:
@@ -306,7 +314,7 @@ class FaultInjector:
     def _isolate_and_stall(self, node: SimNode) -> None:
         """Its daemon hangs, so a node that is cut off does not self-fence."""
         self._isolate(node)
-        node.stall(self._world.random.uniform(1.0, 8.0))
+        node.stall(self.duration_s(1.0, 8.0))
 
     def _lost_twice(self, node: SimNode) -> None:
         """A node is cut off, and self-fences. It loses the disk and rejoins. Then its machine pauses.
@@ -326,7 +334,7 @@ class FaultInjector:
 
         def pause() -> None:
             if node.is_running(incarnation):
-                node.pause(random.uniform(2.0, 6.0))
+                node.pause(self.duration_s(2.0, 6.0))
 
         self._isolate(node)
         poll(100)
@@ -467,7 +475,7 @@ class FaultInjector:
     def _pause_in_recovery(self, node: SimNode) -> None:
         random = self._world.random
         victim = random.choice(self._cluster.nodes)
-        delay_s, seconds = random.uniform(0.0, WITHIN_RECOVERY_S), random.uniform(0.3, 6.0)
+        delay_s, seconds = random.uniform(0.0, WITHIN_RECOVERY_S), self.duration_s(0.3, 6.0)
         incarnation = victim.incarnation
 
         def pause() -> None:
