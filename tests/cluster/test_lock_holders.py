@@ -147,11 +147,28 @@ class Locker:
         return False
 
 
+@contextmanager
+def serving_at_public_addresses(samba: str) -> Iterator[Cluster]:
+    if samba == "installed":
+        with serving(3, ADDRESSES) as cluster:
+            yield cluster
+        return
+    options, tunables = {"posix locking": "no"}, {"PauseTolerance": 3}
+    with Stack(StackSpec(3, samba), "ctdbpy", smb_options=options, tunables=tunables) as stack:
+        yield stack.cluster
+
+
 @pytest.mark.parametrize(
-    "how", ["ban", *(pytest.param(each, marks=pytest.mark.release) for each in ("stop", "shutdown"))]
+    ("how", "samba"),
+    [
+        ("ban", "installed"),
+        pytest.param("stop", "installed", marks=pytest.mark.release),
+        pytest.param("shutdown", "installed", marks=pytest.mark.release),
+        pytest.param("ban", "4.25", marks=pytest.mark.long),
+    ],
 )
-def test_an_address_that_leaves_while_smbd_asks_for_a_holder_ends_only_its_own_clients_locks(how) -> None:
-    with serving(3, ADDRESSES) as cluster, ExitStack() as stack:
+def test_an_address_that_leaves_while_smbd_asks_for_a_holder_ends_only_its_clients_locks(how, samba) -> None:
+    with serving_at_public_addresses(samba) as cluster, ExitStack() as stack:
         lab = cluster.lab
         wait_until(
             "each node has one address",
