@@ -24,6 +24,15 @@ def tcp(client_port: int = 50000, port: int = 445, address: str = ONE) -> Connec
     return Connection(SockAddr("198.51.100.7", client_port), SockAddr(address, port))
 
 
+def take_in_a_run(harness, address):
+    """For a tool, the node would first ask the others, which do not answer."""
+    data = PublicIp(0, SockAddr(address)).pack()
+    harness.give(
+        NodeControlArrived(0, ReqControl(0, 0, 0, 0, Control.TAKEOVER_IP, 0, 0, ControlFlag.NOREPLY, data))
+    )
+    assert address in harness.node.components.addresses.table.local
+
+
 def member() -> Harness:
     """A running node of three, with one address here and one on node 1."""
     lines = tuple(PublicAddressEntry(each, 24, ("eth0",)) for each in (ONE, TWO))
@@ -31,7 +40,7 @@ def member() -> Harness:
     for pnn in (1, 2):
         harness.give(LinkUp(pnn))
     harness.running_with_all()
-    assert harness.ask(Control.TAKEOVER_IP, PublicIp(0, SockAddr(ONE)).pack()).status == 0
+    take_in_a_run(harness, ONE)
     assert harness.ask(Control.RELEASE_IP, PublicIp(1, SockAddr(TWO)).pack()).status == 0
     harness.effects.clear()
     return harness
@@ -110,7 +119,7 @@ def test_connections_of_programs_that_end_with_the_release_are_left_to_the_next_
 def test_the_node_that_takes_an_address_tickles_its_clients_and_they_reconnect() -> None:
     harness = member()
     harness.node.components.connections.add(tcp(address=TWO), delayed_update=False)
-    harness.ask(Control.TAKEOVER_IP, PublicIp(0, SockAddr(TWO)).pack())
+    take_in_a_run(harness, TWO)
     assert of_kind(harness.effects, AnnounceAddress) == [AnnounceAddress(TWO, "eth0", (tcp(address=TWO),))]
     assert tickles(harness, TWO) == []
 
@@ -119,8 +128,7 @@ def test_a_client_that_connects_while_the_address_is_being_added_is_known() -> N
     harness = member()
     harness.node.components.connections.add(tcp(1, address=TWO), delayed_update=False)
     harness.host.is_held = True
-    client = harness.connect(9)
-    harness.send(client, Control.TAKEOVER_IP, PublicIp(0, SockAddr(TWO)).pack())
+    take_in_a_run(harness, TWO)
     assert harness.ask(Control.TCP_CLIENT, tcp(2, address=TWO).pack()).status == 0
     harness.release_deeds()
     woken = [each.connections for each in of_kind(harness.effects, AnnounceAddress)]
@@ -150,7 +158,7 @@ def test_unsent_connections_are_sent_when_their_address_leaves() -> None:
 def test_clients_that_are_reported_late_are_tickled_all_the_same() -> None:
     harness = member()
     harness.host.is_held = True
-    harness.send(harness.connect(9), Control.TAKEOVER_IP, PublicIp(0, SockAddr(TWO)).pack())
+    take_in_a_run(harness, TWO)
     assert not of_kind(from_node(harness, Control.TCP_ADD, tcp(1, address=TWO).pack()), SendTickles)
     effects = harness.release_deeds()
     woken = [each.connections for each in of_kind(effects, AnnounceAddress)]

@@ -11,7 +11,7 @@ from ctdbpy.wire.controls import Control
 from ctdbpy.wire.srvids import SRVID_RELEASE_IP
 from ctdbpy.wire.structures import BanState, PublicIp, SockAddr
 from tests.unit.core.failover.test_addresses import alone, take
-from tests.unit.core.failover.test_connections import ONE, TWO, member, tcp
+from tests.unit.core.failover.test_connections import ONE, TWO, member, take_in_a_run, tcp
 from tests.unit.core.fakes import of_kind
 
 SMBD, PARENT, ISCSI = 101, 102, 103
@@ -66,7 +66,7 @@ def test_smbd_gets_sambas_shutdown_message_and_other_programs_get_release_ip(opc
 
 def test_an_smbd_at_another_address_goes_on():
     harness = serve(member())
-    harness.ask(Control.TAKEOVER_IP, PublicIp(0, SockAddr(TWO)).pack())
+    take_in_a_run(harness, TWO)
     harness.ask(Control.RELEASE_IP, PublicIp(1, SockAddr(TWO)).pack())
     assert messages_to(harness, SMBD) == [f"{TWO}\0".encode()]
     assert not killed(harness)
