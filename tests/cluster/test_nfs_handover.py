@@ -49,14 +49,9 @@ def bed(cephfs):
 
 
 def logged(bed, *texts):
-    """The lines of all agents that have one of these texts, also those that no event has printed yet."""
-    files = [
-        each
-        for n in bed.lab.nodes
-        for each in (bed.cluster.log(n), bed.lab.path(n, "/run/ctdb/nfs-handover/log"))
-    ]
-    lines = [line for file in files if file.exists() for line in file.read_text().splitlines()]
-    return {line.partition("at ")[2] for line in lines if any(text in line for text in texts)}
+    """The lines of all agents that have one of these texts."""
+    histories = (bed.lab.path(host, "/run/ctdb/nfs-handover/history").read_text() for host in bed.lab.nodes)
+    return {line for each in histories for line in each.splitlines() if any(text in line for text in texts)}
 
 
 def lock_node(bed):
@@ -102,6 +97,24 @@ def test_only_an_address_with_clients_moves_in_a_grace_period():
         check(lockers)
         assert lockers.mounts["holder", 4, address].reclaims_s
         assert not logged(bed, "have not come")
+
+
+@pytest.mark.release
+def test_an_nfsv3_lock_is_released_after_its_address_has_moved_to_the_lock_node_or_away():
+    with Bed(3, ["nfs"]) as bed, NfsHost(bed.lab) as one, NfsHost(bed.lab) as two:
+        bed.wait_no_grace()
+        host = lock_node(bed)
+        (address,) = bed.holders()[host]
+        holder, rival = (MOUNTS[3](machine, address, EXPORT) for machine in (one, two))
+        held, wanted = holder.open("moved"), rival.open("moved")
+        for target in (other_than(bed, host), host):
+            assert holder.lock(held)
+            bed.ctl(f"ip move {address} {target[1:]}")
+            assert not rival.lock(wanted)
+            holder.unlock(held)
+            assert rival.lock(wanted)
+            rival.unlock(wanted)
+        assert not logged(bed, "a grace period begins")
 
 
 @pytest.mark.long

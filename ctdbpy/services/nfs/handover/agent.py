@@ -304,7 +304,10 @@ class Agent:
 
 
 def _log(home: Path, text: str) -> None:
-    """Append a line that the next event prints into the daemon's log."""
-    with suppress(OSError), (home / "log").open("a", encoding="utf-8", errors="replace") as file:
-        if file.tell() < _LOG_BYTES_MAX:
-            file.write(f"at {datetime.now().astimezone().time().isoformat('milliseconds')}: {text}\n")
+    """Append a line for the next event to print, and to a history: a cancelled event loses its lines."""
+    line = f"at {datetime.now().astimezone().time().isoformat('milliseconds')}: {text}\n"
+    for path in (home / "log", home / "history"):
+        with suppress(OSError), path.open("a", encoding="utf-8", errors="replace") as file:
+            file.write(line)
+            if file.tell() > _LOG_BYTES_MAX:
+                path.rename(path.with_suffix(".old"))

@@ -104,13 +104,11 @@ class LocalRoles:
 
     def resume(self) -> None:
         """An earlier agent may have left this server's roles in any phase. Hand them over from the start."""
-        for name, record in sorted(self._state.records.roles.items()):
-            if (
-                record.has_clients
-                and self._is_signed(name)
-                and not is_home(name)
-                and name not in self.by_name
-            ):
+        state, lock_node = self._state, self._state.records.lock_node
+        for name, record in sorted(state.records.roles.items()) if state.server else ():
+            # A lock node of release 0.3 does not put its name into the record.
+            is_own = self._is_signed(name) or (name == LOCK_NODE and lock_node and lock_node.pnn == state.pnn)
+            if is_own and record.has_clients and not is_home(name) and name not in self.by_name:
                 role = self._add(name)
                 role.adopt(record)
                 role.was_open = True
@@ -386,12 +384,11 @@ class LocalRoles:
             return other.has_clients
         if leaving.v3.keys() & other.v3.keys():
             return True
-        clients = leaving.known | leaving.v4
         if traits.releases_by_address:
-            return bool(clients) and other.name == LOCK_NODE
+            return False
         # It releases each client whose name contains the given one.
         names = "\0".join(map(owner_of, other.v4))
-        return bool(names) and any(owner_of(client) in names for client in clients)
+        return bool(names) and any(owner_of(client) in names for client in leaving.known | leaving.v4)
 
     def _release(self, roles: list[Role]) -> None:
         v4 = {role.name: frozenset(role.known | role.v4) for role in roles if is_address(role.name)}

@@ -59,6 +59,7 @@ def _member(routing: LockRouting, version: int) -> Iterator[str]:
     ip = _IP[version]
     if routing.lock_node == routing.pnn:
         yield from _lock_node(routing, version)
+        yield from _direct_calls(routing, version)
     else:
         # A node that forwards to this one does not know yet that another node is the lock node.
         closed = [routing.address(routing.pnn, version)]
@@ -92,6 +93,32 @@ def _lock_node(routing: LockRouting, version: int) -> Iterator[str]:
         query = f"ip saddr {_set(routing.nodes.values())} ip ttl {QUERY_TTL} tcp dport {routing.ports[0]}"
         yield _chain("queries", "filter", "input", -150)
         yield _rule("queries", f"{query} reject with tcp reset")
+
+
+def _direct_calls(routing: LockRouting, version: int) -> Iterator[str]:
+    """Calls to the lock node's public addresses go to its own address, as forwarded ones do.
+
+    The address that was called is a part of a lock's owner. If it changed when the public address moves to
+    the lock node or away from it, the client could no longer unlock.
+    """
+    ip, own, port = _IP[version], routing.address(routing.pnn, version), routing.ports[0]
+    yield f"add chain {TABLE} direct{version}"
+    for pnn in routing.peers:
+        yield _rule(f"direct{version}", f"delete @clients{version}_{pnn} {{ {ip} saddr }}")
+    yield _chain("send_on", "nat", "prerouting", -100)
+    yield _chain("send_back", "nat", "postrouting", 99)
+    yield _chain("untranslated", "filter", "input", -150)
+    for number, address in enumerate(routing.public_of(version)):
+        clients = f"direct{version}_{number}"
+        call = f'iifname != "lo" {ip} daddr {address} meta l4proto {{ tcp, udp }} th dport {port}'
+        yield _client_set(clients, version)
+        yield _rule("early", f"{call} update @{clients} {{ {ip} saddr }} jump direct{version}")
+        yield _rule("send_on", f"{call} dnat {ip} to {own}")
+        yield _rule("send_back", f"{ip} saddr {own} {ip} daddr @{clients} ct mark 0 snat {ip} to {address}")
+        # NAT skips a connection that the kernel has tracked from this host's side, as after a tickle.
+        yield _rule(
+            "untranslated", f'iifname != "lo" {ip} daddr {address} tcp dport {port} reject with tcp reset'
+        )
 
 
 def _forwarder(routing: LockRouting, version: int, lock_address: str) -> Iterator[str]:

@@ -52,7 +52,7 @@ class Client:
 
     def __post_init__(self):
         self.name = f"{self.host}-({len(self.host)}:{self.host})"
-        self.granted, self.to_reclaim, self.state, self.locked_at = {}, [], 0, None
+        self.granted, self.to_reclaim, self.state = {}, [], 0
         self.world.later(0, self._call)
 
     def on_notice(self, state):
@@ -98,7 +98,6 @@ class Client:
         else:
             return True
         self.granted[lock] = server
-        self.locked_at = self.address if self.address in node.addresses else None
         return True
 
     def drop(self, server):
@@ -241,7 +240,9 @@ class Node:
         owners = [owner_of(name) for names in job.v4.values() for name in names]
         for client in self.world.clients:
             if self.world.traits.releases_by_address:
-                is_hit = (client.address if client.version == 4 else client.locked_at) in job.v4
+                is_hit = client.address in job.v4 and (
+                    client.version == 4 or not self.world.traits.is_forwarding
+                )
             else:
                 is_hit = client.version == 4 and any(owner in client.host for owner in owners)
             if is_hit or (client.version == 3 and client.host in job.v3):
