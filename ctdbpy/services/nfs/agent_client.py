@@ -34,6 +34,11 @@ def directory(daemon_socket: Path) -> Path:
     return daemon_socket.with_name("nfs-handover")
 
 
+def has_started(event: ScriptEvent) -> bool:
+    """Whether an agent has been started for this daemon."""
+    return (directory(configured.paths(event).socket) / "socket").exists()
+
+
 def announce(event: ScriptEvent, action: str, address: str = "") -> None:
     """Wait until the hand-over is ready for what this event does next; see `inputs.Requested`.
 

@@ -47,7 +47,9 @@ def _handle(event: ScriptEvent) -> None:
             agent_client.announce(event, "stopped")
             _remove_disabled_forwarding(event, configured_server(event))
         case "startrelease":
-            agent_client.announce(event, "evict")
+            # A node that is starting has no server yet, and must not delay the eviction.
+            if agent_client.has_started(event) or configured_server(event).incarnation():
+                agent_client.announce(event, "evict")
         case "startipreallocate":
             agent_client.announce(event, "move")
         case "takeip":
