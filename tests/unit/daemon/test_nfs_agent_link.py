@@ -1,0 +1,33 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""What the agent of the NFS hand-over learns from a real daemon."""
+
+from __future__ import annotations
+
+import gc
+
+import pytest
+
+from ctdbpy.services.nfs.handover.daemon_link import DaemonLink
+from ctdbpy.wire.controls import Control
+from tests.unit.daemon.conftest import wait_until
+
+
+# The link's sockets stay open until the agent's process ends.
+@pytest.mark.filterwarnings("ignore::ResourceWarning")
+def test_the_agent_knows_whether_its_node_is_in_recovery(daemon):
+    """Until a recovery is done, the node's copy of the database may lack a grace period."""
+    seen = []
+    link = DaemonLink(daemon.socket, seen.append, on_change=lambda: None)
+
+    def is_recovering():
+        link.poll()
+        return seen[-1].is_recovering
+
+    assert not is_recovering()
+    with daemon.connect() as connection:
+        connection.ask(Control.STOP_NODE)
+        wait_until(is_recovering, "the stopped node is in recovery")
+        connection.ask(Control.CONTINUE_NODE)
+        wait_until(lambda: not is_recovering(), "the recovery is done")
+    link = None
+    gc.collect()
