@@ -142,11 +142,11 @@ def test_a_call_of_the_lock_node_comes_from_the_address_that_the_client_asked(
         back.close()
 
 
-@pytest.mark.long
+@pytest.mark.release
 @both_versions
 def test_the_lock_node_serves_its_own_clients(stage: Stage, asker: Asker) -> None:
     stage.lock_node("1")
-    assert asker.ask("udp") == f"n1 {stage.client}"
+    assert asker.ask("udp") == asker.ask("tcp") == f"n1 {stage.client}"
 
 
 @pytest.mark.long

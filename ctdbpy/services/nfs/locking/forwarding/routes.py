@@ -77,7 +77,7 @@ def _missing_routes(routing: LockRouting, version: int, interface: str) -> Itera
     ]
     # The kernel needs some route for an answer before nftables can mark it. The lock node may have none to a
     # probe's client, nor to IPv6 clients while it hosts no IPv6 address.
-    unmarked = f"to {PROBE_CLIENTS[4]}" if version == 4 else f"from {NODES_NETWORK}"
+    unmarked = f"to {PROBE_CLIENTS[4]}" if version == 4 else f"from {NODES_NETWORK} fwmark 0/0xffffffff"
     wanted.append((_TABLES[-1], f"pref {_PREFERENCE + 1} {unmarked}", None))
     tables = {each["table"] for each in _rules(version)}
     gateways = {(each["table"], each.get("gateway")) for each in _routes(version)}

@@ -114,7 +114,10 @@ def _direct_calls(routing: LockRouting, version: int) -> Iterator[str]:
         yield _client_set(clients, version)
         yield _rule("early", f"{call} update @{clients} {{ {ip} saddr }} jump direct{version}")
         yield _rule("send_on", f"{call} dnat {ip} to {own}")
-        yield _rule("send_back", f"{ip} saddr {own} {ip} daddr @{clients} ct mark 0 snat {ip} to {address}")
+        answer = f"{ip} saddr {own} {ip} daddr @{clients} ct mark 0"
+        # No routing rule has this node's own mark, so the host's usual routes apply.
+        yield _rule(f"answers{version}", f"{answer} meta mark set {mark(routing.pnn)}")
+        yield _rule("send_back", f"{answer} snat {ip} to {address}")
         # NAT skips a connection that the kernel has tracked from this host's side, as after a tickle.
         yield _rule(
             "untranslated", f'iifname != "lo" {ip} daddr {address} tcp dport {port} reject with tcp reset'
