@@ -25,6 +25,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
+from ctdbpy.config.schema.script_variables import VARIABLES
 from ctdbpy.errors import CtdbpyError
 from ctdbpy.host.ip import nftables
 from ctdbpy.services.nfs import agent_client
@@ -258,9 +259,8 @@ class Agent:
         with suppress(OSError, ValueError), script, script.makefile("rb") as requests:
             action, address, options = json.loads(requests.readline(_REQUEST_BYTES_MAX))
             self._asked_s = time.monotonic()
-            self._options |= {
-                name: "" for name in list(self._options) if name.startswith("CTDB_NFS_")
-            } | options
+            # An option that was removed from script.options becomes empty, which counts as not set.
+            self._options |= dict.fromkeys(VARIABLES.keys() & self._options, "") | options
             self._local.refresh()
             try:
                 answer = self._serve(action, address)
