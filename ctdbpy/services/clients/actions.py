@@ -206,7 +206,7 @@ def read_paths(event: ScriptEvent, *, keys: list[str]) -> dict[str, str]:
 
 
 def _connect(event: ScriptEvent) -> Connection:
-    return Connection(configured.paths(event).socket, timeout_s=10.0)
+    return Connection(configured.daemon_socket(event), timeout_s=10.0)
 
 
 def _node_of(process: str) -> int | None:

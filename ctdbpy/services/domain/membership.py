@@ -82,7 +82,7 @@ def validate(membership: Membership) -> None:
 
 def connect(event: ScriptEvent) -> Connection:
     """A connection to this node's daemon. Raises ClientError."""
-    return Connection(configured.paths(event).socket, timeout_s=_TIMEOUT_S)
+    return Connection(configured.daemon_socket(event), timeout_s=_TIMEOUT_S)
 
 
 def read(event: ScriptEvent) -> Membership | None:

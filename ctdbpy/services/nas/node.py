@@ -205,7 +205,7 @@ def _enabled_scripts(event: ScriptEvent) -> list[str]:
 
 
 def _connect(event: ScriptEvent) -> Connection:
-    return Connection(configured.paths(event).socket, timeout_s=_DAEMON_TIMEOUT_S)
+    return Connection(configured.daemon_socket(event), timeout_s=_DAEMON_TIMEOUT_S)
 
 
 def _lock_file(event: ScriptEvent) -> Path:

@@ -34,7 +34,7 @@ _TIMEOUT_S: Final = 20.0
 
 def connect(event: ScriptEvent) -> Connection:
     """A connection to this node's daemon."""
-    return Connection(configured.paths(event).socket, timeout_s=_TIMEOUT_S)
+    return Connection(configured.daemon_socket(event), timeout_s=_TIMEOUT_S)
 
 
 def read(event: ScriptEvent) -> Document:

@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from ctdbpy.errors import CheckError, ServiceError
-from ctdbpy.services.runtime import commands, configured
+from ctdbpy.services.runtime import configured
 from ctdbpy.services.runtime.event import ScriptEvent
 
 #: Requests that restore what a firewall has removed. They return "problems", and the fields of `LockRouting`.
@@ -36,7 +36,7 @@ def directory(daemon_socket: Path) -> Path:
 
 def has_started(event: ScriptEvent) -> bool:
     """Whether an agent has been started for this daemon."""
-    return (directory(configured.paths(event).socket) / "socket").exists()
+    return (directory(configured.daemon_socket(event)) / "socket").exists()
 
 
 def announce(event: ScriptEvent, action: str, address: str = "") -> None:
@@ -56,7 +56,7 @@ def ask(event: ScriptEvent, action: str, address: str = "") -> dict[str, Any]:
     Without a daemon there is nothing to hand over, and the answer is empty. Raises CheckError if the agent
     does not answer, and ServiceError if it fails.
     """
-    daemon_socket = configured.paths(event).socket
+    daemon_socket = configured.daemon_socket(event)
     if not daemon_socket.exists():
         return {}
     home, deadline_s = directory(daemon_socket), time.monotonic() + _TIMEOUT_S
@@ -80,13 +80,14 @@ def ask(event: ScriptEvent, action: str, address: str = "") -> dict[str, Any]:
 def forward_log(event: ScriptEvent) -> None:
     """Pass the agent's log on to the daemon's. Call it last: an event that is cancelled prints nothing."""
     with suppress(OSError, CheckError):
-        home = directory(configured.paths(event).socket)
+        home = directory(configured.daemon_socket(event))
         log = (home / "log").rename(home / "log.old")
         event.warnings[:0] = log.read_text(encoding="utf-8", errors="replace").splitlines()
 
 
 def _start_and_connect(agent: socket.socket, home: Path, deadline_s: float) -> None:
     from ctdbpy.host.files.inotify import Inotify
+    from ctdbpy.services.runtime import commands
 
     home.mkdir(mode=0o700, exist_ok=True)
     with closing(Inotify()) as changes:

@@ -9,7 +9,7 @@ from typing import Final
 from ctdbpy.conditions import codes
 from ctdbpy.config.services.nfs_checks import NfsCheck
 from ctdbpy.errors import ServiceError
-from ctdbpy.services.nfs import agent_client, rpc_checks
+from ctdbpy.services.nfs import address_events, agent_client, rpc_checks
 from ctdbpy.services.nfs.local_state import is_forwarding, state_dir
 from ctdbpy.services.nfs.servers.base import NfsServer, ServerProfile
 from ctdbpy.services.nfs.servers.ganesha import Ganesha
@@ -50,12 +50,8 @@ def _handle(event: ScriptEvent) -> None:
             # A node that is starting has no server yet, and must not delay the eviction.
             if agent_client.has_started(event) or configured_server(event).incarnation():
                 agent_client.announce(event, "evict")
-        case "startipreallocate":
-            agent_client.announce(event, "move")
-        case "takeip":
-            agent_client.announce(event, "take", event.arguments[1])
-        case "releaseip":
-            agent_client.announce(event, "release", event.arguments[1])
+        case "startipreallocate" | "takeip" | "releaseip":  # from a site's copy of an older 60.nfs
+            address_events.run(event)
         case supervisor.EXIT_EVENT if service := _supervised(event):
             supervisor.handle_exit(event, service)
         case "monitor" if service := _supervised(event):

@@ -4,21 +4,33 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 from ctdbpy.config.paths import Paths
-from ctdbpy.config.schema.public_addresses import ConfiguredAddress, load_public_addresses
-from ctdbpy.config.schema.settings import Settings, load_ctdb_conf
 from ctdbpy.errors import CheckError, ConfigError
 from ctdbpy.services.runtime.event import ScriptEvent
 
+# Each function imports its parser itself, because the events of a failover need none of them.
 if TYPE_CHECKING:
     from ctdbpy.config.configuration import Configuration
     from ctdbpy.config.schema.cluster_file import ClusterFile
+    from ctdbpy.config.schema.public_addresses import ConfiguredAddress
+    from ctdbpy.config.schema.settings import Settings
+
+
+def daemon_socket(event: ScriptEvent) -> Path:
+    """The daemon's socket. It depends on no file. Raises CheckError."""
+    try:
+        return _default_paths(event).socket
+    except ConfigError as error:
+        raise CheckError(str(error)) from None
 
 
 def settings(event: ScriptEvent) -> Settings:
     """The daemon's settings. Raises CheckError."""
+    from ctdbpy.config.schema.settings import load_ctdb_conf
+
     try:
         cluster = _load_cluster_file(_default_paths(event))
         return cluster.settings if cluster else load_ctdb_conf(event.base / "ctdb.conf")[0]
@@ -33,6 +45,8 @@ def paths(event: ScriptEvent) -> Paths:
 
 def public_addresses(event: ScriptEvent) -> tuple[ConfiguredAddress, ...]:
     """The public addresses that this node may have. Raises CheckError."""
+    from ctdbpy.config.schema.public_addresses import load_public_addresses
+
     try:
         default_paths = _default_paths(event)
         cluster = _load_cluster_file(default_paths)

@@ -51,7 +51,7 @@ def update_tickles(event: ScriptEvent, port: int = 0) -> None:
     if not hosted:
         return
     try:
-        with Daemon(configured.paths(event).socket, timeout_s=10.0) as daemon:
+        with Daemon(configured.daemon_socket(event), timeout_s=10.0) as daemon:
             known = set()
             for address in hosted:
                 known.update(daemon.ask(Control.GET_TCP_TICKLE_LIST, SockAddr(address, port)).connections)

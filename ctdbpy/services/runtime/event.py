@@ -10,8 +10,6 @@ from pathlib import Path
 from typing import Final
 
 from ctdbpy.conditions.condition import Condition
-from ctdbpy.config.parsing.quantities import parse_bool
-from ctdbpy.config.parsing.values import InvalidValue
 from ctdbpy.errors import CheckError
 
 #: Name of a service -> its module, which has `run(event: Event) -> None` and raises ServiceError.
@@ -33,6 +31,7 @@ SERVICES: Final[dict[str, str]] = {
     "netbios": "ctdbpy.services.smb.nmbd",
     "new_node": "ctdbpy.services.nas.node",
     "nfs": "ctdbpy.services.nfs.events",
+    "nfs_addresses": "ctdbpy.services.nfs.address_events",
     "nlm": "ctdbpy.services.nfs.locking.nlm",
     "policy_routing": "ctdbpy.services.network.policy_routing",
     "reclock": "ctdbpy.services.storage.reclock",
@@ -102,6 +101,10 @@ class ScriptEvent:
         value = self.environ.get(option, "")
         if not value:
             return default
+        # Imported here, because the parsers would delay the events of a failover.
+        from ctdbpy.config.parsing.quantities import parse_bool
+        from ctdbpy.config.parsing.values import InvalidValue
+
         try:
             return parse_bool(value)
         except InvalidValue:

@@ -41,7 +41,7 @@ def enable(event: ScriptEvent, *, script: str) -> bool:
         if path := state.read(_stopped_file(event, script)):
             _run_event(event, path, "startup")
             state.delete(_stopped_file(event, script))
-        event_scripts.enable(lambda: Connection(configured.paths(event).socket), script)
+        event_scripts.enable(lambda: Connection(configured.daemon_socket(event)), script)
         undo.pop_all()
     return True
 

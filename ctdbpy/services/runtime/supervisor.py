@@ -125,7 +125,7 @@ def _supervise(event: ScriptEvent, service: SupervisedService) -> str:
     path = service_control.supervision_file(event, service.daemon)
     failure = ""
     with checks.tolerate_check_errors(event):
-        if not configured.paths(event).socket.exists():
+        if not configured.daemon_socket(event).exists():
             return ""
         path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         with checks.locked(Path(f"{path}.lock")):
@@ -236,7 +236,7 @@ def _ensure_watcher(event: ScriptEvent, service: SupervisedService, record: _Sup
     try:
         program = Path(__file__).with_name("exit_watch.py")
         script = event.base / "events" / "legacy" / f"{service.script}.script"
-        args = (program, pidfd, configured.paths(event).socket, path, script, EXIT_EVENT)
+        args = (program, pidfd, configured.daemon_socket(event), path, script, EXIT_EVENT)
         pid = commands.spawn_detached([sys.executable, "-I", "-S", *map(str, args)], pass_fds=[pidfd])
     finally:
         os.close(pidfd)
@@ -273,7 +273,7 @@ def _is_alive(process: str) -> bool:
 def _connect(event: ScriptEvent) -> Connection:
     from ctdbpy.client.connection import Connection
 
-    return Connection(configured.paths(event).socket, timeout_s=_DAEMON_TIMEOUT_S)
+    return Connection(configured.daemon_socket(event), timeout_s=_DAEMON_TIMEOUT_S)
 
 
 def _is_active(event: ScriptEvent) -> bool:

@@ -50,7 +50,7 @@ def without_include(text: bytes) -> bytes:
 
 def write(event: ScriptEvent, configuration: SambaConfiguration) -> None:
     """Bring the file up to date. smbd reads it for each new connection. Raises ServiceError."""
-    if configured.paths(event).socket.parent.resolve() != FILE.parent:
+    if configured.daemon_socket(event).parent.resolve() != FILE.parent:
         return  # This daemon has a directory of its own.
     lines = [_MACOS]
     # In these two cases `interfaces` says more than what to offer.

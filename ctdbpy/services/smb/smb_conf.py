@@ -226,7 +226,7 @@ class ConfigurationCache:
         from ctdbpy.wire.records import db_id_of
 
         try:
-            with Connection(configured.paths(event).socket, timeout_s=_DAEMON_TIMEOUT_S) as connection:
+            with Connection(configured.daemon_socket(event), timeout_s=_DAEMON_TIMEOUT_S) as connection:
                 number = connection.try_ask(Control.GET_DB_SEQNUM, db_id_of("registry.tdb"))
         except ClientError:
             number = time.time()

@@ -99,7 +99,7 @@ def is_standalone(event: ScriptEvent) -> bool:
 
     if not is_running(event):
         return False
-    with Connection(configured.paths(event).socket, timeout_s=_CONTROL_TIMEOUT_S) as connection:
+    with Connection(configured.daemon_socket(event), timeout_s=_CONTROL_TIMEOUT_S) as connection:
         pids = service_control.processes(_smbd(event))
         return not any(process_exists(connection, connection.pnn, pid) for pid in pids)
 

@@ -229,7 +229,7 @@ def watch_mounts(event: ScriptEvent, file_server: FileServer) -> None:
         socket.socket(socket.AF_UNIX) as daemon,
         mounts.MOUNTS.open("rb") as table,
     ):
-        daemon.connect(str(configured.paths(event).socket))
+        daemon.connect(str(configured.daemon_socket(event)))
         poll = select.poll()
         poll.register(daemon, select.POLLRDHUP)
         poll.register(table, select.POLLPRI)
@@ -412,7 +412,7 @@ def _save_mounts(event: ScriptEvent, file_server: FileServer, mount_points: dict
     if mount_points != state.read_dict(_mounts_file(event, file_server)):
         state.write(_mounts_file(event, file_server), mount_points)
     watcher_lock = _state_dir(event, file_server) / WATCH_EVENT
-    if mount_points and configured.paths(event).socket.exists() and not checks.is_locked(watcher_lock):
+    if mount_points and configured.daemon_socket(event).exists() and not checks.is_locked(watcher_lock):
         commands.spawn_event(file_server.service, WATCH_EVENT)
 
 

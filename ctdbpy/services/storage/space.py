@@ -99,7 +99,7 @@ def _measure_on_peers(event: ScriptEvent, paths: list[str]) -> list[list[Space]]
     from ctdbpy.services.runtime.node_actions import ask_nodes
 
     try:
-        with Connection(configured.paths(event).socket, timeout_s=_TIMEOUT_S) as connection:
+        with Connection(configured.daemon_socket(event), timeout_s=_TIMEOUT_S) as connection:
             peers = active(Cluster(connection).nodes(), without=connection.pnn)
             answers = ask_nodes(connection, peers, measure.name, {"paths": paths}, _TIMEOUT_S)[0]
     except ClientError:

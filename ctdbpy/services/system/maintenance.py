@@ -120,7 +120,7 @@ def _directory(event: ScriptEvent) -> Path:
 
 
 def _connect(event: ScriptEvent) -> Connection:
-    return Connection(configured.paths(event).socket, timeout_s=_TIMEOUT_S)
+    return Connection(configured.daemon_socket(event), timeout_s=_TIMEOUT_S)
 
 
 def _store(connection: Connection, pnn: int, value: bytes) -> None:

@@ -54,7 +54,7 @@ _UNLOCK_TIMEOUT_S: Final = 5.0
 
 def run(event: ScriptEvent) -> None:
     """Run the agent, unless one runs for this daemon."""
-    home = agent_client.directory(configured.paths(event).socket)
+    home = agent_client.directory(configured.daemon_socket(event))
     with (
         suppress(BlockingIOError),
         checks.locked(home / "current", blocking=False) as current,
@@ -91,7 +91,7 @@ class Agent:
         self._event = event = replace(event, environ=self._options)
         self._home = home
         self._on_daemon_end = on_daemon_end
-        self._socket = configured.paths(event).socket
+        self._socket = configured.daemon_socket(event)
         self._inputs: queue.SimpleQueue[inputs.Input | BaseException] = queue.SimpleQueue()
         self._post: Callable[[inputs.Input], None] = self._inputs.put
         self._must_read, self._must_lock = threading.Event(), threading.Event()

@@ -51,7 +51,7 @@ class LocalServer:
         self._event = event
         self._link = link
         self._post = post
-        self.clients = ClientWatch(configured.paths(event).socket.parent)
+        self.clients = ClientWatch(configured.daemon_socket(event).parent)
         self._lock = threading.RLock()
         self._grace_lock = threading.Lock()
         self._incarnation = ""

@@ -7,7 +7,6 @@ import os
 import socket
 import subprocess
 from pathlib import Path
-from types import SimpleNamespace
 
 import pytest
 
@@ -338,7 +337,7 @@ def test_a_ganesha_that_is_not_on_the_bus_fails_monitor(nfs: Nfs) -> None:
 
 def test_an_address_leaves_even_if_the_hand_over_does_not_answer(nfs, monkeypatch):
     event = ScriptEvent("releaseip", ("eth9", ADDRESS, "24"), nfs.base, nfs.state, {})
-    monkeypatch.setattr(configured, "paths", lambda _event: SimpleNamespace(socket=nfs.config))
+    monkeypatch.setattr(configured, "daemon_socket", lambda _event: nfs.config)
     monkeypatch.setattr(commands, "spawn_event", lambda *_: None)
     monkeypatch.setattr(agent_client, "_TIMEOUT_S", 0.01)
     monkeypatch.setattr(agent_client, "directory", lambda _socket: Path("agent"))

@@ -1,0 +1,19 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The events of 60.nfs that move addresses. Clients of all protocols wait for them, so they import little."""
+
+from __future__ import annotations
+
+from ctdbpy.services.nfs import agent_client
+from ctdbpy.services.runtime.event import ScriptEvent
+
+
+def run(event: ScriptEvent) -> None:
+    """Wait until the hand-over is ready for the move."""
+    match event.name:
+        case "startipreallocate":
+            agent_client.announce(event, "move")
+        case "takeip":
+            agent_client.announce(event, "take", event.arguments[1])
+        case "releaseip":
+            agent_client.announce(event, "release", event.arguments[1])
+    agent_client.forward_log(event)
