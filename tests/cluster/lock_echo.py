@@ -4,8 +4,9 @@
 serve             at port 599 by TCP and UDP: answers with the host's name and the address that it sees
 ask ADDRESS [SOURCE]   for each line, "udp" or "tcp": asks there, each time from the same port or over the
 same connection; prints the answer, "silence", or "reset" (it connects again then)
-apply|ensure|probe|shutdown PNN LOCK PUBLIC NODE…   does a node's part; LOCK may be "-"; if it begins with
-"=", only the rules change. PUBLIC is a list with commas. Without a NODE, the other nodes are unknown
+apply|add|ensure|probe|shutdown PNN LOCK PUBLIC NODE…   does a node's part; LOCK may be "-"; if it begins with
+"=", only the rules change. PUBLIC is a list with commas; with `add`, all but the first are new.
+Without a NODE, the other nodes are unknown
 advertise         sends a router advertisement on pub0
 """
 
@@ -16,6 +17,7 @@ import socket
 import struct
 import sys
 import threading
+from dataclasses import replace
 
 from ctdbpy.host.ip import nftables
 from ctdbpy.services.nfs.locking import nlm_forwarding
@@ -114,6 +116,8 @@ def act(verb: str, pnn: str, lock_node: str, public: str, *nodes: str) -> None:
             nftables.load(commands.run, rules.table(wanted, {}))
         case "apply":
             nlm_forwarding.apply(wanted)
+        case "add":
+            nlm_forwarding.apply(wanted, replace(wanted, public=wanted.public[:1]))
         case "ensure":
             print("restored" if nlm_forwarding.ensure_routes(wanted) else "")
         case "probe":

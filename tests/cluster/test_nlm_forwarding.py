@@ -149,6 +149,20 @@ def test_the_lock_node_serves_its_own_clients(stage: Stage, asker: Asker) -> Non
     assert asker.ask("udp") == asker.ask("tcp") == f"n1 {stage.client}"
 
 
+@pytest.mark.release
+@both_versions
+def test_a_new_public_address_leaves_the_connections_to_others_alone(stage: Stage, asker: Asker) -> None:
+    new = stage.public.replace("200", "201")
+    stage.lab.shell("n1", f"ip address add {new} dev pub0 nodad")
+    with closing(Asker(stage, "c0", new)) as early:
+        assert early.ask("udp") == f"n1 {stage.client}"
+        assert asker.ask("tcp") == f"n0 {stage.client}"
+        for host in ("n0", "n1"):
+            stage.echo(host, "add", host[1:], "0", f"{stage.public},{new}", *stage.nodes)
+            assert "ESTABLISHED" in stage.lab.shell(host, f"conntrack -L --orig-src {stage.client}")
+        assert asker.ask("tcp") == early.ask("udp") == f"n0 {stage.client}"
+
+
 @pytest.mark.long
 @both_versions
 def test_the_same_client_port_reaches_the_next_lock_node(stage: Stage, asker: Asker) -> None:

@@ -59,9 +59,10 @@ class Firewall:
             public = tuple(sorted({*addresses.public_of_cluster(self._event), *link.public}))
             lock_node = job.lock_node if job.lock_node in link.members else None
             routing = LockRouting(link.pnn, link.members, lock_node, public, ports)
-            if routing != self.routing or not nlm_forwarding.is_applied():
+            before = self.routing if self.routing and nlm_forwarding.is_applied() else None
+            if routing != before:
                 self.routing = None
-                nlm_forwarding.apply(routing)
+                nlm_forwarding.apply(routing, before)
                 self.routing = routing
                 self._event.warnings.append(str(routing))
             elif nlm_forwarding.ensure_routes(routing):

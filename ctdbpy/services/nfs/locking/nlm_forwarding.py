@@ -16,6 +16,7 @@ import os
 import shutil
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from ipaddress import ip_address
 from itertools import product
 from pathlib import Path
@@ -35,15 +36,22 @@ _TIMEOUT_S: Final = 5.0
 _PROTOCOLS: Final = ("tcp", "udp")
 
 
-def apply(routing: LockRouting) -> None:
-    """Load the rules and routes, then flush the old conntrack entries. Raises ServiceError."""
+def apply(routing: LockRouting, before: LockRouting | None = None) -> None:
+    """Load the rules and routes, then flush the conntrack entries that they outdate. Raises ServiceError.
+
+    before: what is applied now, if that is known.
+    """
     if reason := why_not_between(routing.nodes):
         raise ServiceError(f"cannot forward lock traffic: {reason}")
     if not _record().exists():
         upgrade.take_over()
     routes.ensure(routing)
     _configure(routing, replaces_table=True)
-    flush_conntrack(routing.ports)
+    if before and replace(before, public=routing.public) == routing:
+        for address in set(routing.public) - set(before.public):
+            flush_conntrack(routing.ports, address)
+    else:
+        flush_conntrack(routing.ports)
 
 
 def is_applied() -> bool:
@@ -120,8 +128,8 @@ def why_not_on_link(nodes: Iterable[str]) -> str:
     return ""
 
 
-def flush_conntrack(ports: Sequence[int]) -> None:
-    """Delete the conntrack entries for these ports. Raises ServiceError.
+def flush_conntrack(ports: Sequence[int], address: str = "") -> None:
+    """Delete the conntrack entries for these ports, at one address or at all. Raises ServiceError.
 
     Otherwise the kernel would keep sending their packets where the old rules sent them. A client that repeats
     its call from the same port would ask a dead node forever.
@@ -131,6 +139,8 @@ def flush_conntrack(ports: Sequence[int]) -> None:
     """
     for protocol, port, end in product(_PROTOCOLS, ports, ("dst", "src")):
         argv = ["conntrack", "-D", "-p", protocol, f"--orig-port-{end}", str(port)]
+        if address:
+            argv += [f"--orig-{end}", address]
         result = commands.run(argv, timeout_s=_TIMEOUT_S, check=False)
         # conntrack also fails if there was nothing to delete.
         if result.status != 0 and "0 flow entries" not in result.errors:
