@@ -16,4 +16,6 @@ def run(event: ScriptEvent) -> None:
             agent_client.announce(event, "take", event.arguments[1])
         case "releaseip":
             agent_client.announce(event, "release", event.arguments[1])
+        case _:
+            pass  # `events` handles the others
     agent_client.forward_log(event)
