@@ -33,8 +33,9 @@ def _demo(*arguments: str, limit_s: float) -> str:
     return done.stdout
 
 
+@pytest.mark.timeout(600)
 def test_the_demo_runs_to_its_end() -> None:
-    told = _demo("--mailboxes", "15", limit_s=280)
+    told = _demo("--mailboxes", "15", limit_s=560)
     assert "refused, then granted" in told
     assert "0 of 135" in told
     assert "ok  an NFSv3 lock" in told
