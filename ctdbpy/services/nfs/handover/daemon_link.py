@@ -130,7 +130,8 @@ class DaemonLink:
         self.public = frozenset(each.address.host for each in ips)
         health = {each.pnn: _health(each.flags) for each in nodes if not each.flags & NodeFlag.DISCONNECTED}
         hosted = frozenset(each.address.host for each in ips if each.pnn == self.pnn)
-        return inputs.ClusterChanged(health, hosted, self._asker.control(Control.GET_RECMODE).status != 0)
+        is_recovering = self._asker.control(Control.GET_RECMODE).status != 0
+        return inputs.ClusterChanged(health, hosted, self.public, is_recovering)
 
     def _publish(self, cluster: inputs.ClusterChanged) -> None:
         if cluster != self._cluster:

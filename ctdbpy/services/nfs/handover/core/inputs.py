@@ -18,10 +18,14 @@ class Woken:
 
 @dataclass(frozen=True, slots=True)
 class ClusterChanged:
-    """The daemon's view: the connected nodes, and the public addresses that this node has or is taking."""
+    """The daemon's view: the connected nodes, and the public addresses that this node has or is taking.
+
+    configured: the public addresses that this node may have.
+    """
 
     nodes: Mapping[int, Health]
     addresses: frozenset[str]
+    configured: frozenset[str]
     is_recovering: bool
 
 

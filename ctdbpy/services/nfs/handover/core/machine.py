@@ -101,13 +101,13 @@ class Handover:
                     event.is_recovering,
                 )
                 state.nodes, state.is_recovering = event.nodes, event.is_recovering
-                self._hosted = event.addresses
+                self._hosted, state.configured = event.addresses, event.configured
                 if has_changed:
                     self._peers.drop_doubtful()
             case inputs.DaemonEnded():
                 state.has_daemon, self._in_use_s = False, state.now_s
                 self._announced.clear()
-                self._handle(inputs.ClusterChanged({}, frozenset(), is_recovering=True))
+                self._handle(inputs.ClusterChanged({}, frozenset(), state.configured, is_recovering=True))
             case inputs.ServerChanged():
                 state.traits = event.traits
                 if event.server != state.server:

@@ -66,7 +66,7 @@ class Orphans:
             if self._peers.unheard and is_address(role)
             else Record()
             for role, since_s in self._absent_s.items()
-            if state.service_s >= since_s + state.traits.client_timeout_s
+            if state.service_s >= since_s + state.traits.client_timeout_s or self._is_removed(role)
         }
 
     @property
@@ -102,6 +102,15 @@ class Orphans:
         has_unknown = state.records.unplaced or state.traits.hides_clients or not state.has_records
         if not has_unknown or not (self.awaits_unknown or self.forgotten):
             self._moved_s = None
+
+    def _is_removed(self, role: str) -> bool:
+        """Whether an administrator has removed an address that this node had last, and that has no clients.
+
+        A new lock node would wait in vain for notices from it.
+        """
+        state, record = self._state, self._state.records.of(role)
+        is_unused = record.pnn == state.pnn and not record.has_clients
+        return is_address(role) and role not in state.configured and is_unused
 
     def _is_with_old_release(self, role: str) -> bool:
         """Whether a node of release 0.3 may serve this role. It records NFSv3 clients, but no server."""

@@ -46,6 +46,7 @@ class State:
         self.started_s = self.now_s = now_s
         self.service_s = 0.0
         self.nodes: Mapping[int, Health] = {}
+        self.configured: frozenset[str] = frozenset()
         self.is_recovering = True
         self.has_daemon = True
         self.server = ""

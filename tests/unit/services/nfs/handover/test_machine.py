@@ -100,6 +100,20 @@ def test_an_unused_address_moves_without_a_grace_period():
     assert world.settle() == 0
 
 
+@pytest.mark.parametrize("is_removed", [True, False])
+def test_a_new_lock_node_waits_for_an_address_without_a_node_unless_it_was_removed(is_removed):
+    world = World()
+    world.client(A, 3)
+    world.settle()
+    if is_removed:
+        world.configured -= {C}
+    world.move(C, None)
+    world.run(2)
+    world.kill_server(world.lock_node)
+    waited_s = world.settle()
+    assert waited_s < PROMPT_S if is_removed else waited_s > 80
+
+
 def test_nfsv3_locks_need_no_grace_period_while_the_lock_node_lives():
     world = World()
     world.client(B, 3)

@@ -133,7 +133,8 @@ class Node:
 
     def show_cluster(self):
         if self.pnn in self.world.health:
-            self.post(inputs.ClusterChanged(dict(self.world.health), frozenset(self.addresses), False))
+            health, configured = dict(self.world.health), self.world.configured
+            self.post(inputs.ClusterChanged(health, frozenset(self.addresses), configured, False))
 
     def read(self):
         if self.world.health.get(self.pnn, "inactive") != "inactive":
@@ -278,6 +279,7 @@ class World:
         self.now_s, self.grace_s, self.is_disk_full = 0.0, 0.0, False
         self.values, self.health, self.sentinels, self.servers = {}, {}, {}, {}
         self.clients, self.log, self._timers = [], [], []
+        self.configured = frozenset(ADDRESSES)
         self.nodes = [Node(self, pnn) for pnn in range(3)]
         self._tick()
         for node, address in zip(self.nodes, ADDRESSES, strict=True):
