@@ -28,6 +28,8 @@ from ctdbpy.lab.services import PASSWORD, USER
 SHARE: Final = "voicemail"
 _REPORT_INTERVAL_NS: Final = 50_000_000
 _BETWEEN_MESSAGES_S: Final = 0.05
+#: On a fast machine, the copy would be done before its node loses power.
+_BETWEEN_FILES_S: Final = 0.015
 
 
 class _Reporter:
@@ -60,6 +62,7 @@ def copy(share: RetryingShare, source: Path, number: int) -> None:
                 raise SystemExit(f"'{path}' is not what was written")
             done += 1
             reporter.report(files=done)
+            share.sleep(_BETWEEN_FILES_S)
     reporter.report(files=done, done=True, force=True)
 
 

@@ -3,29 +3,22 @@
 
 from __future__ import annotations
 
-import contextlib
-import socket
+import os
 import time
 from collections.abc import Callable
 from typing import Final, TypeVar
 
-from impacket import nmb, nt_errors, smb3, smb3structs
-from impacket.nmb import NetBIOSError, NetBIOSTimeout
-from impacket.smb3 import SessionError
-from impacket.smbconnection import SMBConnection
+from impacket import nt_errors
 
 from ctdbpy.errors import LabError
+from ctdbpy.lab.clients import smb
 
 # A host that has just got its address may have missed the first SYN. The kernel repeats that after a second.
 _CONNECT_TIMEOUT_S: Final = 0.1
 _RETRY_S: Final = 0.01
-#: Without a tickle or a reset, the client only notices after this time that no answer will come.
-#: Windows waits as long.
-_RESPONSE_TIMEOUT_S: Final = 60.0
 #: CephFS can keep the files of a dead node for five minutes.
 _RETRY_TIMEOUT_S: Final = 360.0
-_READ_BYTES: Final = 65536
-_SHARE_ALL: Final = smb3structs.FILE_SHARE_READ | smb3structs.FILE_SHARE_WRITE | smb3structs.FILE_SHARE_DELETE
+_WRITE_BYTES: Final = 65536
 #: Errors about a session that no longer exists, or from a server that is about to end.
 _STALE: Final = frozenset(
     {
@@ -59,10 +52,9 @@ class RetryingShare:
     def __init__(self, address: str, share: str, user: str, password: str) -> None:
         self.address = address
         self._share = share
-        self._domain, _backslash, self._user = user.rpartition("\\")
+        self._user = user
         self._password = password
-        self._connection: SMBConnection | None = None
-        self._tree = 0
+        self._connection: smb.SmbConnection | None = None
         self._answered_ns = time.monotonic_ns()
         #: The longest time without an answer since this was set to 0, in microseconds.
         self.longest_us = 0
@@ -72,30 +64,29 @@ class RetryingShare:
     def make_directory(self, path: str) -> None:
         """Create a directory, unless it exists already."""
 
-        def operation(smb: smb3.SMB3) -> None:
-            file = self._open(smb, path, smb3structs.FILE_OPEN_IF, options=smb3structs.FILE_DIRECTORY_FILE)
-            smb.close(self._tree, file)
+        def operation(connection: smb.SmbConnection) -> None:
+            request = smb.create(_windows_path(path), smb.READ_ATTRIBUTES, smb.OPEN_IF, smb.DIRECTORY)
+            connection.call(smb.close(connection.call(request).handle))
 
         self._with_retries(operation)
 
     def write(self, path: str, data: bytes) -> None:
         """Write a whole file, and flush it."""
 
-        def operation(smb: smb3.SMB3) -> None:
-            file = self._open(smb, path, smb3structs.FILE_OVERWRITE_IF)
-            smb.writeFile(self._tree, file, data)
-            smb.flush(self._tree, file)
-            smb.close(self._tree, file)
+        def operation(connection: smb.SmbConnection) -> None:
+            file = _open(connection, path, smb.OVERWRITE_IF)
+            _write_all(connection, file, data)
+            connection.call(smb.close(file))
 
         self._with_retries(operation)
 
     def read(self, path: str) -> bytes:
         """Read a whole file. Raises ShareError."""
 
-        def operation(smb: smb3.SMB3) -> bytes:
-            file = self._open(smb, path, smb3structs.FILE_OPEN)
-            content = self._read_all(smb, file)
-            smb.close(self._tree, file)
+        def operation(connection: smb.SmbConnection) -> bytes:
+            file = _open(connection, path, smb.OPEN)
+            content = _read_all(connection, file)
+            connection.call(smb.close(file))
             return content
 
         return self._with_retries(operation)
@@ -108,15 +99,11 @@ class RetryingShare:
         first.
         """
 
-        def operation(smb: smb3.SMB3) -> bool:
-            file = self._open(smb, path, smb3structs.FILE_OPEN_IF, sharing=0)
-            try:
-                found = self._read_all(smb, file)
-                if not found:
-                    smb.writeFile(self._tree, file, content)
-                    smb.flush(self._tree, file)
-            finally:
-                smb.close(self._tree, file)
+        def operation(connection: smb.SmbConnection) -> bool:
+            file = _open(connection, path, smb.OPEN_IF, sharing=0)
+            if not (found := _read_all(connection, file)):
+                _write_all(connection, file, content)
+            connection.call(smb.close(file))
             return found in (b"", content)
 
         until_s = time.monotonic() + _RETRY_TIMEOUT_S
@@ -129,33 +116,30 @@ class RetryingShare:
                     raise
             time.sleep(_RETRY_S)
 
-    def hold(self, path: str) -> Callable[[], None]:
+    def hold(self, path: str) -> Callable[[], object]:
         """Open a file exclusively, until the returned function is called. Raises ShareError."""
-        file = self._with_retries(lambda smb: self._open(smb, path, smb3structs.FILE_OPEN_IF, sharing=0))
-        return lambda: self._with_retries(lambda smb: smb.close(self._tree, file))
+        file = self._with_retries(lambda connection: _open(connection, path, smb.OPEN_IF, sharing=0))
+        return lambda: self._with_retries(lambda connection: connection.call(smb.close(file)))
 
     def close(self) -> None:
         """Drop the connection."""
         if self._connection is not None:
-            # Close the socket only: a proper logoff would wait for an answer.
-            with contextlib.suppress(Exception):
-                self._connection.getSMBServer().get_socket().close()
+            self._connection.close()
             self._connection = None
 
     # -- private ----------------------------------------------------------------------------------
 
-    def _with_retries(self, operation: Callable[[smb3.SMB3], _T]) -> _T:
+    def _with_retries(self, operation: Callable[[smb.SmbConnection], _T]) -> _T:
         until_s = time.monotonic() + _RETRY_TIMEOUT_S
         while True:
             try:
                 answer = operation(self._session())
-            except SessionError as error:
-                status = error.get_error_code()
-                if status not in _STALE:
+            except smb.SmbError as error:
+                if error.status not in _STALE:
                     self._record_response()
-                    raise ShareError(status, str(error).removeprefix("SMB SessionError: ")) from None
+                    raise ShareError(error.status, str(error)) from None
                 last_error: Exception = error
-            except (NetBIOSError, NetBIOSTimeout, OSError) as error:
+            except OSError as error:
                 last_error = error
             else:
                 self._record_response()
@@ -168,18 +152,17 @@ class RetryingShare:
                 )
             time.sleep(_RETRY_S)
 
-    def _session(self) -> smb3.SMB3:
+    def _session(self) -> smb.SmbConnection:
         if self._connection is None:
-            connection = SMBConnection(
+            self._connection = smb.SmbConnection(
                 self.address,
-                self.address,
-                timeout=_RESPONSE_TIMEOUT_S,
-                preferredDialect=smb3structs.SMB2_DIALECT_30,
+                self._share,
+                self._user,
+                self._password,
+                connect_timeout_s=_CONNECT_TIMEOUT_S,
+                guid=os.urandom(16),
             )
-            self._connection = connection
-            connection.login(self._user, self._password, self._domain)
-            self._tree = connection.connectTree(self._share)
-        return self._connection.getSMBServer()
+        return self._connection
 
     def _record_response(self) -> None:
         now_ns = time.monotonic_ns()
@@ -191,43 +174,26 @@ class RetryingShare:
         time.sleep(seconds)
         self._answered_ns = time.monotonic_ns()
 
-    def _open(
-        self, smb: smb3.SMB3, path: str, disposition: int, *, options: int = 0, sharing: int = _SHARE_ALL
-    ) -> bytes:
-        access = (
-            smb3structs.FILE_READ_DATA
-            | smb3structs.FILE_WRITE_DATA
-            | smb3structs.DELETE
-            | smb3structs.FILE_READ_ATTRIBUTES
-        )
-        if options & smb3structs.FILE_DIRECTORY_FILE:
-            access = smb3structs.FILE_READ_ATTRIBUTES
-        windows_path = path.replace("/", "\\")
-        file: bytes = smb.create(self._tree, windows_path, access, sharing, options, disposition, 0)
-        return file
 
-    def _read_all(self, smb: smb3.SMB3, file: bytes) -> bytes:
-        content = b""
-        while True:
-            try:
-                part = smb.read(self._tree, file, len(content), _READ_BYTES)
-            except SessionError as error:
-                if error.get_error_code() != nt_errors.STATUS_END_OF_FILE:
-                    raise
-                part = b""
-            if not part:
-                return content
-            content += part
+def _windows_path(path: str) -> str:
+    return path.replace("/", "\\")
 
 
-def _connect_with_timeout(
-    _session: object, peer: tuple[str, int], timeout: float | None = None
-) -> socket.socket:
-    """Replaces impacket's function, which uses one timeout for both connecting and answers."""
-    connection = socket.create_connection(peer, _CONNECT_TIMEOUT_S)
-    connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-    connection.settimeout(timeout)
-    return connection
+def _open(
+    connection: smb.SmbConnection, path: str, disposition: int, *, sharing: int = smb.SHARE_ALL
+) -> bytes:
+    request = smb.create(_windows_path(path), smb.READ_AND_WRITE, disposition, sharing=sharing)
+    return connection.call(request).handle
 
 
-nmb.NetBIOSTCPSession._setup_connection = _connect_with_timeout
+def _read_all(connection: smb.SmbConnection, file: bytes) -> bytes:
+    content = b""
+    while part := connection.read(file, len(content)):
+        content += part
+    return content
+
+
+def _write_all(connection: smb.SmbConnection, file: bytes, data: bytes) -> None:
+    for offset in range(0, len(data), _WRITE_BYTES):
+        connection.call(smb.write(file, offset, data[offset : offset + _WRITE_BYTES]))
+    connection.call(smb.flush(file))
