@@ -7,6 +7,8 @@ failed. The last line on stdout then gives the reason: the daemon logs the outpu
 
 from __future__ import annotations
 
+import atexit
+import gc
 import importlib
 import os
 import sys
@@ -71,4 +73,5 @@ def _print(text: str, condition: Condition | None) -> None:
 
 
 if __name__ == "__main__":
+    atexit.register(gc.freeze)  # Python's last garbage collection takes a sixth of a short event's time.
     sys.exit(main())

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The events of 60.nfs that move addresses. Clients of all protocols wait for them, so they import little."""
+"""The NFS events of a takeover run. Clients of all protocols wait for them, so they import little."""
 
 from __future__ import annotations
 
@@ -16,6 +16,8 @@ def run(event: ScriptEvent) -> None:
             agent_client.announce(event, "take", event.arguments[1])
         case "releaseip":
             agent_client.announce(event, "release", event.arguments[1])
+        case "ipreallocated":  # of 61.nlm-forward: 11.natgw may have turned routing on, or an address is new
+            agent_client.announce(event, agent_client.CHECK_ROUTING)
         case _:
-            pass  # `events` handles the others
+            pass  # `events` and `locking.nlm` handle the others
     agent_client.forward_log(event)

@@ -14,7 +14,7 @@ from typing import Final
 from ctdbpy.errors import ServiceError
 from ctdbpy.net.rpc import oncrpc
 from ctdbpy.net.rpc.oncrpc import RpcService
-from ctdbpy.services.nfs import agent_client
+from ctdbpy.services.nfs import address_events, agent_client
 from ctdbpy.services.nfs.locking import nlm_forwarding
 from ctdbpy.services.nfs.locking.nlm_forwarding import LockRouting
 from ctdbpy.services.nfs.servers.base import LOCALHOST, NfsServer
@@ -34,8 +34,8 @@ def run(event: ScriptEvent) -> None:
             nlm_forwarding.apply(LockRouting(0, {}, None, (), ports))
         case "startup":
             agent_client.announce(event, agent_client.BEGIN_ROUTING)
-        case "ipreallocated":  # 11.natgw may have turned routing on, and an address may be new.
-            agent_client.announce(event, agent_client.CHECK_ROUTING)
+        case "ipreallocated":  # from a site's copy of an older 61.nlm-forward
+            address_events.run(event)
         case "shutdown":
             agent_client.announce(event, agent_client.END_ROUTING)
             nlm_forwarding.shut_down(ports)
