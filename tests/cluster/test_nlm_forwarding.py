@@ -252,6 +252,25 @@ def test_a_node_can_become_a_router_later(stage: Stage, asker: Asker, version: i
     assert stage.is_routed()
 
 
+@pytest.mark.release
+@both_versions
+def test_answers_follow_the_routing_table_of_their_public_address(stage: Stage, version: int) -> None:
+    ip = f"ip -{version}"
+    stage.lab.shell(
+        "n1",
+        f"""{ip} route add {stage.client} dev priv0
+        {ip} route add {stage.client} dev pub0 table 7
+        {ip} rule add from {stage.public} pref 100 table 7""",
+    )
+    for number in "01":
+        stage.lock_node(number)
+        with closing(Asker(stage)) as asker:
+            assert asker.ask("udp") == asker.ask("tcp") == f"n{number} {stage.client}"
+    stage.lab.shell("n1", f"{ip} rule del pref 100")
+    assert stage.part("n1", "1", "ensure") == ""
+    assert "lookup 7" not in stage.lab.shell("n1", f"{ip} rule")
+
+
 @pytest.mark.long
 def test_a_router_does_not_let_clients_reach_the_nodes(stage: Stage) -> None:
     stage.lab.shell("n1", f"sysctl {ROUTER[4]}")

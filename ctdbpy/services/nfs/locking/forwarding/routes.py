@@ -7,12 +7,13 @@ All functions raise ServiceError.
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from ipaddress import ip_address
 from typing import Any, Final
 
 from ctdbpy.services.nfs.locking.forwarding import sysctls
 from ctdbpy.services.nfs.locking.forwarding.routing import (
+    CLIENTS_MARK,
     NODES_MAX,
     NODES_NETWORK,
     PROBE_CLIENTS,
@@ -31,6 +32,10 @@ _TIMEOUT_S: Final = 5.0
 
 def ensure(routing: LockRouting) -> bool:
     """Add the addresses, routing rules and routes that are missing. Returns True if any was."""
+    for version in routing.versions if routing.lock_node is not None else ():
+        _follow_source_rules(
+            version, {each: routing.clients_mark(each) for each in routing.public_of(version)}
+        )
     is_lock_node = routing.lock_node == routing.pnn
     if routing.lock_node is None or not (is_lock_node or 6 in routing.versions):
         return False
@@ -59,6 +64,7 @@ def remove() -> None:
         lines = [f"rule del lookup {each['table']}" for each in _rules(version)]
         lines += [f"route del default table {each['table']}" for each in _routes(version)]
         _change(version, lines)
+        _follow_source_rules(version, {})
     for address, interface in _interfaces_by_address().items():
         if ip_address(address) in NODES_NETWORK:
             _change(6, [f"address del {address}/{NODES_NETWORK.prefixlen} dev {interface}"])
@@ -67,6 +73,26 @@ def remove() -> None:
 def is_behind_router(address: str) -> bool:
     """Whether this host reaches an IPv4 address through a gateway."""
     return "gateway" in _query("-4", "route", "get", address)[0]
+
+
+def _follow_source_rules(version: int, marks: Mapping[str, int]) -> None:
+    """Repeat the rules for public source addresses, such as those of 13.per_ip_routing, for their marks.
+
+    A packet is routed before NAT gives it the public address.
+    """
+    wanted, present = set(), set()
+    for rule in _query(f"-{version}", "rule", "show"):
+        found = int(rule.get("fwmark", "0"), 16)
+        if found >> 16 == CLIENTS_MARK >> 16:
+            present.add((found, rule["table"]))
+        elif rule.get("src") in marks and rule.keys() - {"protocol"} == {"priority", "src", "table"}:
+            wanted.add((marks[rule["src"]], rule["table"]))
+    lines = [
+        f"rule {verb} pref {_PREFERENCE + 2} fwmark {number} lookup {table} {_PROTOCOL}"
+        for verb, rules in (("del", present - wanted), ("add", wanted - present))
+        for number, table in sorted(rules)
+    ]
+    _change(version, lines)
 
 
 def _missing_routes(routing: LockRouting, version: int, interface: str) -> Iterator[str]:

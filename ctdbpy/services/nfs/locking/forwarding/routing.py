@@ -15,6 +15,8 @@ NODES_NETWORK: Final = IPv6Network("fd6e:6c6d:4e4c:4d00::/96")
 PROBE_CLIENTS: Final = {4: "192.0.0.8", 6: "fd6e:6c6d:4e4c:4d01::8"}
 #: The mark of a probe's socket. The marks of the forwarders follow it.
 PROBE_MARK: Final = 0x4E4C_4D00
+#: The mark of packets to the clients of the first public address. Those of the others follow it.
+CLIENTS_MARK: Final = 0x4E4D_0000
 #: A node asks with this TTL whether the lock node answers probes.
 QUERY_TTL: Final = 1
 
@@ -55,6 +57,10 @@ class LockRouting:
     def public_of(self, version: int) -> list[str]:
         """The public addresses of an IP version."""
         return [address for address in self.public if ip_address(address).version == version]
+
+    def clients_mark(self, address: str) -> int:
+        """The mark of packets that will have this public address as their source."""
+        return CLIENTS_MARK + self.public.index(address)
 
     def address(self, pnn: int, version: int) -> str:
         """A node's own address for lock traffic of an IP version."""

@@ -115,8 +115,7 @@ def _direct_calls(routing: LockRouting, version: int) -> Iterator[str]:
         yield _rule("early", f"{call} update @{clients} {{ {ip} saddr }} jump direct{version}")
         yield _rule("send_on", f"{call} dnat {ip} to {own}")
         answer = f"{ip} saddr {own} {ip} daddr @{clients} ct mark 0"
-        # No routing rule has this node's own mark, so the host's usual routes apply.
-        yield _rule(f"answers{version}", f"{answer} meta mark set {mark(routing.pnn)}")
+        yield _rule(f"answers{version}", f"{answer} meta mark set {routing.clients_mark(address)}")
         yield _rule("send_back", f"{answer} snat {ip} to {address}")
         # NAT skips a connection that the kernel has tracked from this host's side, as after a tickle.
         yield _rule(
@@ -141,6 +140,7 @@ def _forwarder(routing: LockRouting, version: int, lock_address: str) -> Iterato
         yield _client_set(clients, version)
         yield _rule("early", f"{call} {set_dscp} update @{clients} {{ {ip} saddr }}")
         yield _rule("send_on", f"{call} dnat {ip} to {lock_address}")
+        yield _rule("early", f"{callback} meta mark set {routing.clients_mark(address)}")
         yield _rule("forward", f"{callback} accept")
         yield _rule("send_back", f"{callback} snat {ip} to {address}")
     probe = f"meta mark {PROBE_MARK} {ip} daddr {lock_address}"
