@@ -66,6 +66,9 @@ class AddressSilence:
             return f"cannot silence them: {self._result.result()}"
         if state.now_s >= self._since_s + SILENT_MAX_S:
             return f"this node has been silent for {SILENT_MAX_S:g} s"
+        if state.storage.holds_servers:
+            # Their sockets may hold wrong answers: an evicted NFS-Ganesha grants locks that it cannot take.
+            return "the servers have lost their file system"
         return state.lease.exclusion_reason
 
     def reconcile(self) -> None:
@@ -79,13 +82,17 @@ class AddressSilence:
             not self._state.lease.suspended
             and not self._state.is_inactive
             and not self._operations.has_pending
+            and (not self._table.local or self._state.now_s >= self._state.storage.unverified_until_s)
         ):
             self._end()
 
     @property
     def deadline_s(self) -> float | None:
-        """When the addresses are dropped at the latest."""
-        return self._since_s + SILENT_MAX_S if self._result is not None and self._table.local else None
+        """When the addresses are dropped at the latest, or no longer wait for a probe of the storage."""
+        if self._result is None or not self._table.local:
+            return None
+        drop_s, probe_s = self._since_s + SILENT_MAX_S, self._state.storage.unverified_until_s
+        return min(drop_s, probe_s) if probe_s > self._state.now_s else drop_s
 
     def _end(self) -> None:
         state, table = self._state, self._table

@@ -15,6 +15,7 @@ Source: docs/decisions/029.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from typing import Final, Protocol
@@ -33,6 +34,8 @@ PROBE_INTERVAL_S: Final = 5.0
 RETRY_S: Final = 1.0
 #: A release that the leader has cancelled may still happen, up to this time after this node's suspension.
 LATE_RELEASE_S: Final = 10.0
+#: After a suspension, clients wait at most this long for a probe. An evicted mount answers at once.
+VERIFY_TIMEOUT_S: Final = 2.0
 #: Waits between attempts to mount. The last one repeats. They begin again after a pause of `STABLE_S`.
 BACKOFF_S: Final = (1.0, 2.0, 4.0, 8.0, 15.0, 30.0)
 STABLE_S: Final = 30.0
@@ -91,6 +94,11 @@ class MountMonitor:
             return
         if state.lease.suspended:
             self._suspect_until_s = state.now_s + LATE_RELEASE_S
+            state.storage.unverified_until_s = math.inf
+        elif state.storage.unverified_until_s == math.inf:
+            # A leader may have evicted this node for a recovery that then included it, or failed.
+            state.storage.unverified_until_s = state.now_s + VERIFY_TIMEOUT_S
+            self._wake.resolve(None)
         facts = (self._is_unhealthy, state.storage.holds_servers and self._may_mount)
         if any(new > old for new, old in zip(facts, self._facts, strict=True)):
             self._wake.resolve(None)
@@ -126,7 +134,10 @@ class MountMonitor:
         state, storage = self._state, self._state.storage
         self._probe, self._is_probe_outdated = Promise(), False
         state.emit(ProbeStorage())
+        awaited_until_s = storage.unverified_until_s
         mounts = (await self._probe).mounts
+        if storage.unverified_until_s == awaited_until_s < math.inf:
+            storage.unverified_until_s = 0.0
         if mounts is None or self._is_probe_outdated or state.runstate is RunState.SHUTDOWN:
             return
         working = {each.mount_point for each in mounts if each.state is MountState.WORKS}

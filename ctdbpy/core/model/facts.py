@@ -304,6 +304,8 @@ class StorageFacts:
     fault: Condition | None = None
     #: The servers were killed for a dead mount. No event that starts them runs until it is replaced.
     holds_servers: bool = False
+    #: After a suspension, silent addresses wait until this time for a probe. Its result ends the wait.
+    unverified_until_s: float = 0.0
     #: A mount is being replaced, so a path may lead to the local disk at any moment.
     is_mounting: bool = False
     #: The fault is a dead mount that this node cannot replace. No write reaches a local disk through it.

@@ -6,7 +6,15 @@ from __future__ import annotations
 import pytest
 
 from ctdbpy.core.effects import PauseProcesses, RemoveAddress, ResumeAddresses, SilenceAddresses
-from ctdbpy.core.inputs import AddressesSilenced, ClientConnected, Paused
+from ctdbpy.core.fencing.mounts import VERIFY_TIMEOUT_S
+from ctdbpy.core.inputs import (
+    AddressesSilenced,
+    ClientConnected,
+    MountState,
+    Paused,
+    ProbedMount,
+    StorageProbed,
+)
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.structures import Connection, SockAddr
 from tests.unit.core.failover.test_addresses import ONE, alone, take
@@ -47,6 +55,31 @@ def test_sessions_are_reset_before_their_smbd_continues():
     harness.give(Paused(2.0))
     harness.give(AddressesSilenced("another host has taken over"))
     assert requests(harness) == [SilenceAddresses, (SMBD,), RemoveAddress, ()]
+
+
+@pytest.mark.parametrize(
+    ("found", "expected"),
+    [
+        (MountState.WORKS, [ResumeAddresses]),
+        (MountState.EVICTED, [RemoveAddress, ResumeAddresses]),
+        (None, [ResumeAddresses]),
+    ],
+)
+def test_sessions_go_on_unless_a_probe_after_the_recovery_finds_an_eviction(found, expected):
+    def probed(state):
+        return StorageProbed((ProbedMount("/nas", state, "", "", True),))
+
+    harness = serving(has_storage_driver=True, remounts=True)
+    harness.give(Paused(2.0))
+    while harness.node.state.lease.suspended:
+        harness.advance(0.1)
+    harness.give(probed(MountState.WORKS))  # It began before the recovery.
+    assert requests(harness) == [SilenceAddresses, (SMBD,), ()]
+    if found:
+        harness.give(probed(found))
+    else:
+        harness.advance(VERIFY_TIMEOUT_S)
+    assert requests(harness)[3:] == expected
 
 
 def test_addresses_that_another_program_puts_are_dropped_at_once():
