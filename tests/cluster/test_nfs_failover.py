@@ -91,4 +91,9 @@ def test_on_glusterfs_an_nfsv4_lock_counts_on_other_nodes(release):
 
 def test_no_lock_is_lost_or_stolen_with_the_kernels_server():
     with kernel_nas() as nas, held_locks(nas, ["3"]) as check:
+        for fault in ("systemctl restart nfs-server", "systemctl kill --kill-whom=main -s KILL ctdbpyd"):
+            print(fault, flush=True)
+            nas.shell(nas.lock_node(), fault)
+            check()
+        nas.gather()
         lose_power(nas, check)

@@ -402,6 +402,8 @@ def test_locks_leave_with_their_address_at_any_lock_port_and_a_hung_server_is_re
             noted = f"{lab.address('c0')}@{address}"
             wait_until("the client is noted", lambda: noted in nfs.holders(host), timeout_s=LIMIT_S)
 
+        for host in lab.nodes:  # A takeover run must not move the address back before the server hangs.
+            nfs.cluster.tool(host, "setvar", "NoIPFailback", "1")
         lock_at("n0")
         first = server("n0")
         nfs.cluster.tool("n0", "moveip", address, "1")

@@ -31,9 +31,10 @@ class ClientWatch:
         self._poll = select.poll()
         self._poll.register(self._inotify, select.POLLIN)
         self._lock = threading.Lock()
-        #: By file of rpc.statd: the name that the lock manager has given it, and the address.
-        self._files: dict[str, tuple[str, str]] = {}
-        #: Files that have come or gone since the last listing.
+        #: The lock manager's names for the client in each file of rpc.statd, and the address of each name.
+        self._files: dict[str, frozenset[str]] = {}
+        self._hosts: dict[str, str] = {}
+        #: Files that have changed since the last listing.
         self._touched: set[str] = set()
         self._markers: set[str] = set()
         self._recorded: Collection[str] = ()
@@ -51,8 +52,8 @@ class ClientWatch:
             # rpc.statd first writes each file under a name that ends with ".new".
             names = {each.name for each in self._inotify.events() if not each.name.endswith(".new")}
             with self._lock:
-                self._touched |= names & self._files.keys()
-                if any(self._files.get(name, ("",))[0] not in self._markers for name in names):
+                self._touched |= names
+                if any(not self._files.get(name, {""}) <= self._markers for name in names):
                     return
 
     def v3_hosts(self, server: NfsServer) -> frozenset[str]:
@@ -60,29 +61,33 @@ class ClientWatch:
         directory, files = server.statd_directory() / "sm", set()
         for each in (directory, *server.v4_recovery_dirs()):
             self._inotify.watch(each)
+        with self._lock:
+            touched, self._touched = self._touched, set()
         with suppress(FileNotFoundError):
             files = {name for name in os.listdir(directory) if not name.endswith(".new")}
-        new, problem = {}, ""
-        for file in files - self._files.keys():
-            if name := server.monitored_client(file):
-                try:
-                    new[file] = (name, _resolve(name))
-                except (OSError, UnicodeError) as error:
-                    problem = f"cannot find the address of the NFSv3 client {name!r}: {error}"
+        changed = (file for file in files if file in touched or file not in self._files)
+        known = self._files | {file: names for file in changed if (names := server.monitored_clients(file))}
+        listed = {name for file in files | touched for name in known.get(file, ())}
+        hosts, problem = dict(self._hosts), ""
+        for name in listed - hosts.keys():
+            try:
+                hosts[name] = _resolve(name)
+            except (OSError, UnicodeError) as error:
+                problem = f"cannot find the address of the NFSv3 client {name!r}: {error}"
         with self._lock:
-            files, self._touched, self.problem = files | self._touched, set(), problem
             # A name is resolved again when its client comes back.
-            kept = {
-                file: each for file, each in self._files.items() if file in files or each[1] in self._recorded
+            self._hosts = {
+                name: host for name, host in hosts.items() if name in listed or host in self._recorded
             }
-            self._files = kept | new
+            self._files = {file: names for file, names in known.items() if names & self._hosts.keys()}
+            self.problem = problem
             self._write_markers()
-            return frozenset(host for file, (_, host) in self._files.items() if file in files)
+        return frozenset(host for name, host in hosts.items() if name in listed)
 
     def names_of(self, hosts: Collection[str]) -> list[str]:
         """What the lock manager calls these hosts."""
         with self._lock:
-            known = [each for each in self._files.values() if each[1] in hosts]
+            known = [each for each in self._hosts.items() if each[1] in hosts]
         return sorted({name for name, _ in known} | (set(hosts) - {host for _, host in known}))
 
     def acknowledge(self, hosts: Collection[str]) -> None:
@@ -92,7 +97,7 @@ class ClientWatch:
             self._write_markers()
 
     def _write_markers(self) -> None:
-        wanted = {name for name, host in self._files.values() if host in self._recorded}
+        wanted = {name for name, host in self._hosts.items() if host in self._recorded}
         with suppress(OSError):  # The callout has a timeout.
             for name in wanted - self._markers:
                 (self._directory / name).touch()

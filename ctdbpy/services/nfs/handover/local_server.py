@@ -197,7 +197,8 @@ class LocalServer:
                 )
                 service_control.crash(server.daemon)
             self.refresh()
-        server.unlist_v4_clients(job.unlisted)
+        with suppress(OSError):  # `admit` removes the entry of a client that returns, too.
+            server.unlist_v4_clients(job.unlisted)
 
     def evict(self, job: effects.Evict) -> None:
         if (

@@ -98,14 +98,11 @@ class NfsServer(ABC):
         """Start the server and its helpers. Raises ServiceError."""
         if not service_control.is_running(self.event, _RPCBIND):
             service_control.start(self.event, _RPCBIND)
-        for part in ("sm", "sm.bak"):
-            # Clear rpc.statd's own lists. Those clients have lost their locks, and the cluster's database
-            # says which clients to notify.
-            directory = self._statd_state / part
-            directory.mkdir(parents=True, exist_ok=True)
-            for entry in directory.iterdir():
-                entry.unlink()
+        _clear_statd_lists(self._statd_state)
         service_control.restart(self.event, self._statd)
+        # A systemd unit has a directory of its own, which only the running process shows.
+        if not self.event.option("CTDB_NFS_STATD_DIR") and _clear_statd_lists(self.statd_directory()):
+            service_control.restart(self.event, self._statd)
         self.start_nfs()
 
     def stop(self) -> None:
@@ -154,10 +151,11 @@ class NfsServer(ABC):
             self.stop_nfs()
             self.start_nfs()
 
-    def monitored_client(self, file: str) -> str:
-        """The lock manager's name for the client in a file of rpc.statd; "" if the file is gone."""
-        # A file has the numbers of the program to notify, then the client's name and the server's.
-        return "".join(read_optional(self.statd_directory() / "sm" / file).split()[-2:-1])
+    def monitored_clients(self, file: str) -> frozenset[str]:
+        """The lock manager's names for the client in a file of rpc.statd: one for each of its addresses."""
+        # A line has the numbers of the program to notify, then the client's name and the server's.
+        lines = read_optional(self.statd_directory() / "sm" / file).splitlines()
+        return frozenset(name for line in lines for name in line.split()[-2:-1])
 
     def statd_directory(self) -> Path:
         """The directory where the status monitor lists the clients that it watches: its working directory."""
@@ -316,6 +314,17 @@ class NfsServer(ABC):
 
         changed: the paths of new, changed and removed exports, by id.
         """
+
+
+def _clear_statd_lists(directory: Path) -> bool:
+    """True if they had a client. Its locks are gone, and the cluster's database says whom to notify."""
+    entries: list[Path] = []
+    for part in (directory / "sm", directory / "sm.bak"):
+        part.mkdir(parents=True, exist_ok=True)
+        entries += part.iterdir()
+    for entry in entries:
+        entry.unlink(missing_ok=True)
+    return bool(entries)
 
 
 def write_if_changed(path: Path, text: str) -> None:

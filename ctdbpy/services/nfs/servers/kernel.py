@@ -7,7 +7,7 @@ import os
 import re
 import shutil
 from collections.abc import Collection
-from contextlib import suppress
+from contextlib import AbstractContextManager, suppress
 from pathlib import Path
 from typing import Final
 
@@ -22,22 +22,26 @@ from ctdbpy.services.nfs.servers.base import (
     read_optional,
     write_if_changed,
 )
-from ctdbpy.services.runtime import commands, service_control
+from ctdbpy.services.runtime import checks, commands, service_control, state
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.service_control import Daemon
-from ctdbpy.services.storage.shares import Share
+from ctdbpy.services.storage.shares import Share, is_stopped
+
+_LOCKD: Final = Daemon((), (), "lockd")
 
 
 class KernelServer(NfsServer):
     """The kernel's server.
 
-    It begins a grace period only when it starts, so this stops and starts its threads.
+    It begins a grace period only when it starts, so this stops and starts its threads. Event scripts and
+    the hand-over both do that, one at a time.
     """
 
     has_online_grace = False
 
     _ETAB: Final = Path("/var/lib/nfs/etab")
     _VERSIONS: Final = Path("/proc/fs/nfsd/versions")
+    _SETTINGS: Final = Path("/proc/sys/fs/nfs")
 
     def __init__(self, event: ScriptEvent) -> None:
         super().__init__(event)
@@ -50,8 +54,10 @@ class KernelServer(NfsServer):
         self._mountd = Daemon(("nfs-mountd",), ("rpc.mountd", "--port", str(self.mount_port)), "rpc.mountd")
 
     def _start_nfs(self) -> None:
-        self._start_threads()
-        self._record_incarnation()
+        with self._locked():
+            state.delete(self._incarnation_file())
+            self._start_threads()
+            self._record_incarnation("")
 
     def _start_threads(self) -> None:
         # These settings exist only with the module. If lockd is built into the kernel, modprobe may fail.
@@ -65,8 +71,9 @@ class KernelServer(NfsServer):
         service_control.start(self.event, self._unit)
 
     def _stop_nfs(self) -> None:
-        self._incarnation_file().unlink(missing_ok=True)
-        self._stop_threads()
+        with self._locked():
+            self._stop_threads()
+            state.delete(self._incarnation_file())
 
     def _stop_threads(self) -> None:
         if service_control.is_systemd(self.event):
@@ -77,9 +84,23 @@ class KernelServer(NfsServer):
 
     def begin_grace(self, clients: Collection[str]) -> None:
         """The incarnation stays, because the hand-over knows that this drops all locks."""
-        if self.incarnation():
+        with self._locked():
+            if not (incarnation := self._recorded_incarnation()):
+                return
             self._stop_threads()
+            if is_stopped(self.event, "nfs"):  # It would export a bare mount point.
+                state.delete(self._incarnation_file())
+                return
             self._start_threads()
+            self._record_incarnation(incarnation)
+
+    @property
+    def grace_s(self) -> float:
+        # Source: Linux, get_lockd_grace_period() in fs/lockd/svc.c.
+        period_s, timeout_s = (
+            int(read_optional(self._SETTINGS / name) or 0) for name in ("nlm_grace_period", "nlm_timeout")
+        )
+        return period_s or 5 * (timeout_s or 10)
 
     def renew_grace(self) -> None:
         """Does nothing: a restart would drop the locks that clients have reclaimed."""
@@ -112,10 +133,16 @@ class KernelServer(NfsServer):
         self.begin_grace(())
 
     def incarnation(self) -> str:
+        """It also changes when another program restarts the server, as an upgrade of its package does."""
+        if incarnation := self._recorded_incarnation():
+            return incarnation
         try:
-            return self._incarnation_file().read_text(encoding="ascii")
-        except OSError:
-            return ""
+            with self._locked(blocking=False):
+                if not self._recorded_incarnation() and service_control.processes(self._unit):
+                    self._record_incarnation("")
+                return self._recorded_incarnation()
+        except BlockingIOError:
+            return self._read_record().get("incarnation", "")
 
     @property
     def has_quotas(self) -> bool:
@@ -158,14 +185,36 @@ class KernelServer(NfsServer):
         )
         return ServerProfile(versions) if versions else ServerProfile()
 
-    def _record_incarnation(self) -> None:
-        """Record when the server was started, because the kernel does not expose that."""
-        boot = Path("/proc/sys/kernel/random/boot_id").read_text(encoding="ascii").strip()
+    def _record_incarnation(self, kept: str) -> None:
+        """Record the running server under its last name or a new one. A container sees no kernel threads."""
         start = Path("/proc/uptime").read_text(encoding="ascii").split()[0]
-        self._incarnation_file().write_text(f"{boot} {start}", encoding="ascii")
+        pid = service_control.main_process(_LOCKD) or service_control.main_process(self._unit)
+        thread = service_control.identify(pid) if pid else ""
+        state.write(
+            self._incarnation_file(), {"incarnation": kept or f"{_boot_id()} {start}", "thread": thread}
+        )
+
+    def _recorded_incarnation(self) -> str:
+        """Empty if the kernel thread of the record has ended."""
+        record = self._read_record()
+        if (thread := record.get("thread")) and service_control.identify(int(thread.split()[0])) != thread:
+            return ""
+        return record.get("incarnation", "")
+
+    def _read_record(self) -> dict[str, str]:
+        record = state.read_dict(self._incarnation_file())
+        return record if record.get("incarnation", "").startswith(_boot_id()) else {}
 
     def _incarnation_file(self) -> Path:
-        return self.event.state_dir("60.nfs") / "kernel-life"
+        """Like the server, it outlasts the daemon."""
+        return self.event.state_dir("lasting") / "nfsd.json"
+
+    def _locked(self, *, blocking: bool = True) -> AbstractContextManager[int]:
+        return checks.locked(self._incarnation_file().with_suffix(".lock"), blocking=blocking)
+
+
+def _boot_id() -> str:
+    return Path("/proc/sys/kernel/random/boot_id").read_text(encoding="ascii").strip()
 
 
 def _parse(text: str) -> list[ConfiguredExport]:

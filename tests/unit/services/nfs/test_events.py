@@ -147,6 +147,9 @@ def test_the_kernels_server_is_restarted_for_a_grace_period(
     kernel.renew_grace()
     assert [call.split()[0] for call in nfs.units()] == ["start", "stop", "start"]
     assert kernel.incarnation() == life, "another life would begin another epoch, and another wait"
+    kernel.kill_nfs()
+    kernel.begin_grace(())
+    assert nfs.units()[-1].startswith("stop")
 
 
 @pytest.mark.release

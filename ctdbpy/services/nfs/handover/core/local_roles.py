@@ -56,6 +56,8 @@ class LocalRoles:
         self._observed_s = self._reclaimed_s = NEVER
         #: NFSv4 clients of which the server has had several instances. The end of any deletes their entry.
         self._ambiguous: set[str] = set()
+        #: An earlier agent has run this server, so that any client may be ambiguous.
+        self._is_inherited = False
         self._monitored: frozenset[str] = frozenset()
         self._swept: frozenset[str] = frozenset()
         self._held = effects.HoldSentinels(frozenset())
@@ -99,12 +101,14 @@ class LocalRoles:
     def on_server_changed(self) -> None:
         self.by_name.clear()
         self._ambiguous.clear()
+        self._is_inherited = False
         self._monitored = frozenset()
         self._observations += 1  # A running one may be about the last server.
 
     def resume(self) -> None:
         """An earlier agent may have left this server's roles in any phase. Hand them over from the start."""
         state, lock_node = self._state, self._state.records.lock_node
+        self._is_inherited = bool(state.server)
         for name, record in sorted(state.records.roles.items()) if state.server else ():
             # A lock node of release 0.3 does not put its name into the record.
             is_own = self._is_signed(name) or (name == LOCK_NODE and lock_node and lock_node.pnn == state.pnn)
@@ -152,9 +156,14 @@ class LocalRoles:
         if role and not job.epoch and role.phase is Phase.RECLAIMING and began_s >= role.since_s:
             role.notified_s = self._state.service_s
 
-    def on_released(self, job: effects.Release) -> None:
+    def on_released(self, error: str) -> None:
+        state = self._state
         for role in self._in(Phase.RELEASING):
-            self._state.log(f"this node has released the state of the clients of {role.name}")
+            if error and state.now_s < role.since_s + state.traits.client_timeout_s:
+                role.enter(Phase.LEAVING)
+                continue
+            outcome = "cannot release" if error else "has released"
+            state.log(f"this node {outcome} the state of the clients of {role.name}")
             del self.by_name[role.name]
 
     # -- phases ------------------------------------------------------------------------------
@@ -241,6 +250,11 @@ class LocalRoles:
         role.enter(Phase.PREPARING if role.awaited else Phase.SERVING)
 
     def _is_prepared(self, role: Role) -> bool:
+        traits = self._state.traits
+        # Nothing extends the grace period of the kernel's server, so it begins when all clients can be told.
+        is_early = role.name == LOCK_NODE and not traits.has_online_grace and not self._locks.can_notify_all
+        if is_early and role.waited_s < traits.client_timeout_s:
+            return False
         is_routed = role.name != LOCK_NODE or self._locks.is_routed_everywhere
         are_peers_ready = (is_routed and self._peers.have_confirmed()) or role.waited_s >= peers.TIMEOUT_S
         return are_peers_ready and role.waited_s >= self._storage_wait_s(role)
@@ -274,6 +288,8 @@ class LocalRoles:
 
     def _weigh_reclaims(self, role: Role, seen: ClientsObserved, *, is_active: bool) -> None:
         state, timeout_s = self._state, self._state.traits.client_timeout_s
+        if not state.traits.has_online_grace:
+            timeout_s = state.traits.grace_s
         if role.notified_s is None:
             is_active = True
             if (
@@ -325,7 +341,8 @@ class LocalRoles:
         elif is_address(role.name) and role.phase is Phase.SERVING:
             role.v3.clear()  # 61.nlm-forward has been enabled.
         if role.name != LOCK_NODE:
-            role.update_v4(seen, seen.idle_s.get(role.name, {}), self._ambiguous)
+            ambiguous = role.known if self._is_inherited else self._ambiguous
+            role.update_v4(seen, seen.idle_s.get(role.name, {}), ambiguous)
 
     def _sweep_locks(self) -> None:
         """Drop NFSv3 locks on a forwarder. A request that waited for the storage can outlast the release."""

@@ -54,6 +54,12 @@ class LockManager:
         return all(each.epoch == self._epoch for each in (self._peers.own, *reports))
 
     @property
+    def can_notify_all(self) -> bool:
+        """Whether each public address has a node. Those of release 0.3 do not report theirs."""
+        hosted = {role for each in self._peers.everyone.values() for role in each.serving | each.arriving}
+        return bool(self._peers.unheard) or hosted.issuperset(filter(is_address, self._state.records.roles))
+
+    @property
     def are_all_notified(self) -> bool:
         """Whether the clients were told from each public address."""
         return all(role in self.notified for role in self._state.records.roles if is_address(role))

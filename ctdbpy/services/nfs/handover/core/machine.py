@@ -171,7 +171,7 @@ class Handover:
             case effects.Admit():
                 self.roles.on_admitted(job, error)
             case effects.Release():
-                self.roles.on_released(job)
+                self.roles.on_released(error)
             case effects.BlockPorts():
                 self._blocked = job  # A host without nftables goes on, and `monitor` reports the error.
             case effects.RouteLocks():

@@ -52,8 +52,10 @@ _TRANSITIONS: Final = {
     Phase.SERVING: (Phase.CLOSING,),
     Phase.CLOSING: (Phase.LEAVING,),
     Phase.LEAVING: (Phase.RELEASING,),
-    Phase.RELEASING: (),
+    Phase.RELEASING: (Phase.LEAVING,),
 }
+#: A job that fails is retried, so these phases share a timeout.
+_RETRIES: Final = ({Phase.PREPARING, Phase.ADMITTING}, {Phase.LEAVING, Phase.RELEASING})
 
 
 @dataclass(eq=False)
@@ -109,7 +111,7 @@ class Role:
 
     def enter(self, phase: Phase) -> None:
         assert phase in _TRANSITIONS[self.phase], (self.name, self.phase, phase)
-        if {self.phase, phase} != {Phase.PREPARING, Phase.ADMITTING}:  # These share a timeout.
+        if {self.phase, phase} not in _RETRIES:
             self.since_s, self.since_service_s = self._state.now_s, self._state.service_s
         self.phase, self.stale_observation = phase, None
         self.was_open |= phase in OPEN

@@ -19,8 +19,10 @@ def server(tmp_path, monkeypatch):
     return KernelServer(ScriptEvent("handover", (), tmp_path, tmp_path, {}))
 
 
-def monitor(directory, file, name):
-    (directory / "sm" / file).write_text(f"0100007f 000186b5 00000004 00000010 00 {name} node\n")
+def monitor(directory, file, *names):
+    draft = directory / "sm" / f"{file}.new"
+    draft.write_text("".join(f"0100007f 000186b5 00000004 00000010 00 {name} node\n" for name in names))
+    draft.rename(directory / "sm" / file)
     return directory / "sm" / file
 
 
@@ -42,6 +44,15 @@ def test_a_client_that_locks_between_two_listings_is_listed_once(tmp_path, serve
     file.unlink()
     watch.wait()
     assert [watch.v3_hosts(server), watch.v3_hosts(server)] == [{HOST}, set()]
+
+
+def test_each_address_of_a_client_with_one_name_is_listed(tmp_path, server):
+    watch = ClientWatch(tmp_path)
+    assert not watch.v3_hosts(server)
+    for hosts in ([HOST], [HOST, "2001:db8::9"], ["2001:db8::9"]):
+        monitor(tmp_path, "clerk.example", *hosts)
+        watch.wait()
+        assert watch.v3_hosts(server) == set(hosts)
 
 
 def test_a_client_without_an_address_is_reported_and_delays_no_other(tmp_path, server):

@@ -210,6 +210,22 @@ def test_the_end_of_one_mount_leaves_the_record_of_the_other():
     assert world.settle() < PROMPT_S
 
 
+@pytest.mark.parametrize("is_agent_new", [False, True])
+def test_a_client_stays_recorded_when_the_server_deletes_the_entry_of_its_earlier_visit(is_agent_new):
+    world = World()
+    client, node = world.client(A), world.nodes[0]
+    world.settle()
+    world.move(A, world.nodes[1])
+    world.settle()
+    if is_agent_new:
+        world.kill_agent(node)
+    world.move(A, node)
+    world.settle()
+    node.server.listed.clear()
+    world.run(20)
+    assert world.records.of(A).v4 == {client.name}
+
+
 def test_the_clients_of_a_removed_address_are_given_up():
     world = World()
     world.client(C)
@@ -267,6 +283,22 @@ def test_a_server_that_does_not_renew_its_grace_period_is_kept_from_its_clients(
     world.run(10)
     assert world.reach(C, 4) is None
     world.settle()
+
+
+def test_clients_wait_until_a_server_that_does_not_stop_has_released_their_locks():
+    world = busy(traits=KERNEL)
+    world.lock_node.dbus_hangs_until_s = world.now_s + 30
+    world.drain(world.lock_node)
+    assert world.settle() >= KERNEL.grace_s
+
+
+def test_the_grace_period_of_the_kernels_server_outlasts_a_slow_takeover_run(monkeypatch):
+    world = busy(traits=KERNEL)
+    with monkeypatch.context() as slow:
+        slow.setattr(world, "take_over", lambda: world.run(KERNEL.grace_s + 20))
+        world.lose_power(world.lock_node)
+    world.take_over()
+    assert world.settle() >= KERNEL.grace_s
 
 
 def test_an_address_is_served_although_the_database_cannot_be_written():

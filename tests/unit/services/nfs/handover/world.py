@@ -216,10 +216,10 @@ class Node:
                 return "no server"
             case effects.Observe():
                 self.post(self._observe(job, server))
-            case effects.Release():
-                self._release(job, server)
             case _ if world.now_s < self.dbus_hangs_until_s:
                 return "no reply"
+            case effects.Release():
+                self._release(job, server)
             case effects.RenewGrace():
                 server.grace_until_s = world.now_s + world.traits.grace_s
             case effects.BeginGrace() | effects.Admit():
