@@ -72,12 +72,12 @@ def _hold_threads(init: int) -> None:
     """Return when no thread of the host can run its own code. Until then, they may start new ones."""
     held: set[int] = set()
     while True:
-        # A thread in the kernel (state D) stops before it returns to its own code. One that waits in vfork
-        # for a paused child stays there.
+        # A held thread that sleeps in the kernel stops before it returns to its own code. It may sleep until
+        # the pause ends: in vfork for a paused child, or in its exit for a paused FUSE process.
         running = [
             thread
             for thread, state in _threads(init)
-            if state not in "tZX" and not (state == "D" and thread in held)
+            if state not in "tZX" and (state == "R" or thread not in held)
         ]
         if not running:
             return
