@@ -151,6 +151,21 @@ def test_a_late_holder_keeps_its_locks(bed, habits, outage_s):
 
 
 @pytest.mark.long
+def test_a_request_that_an_outage_has_delayed_does_not_get_a_lock_that_is_handed_over(bed):
+    address, delayed, target = bed.addresses[0], *map(bed.host_of, bed.addresses[1:])
+    with Lockers(bed, [4], [address]) as lockers:
+        with cut_off(bed, [lockers.mounts["holder", 4, address]]):
+            # TCP retransmits the rival's request after the release of the lock, and before its reclaim.
+            bed.lab.silence(delayed, "ceph")
+            time.sleep(2)
+            bed.ctl(f"ip move {address} {target[1:]}")
+            time.sleep(3)
+            bed.lab.unsilence(delayed, "ceph")
+            time.sleep(20)
+        check(lockers)
+
+
+@pytest.mark.long
 def test_the_end_of_one_mount_leaves_the_lock_of_the_other(bed, release):
     with NfsHost(bed.lab) as machine:
         ending, staying = (MOUNTS[4](machine, address, EXPORT) for address in bed.addresses[:2])

@@ -66,6 +66,7 @@ class TcpSocket:
 
     client_waits: the client would hang if the socket vanished without a RST.
     idle_s: how long ago it received data; only `all_sockets` and `established_at` tell that.
+    retransmits: how often it has repeated a packet that is still not acknowledged.
     """
 
     address: bytes
@@ -78,6 +79,7 @@ class TcpSocket:
     identity: bytes
     inode: int = 0
     idle_s: float = 0.0
+    retransmits: int = 0
 
 
 def list_sockets(netlink: Netlink, addresses: Collection[bytes], *, port: int = 0) -> list[TcpSocket]:
@@ -186,6 +188,7 @@ def _parse_socket(answer: bytes) -> TcpSocket:
         identity,
         _INODE.unpack_from(answer)[0],
         _LAST_DATA_MS.unpack_from(info)[0] / 1000 if info else 0.0,
+        answer[3],
     )
 
 

@@ -189,6 +189,8 @@ class Agent:
                 local.observe(job)
             case effects.Release():
                 local.release(job)
+            case effects.CheckStorage():
+                local.check_storage(job)
             case effects.Evict():
                 local.evict(job)
             case effects.BlockPorts():

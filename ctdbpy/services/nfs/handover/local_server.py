@@ -19,6 +19,7 @@ from ctdbpy.errors import CtdbpyError
 from ctdbpy.host.ip import connections
 from ctdbpy.host.ip.netlink import Netlink
 from ctdbpy.net.rpc import oncrpc
+from ctdbpy.services.nfs.handover import ceph_connections, notices
 from ctdbpy.services.nfs.handover.client_watch import ClientWatch
 from ctdbpy.services.nfs.handover.core import effects, inputs
 from ctdbpy.services.nfs.handover.core.model import Reclaims, Traits, home_role, owner_of
@@ -62,6 +63,8 @@ class LocalServer:
         self._counts_v4 = False
         self._connections: set[Connection] = set()
         self._lock_connections: set[tuple[str, int]] = set()
+        #: By public address: the clients' ends of the connections that `check_storage` has reset.
+        self._reset: defaultdict[str, set[tuple[str, int]]] = defaultdict(set)
         self._resend_s = 0.0
         self.server = configured_server(event)
         self.nfs_port, self.lock_port, self.traits = 2049, self.server.lock_port, Traits()
@@ -162,6 +165,9 @@ class LocalServer:
             self.server.repair_status_monitor()
         self.server.unlist_v4_clients(job.awaited)
         self.begin_grace(job.clients)
+        for address in job.roles:  # The reset was lost if this node was cut off or silent.
+            if clients := self._reset.pop(address, None):
+                notices.tickle(address, self.nfs_port, clients)
         if job.awaited and self._unfinished_before is None:
             self._counts_v4 = True
             with suppress(CtdbpyError):  # Without counters, the hand-over waits for its timeout.
@@ -210,6 +216,27 @@ class LocalServer:
             argv += [each.split()[0] for each in job.servers]
             result = commands.run(argv, timeout_s=_EVICT_TIMEOUT_S, title="the eviction of NFS-Ganesha")
             self._event.warnings.extend(result.output.splitlines())
+
+    def check_storage(self, job: effects.CheckStorage) -> None:
+        """A stall shows only for the FSAL CEPH, and only with the kernel's module tcp_diag."""
+        stalled = []
+        if isinstance(self.server, Ganesha):
+            with suppress(OSError), closing(Netlink(connections.FAMILY)) as netlink:
+                stalled = ceph_connections.stalled(netlink, int(job.server.split()[0]))
+                if job.blocked:
+                    self._reset_clients(netlink, job.blocked)
+                    ceph_connections.reconnect(netlink, stalled)
+        self._post(inputs.StorageChecked(job.server, bool(stalled)))
+
+    def _reset_clients(self, netlink: Netlink, blocked: effects.BlockPorts) -> None:
+        for each in connections.established_at(netlink, self.nfs_port):
+            if (connection := to_connection(each)).dst.host in blocked.nfs:
+                self._reset[connection.dst.host].add((connection.src.host, each.client_port))
+                connections.destroy(netlink, [each])
+        for each in connections.established_at(netlink, self.lock_port):
+            is_blocked = blocked.all_locks or to_connection(each).dst.host in blocked.locks
+            if is_blocked and each.client != each.address:
+                connections.destroy(netlink, [each])
 
     def _reclaims(self, job: effects.Observe) -> Reclaims:
         if not job.with_reclaims:

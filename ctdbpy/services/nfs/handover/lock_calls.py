@@ -10,17 +10,14 @@ Source: packet(7); RFC 5531 9; RFC 1813 6.1.4 (nlm4_lockargs).
 
 from __future__ import annotations
 
-import errno
-import select
 import socket
 import struct
-import time
-from collections.abc import Collection
-from contextlib import ExitStack, suppress
+from contextlib import suppress
 from typing import Final
 
 from ctdbpy.host.ip.announcements import format_address
 from ctdbpy.host.ip.connections import attach_filter
+from ctdbpy.host.ip.tcp_probes import unreachable
 from ctdbpy.net.rpc import oncrpc
 from ctdbpy.services.nfs.handover.core.model import Reclaims
 
@@ -75,7 +72,8 @@ class LockCalls:
             self._count += 1
             self._unanswered.clear()
         probed = set(sorted(self._silent - self._active)[:_PROBES_MAX])
-        self._cut_off = (self._cut_off - self._active) | _unreachable(probed)
+        absent = unreachable({(host, oncrpc.PORTMAPPER_PORT) for host in probed}, _PROBE_TIMEOUT_S)
+        self._cut_off = (self._cut_off - self._active) | {host for host, _port in absent}
         self._silent, self._active = (self._silent - probed) | self._active, set()
         is_unfinished = bool(self._unanswered or self._silent or self._cut_off)
         return Reclaims(self._count, is_unfinished, frozenset(map(format_address, callers)))
@@ -108,28 +106,6 @@ class LockCalls:
                     callers.add(source)
                 else:
                     self._unanswered[source] = xid
-
-
-def _unreachable(hosts: Collection[bytes]) -> set[bytes]:
-    """Those that neither accept nor refuse a connection to their port mapper."""
-    found, poll, until_s = set(hosts), select.poll(), time.monotonic() + _PROBE_TIMEOUT_S
-    with ExitStack() as sockets:
-        probes = {}
-        for host in hosts:
-            probe = sockets.enter_context(
-                socket.socket(socket.AF_INET if len(host) == 4 else socket.AF_INET6)
-            )
-            probe.setblocking(False)
-            if probe.connect_ex((format_address(host), oncrpc.PORTMAPPER_PORT)) == errno.EINPROGRESS:
-                probes[probe.fileno()] = (probe, host)
-                poll.register(probe, select.POLLOUT)
-        while probes and (ready := poll.poll(max(until_s - time.monotonic(), 0.0) * 1000)):
-            for descriptor, _events in ready:
-                poll.unregister(descriptor)
-                probe, host = probes.pop(descriptor)
-                if probe.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR) in (0, errno.ECONNREFUSED):
-                    found.remove(host)
-    return found
 
 
 def _records(data: bytes) -> list[bytes]:

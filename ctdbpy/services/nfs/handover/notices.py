@@ -23,7 +23,7 @@ TIMEOUT_S: Final = 60.0
 def send(event: ScriptEvent, job: Notify, lock_port: int, connections: Iterable[tuple[str, int]]) -> None:
     """Raises ServiceError if the address is not on this host. connections: of the last lock manager."""
     _check_local(job.address)
-    _tickle(job.address, lock_port, connections)
+    tickle(job.address, lock_port, connections)
     notifications = nsm.build_notifications(sorted(job.hosts), [job.address], server_names(event))
     unanswered = nsm.send(notifications, job.epoch or int(time.time()), timeout_s=TIMEOUT_S)
     _check_local(job.address)
@@ -45,7 +45,7 @@ def _check_local(address: str) -> None:
         raise ServiceError(f"NFSv3 clients are notified when this node has {address}")
 
 
-def _tickle(address: str, port: int, connections: Iterable[tuple[str, int]]) -> None:
+def tickle(address: str, port: int, connections: Iterable[tuple[str, int]]) -> None:
     """End old connections. A reclaim would wait behind a call that TCP repeats ever more slowly."""
     server = pack_address(address)
     with suppress(OSError), closing(RawSender()) as sender:

@@ -80,6 +80,18 @@ class BlockPorts:
 
 
 @dataclass(frozen=True, slots=True)
+class CheckStorage:
+    """Post `StorageChecked` for a server.
+
+    blocked: first reset the clients' connections to these ports, so that no answer reaches them. Then have
+    the server resend its stalled requests, if the storage can be reached.
+    """
+
+    server: str
+    blocked: BlockPorts | None
+
+
+@dataclass(frozen=True, slots=True)
 class RouteLocks:
     """Send lock traffic to this node, or drop it."""
 
@@ -152,5 +164,17 @@ class Exit:
     """The daemon has ended, and all state is released."""
 
 
-Job = BeginGrace | RenewGrace | Admit | Observe | Release | Evict | BlockPorts | RouteLocks | Notify | Commit
+Job = (
+    BeginGrace
+    | RenewGrace
+    | Admit
+    | Observe
+    | Release
+    | CheckStorage
+    | Evict
+    | BlockPorts
+    | RouteLocks
+    | Notify
+    | Commit
+)
 Effect = Job | HoldSentinels | Acknowledge | Broadcast | Answer | Log | Exit

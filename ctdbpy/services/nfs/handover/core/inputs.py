@@ -88,6 +88,14 @@ class SentinelsTried:
 
 
 @dataclass(frozen=True, slots=True)
+class StorageChecked:
+    """The result of `CheckStorage`: whether this server has requests that do not reach its storage."""
+
+    server: str
+    is_stalled: bool
+
+
+@dataclass(frozen=True, slots=True)
 class Requested:
     """An event script is about to do something, and waits for `Answer`.
 
@@ -117,6 +125,7 @@ Input = (
     | ClientsChanged
     | ClientsObserved
     | SentinelsTried
+    | StorageChecked
     | Requested
     | Finished
 )

@@ -21,6 +21,7 @@ from ctdbpy.services.nfs.handover.core.model import (
     owner_of,
 )
 from ctdbpy.services.nfs.handover.core.roles import DEPARTING, OPEN, Phase, Role
+from ctdbpy.services.nfs.handover.core.stalls import Stalls
 from ctdbpy.services.nfs.handover.core.state import NEVER, State
 
 _OBSERVE_S, _OBSERVE_RECLAIMS_S = 1.0, 0.5
@@ -46,6 +47,7 @@ class LocalRoles:
     _state: State
     _peers: peers.Peers
     _locks: LockManager
+    _stalls: Stalls
     _is_enforcing: Callable[[], bool]
     _is_blocked: Callable[[], bool]
 
@@ -139,6 +141,13 @@ class LocalRoles:
                 role.enter(Phase.LEAVING)
         counts = Counter(client for role in self.by_name.values() for client in role.known)
         self._ambiguous |= {client for client, count in counts.items() if count > 1}
+
+    def on_stalled(self) -> None:
+        for role in self.by_name.values():
+            if role.has_state and not is_home(role.name):
+                role.has_late_requests = True
+                if role.phase not in DEPARTING:
+                    role.enter(Phase.CLOSING)
 
     def on_admitted(self, job: effects.Admit, error: str) -> None:
         for role in self._in(Phase.ADMITTING):
@@ -253,6 +262,7 @@ class LocalRoles:
         traits = self._state.traits
         # Nothing extends the grace period of the kernel's server, so it begins when all clients can be told.
         is_early = role.name == LOCK_NODE and not traits.has_online_grace and not self._locks.can_notify_all
+        is_early |= any(each.has_late_requests for each in (self._peers.own, *self._peers.live.values()))
         if is_early and role.waited_s < traits.client_timeout_s:
             return False
         is_routed = role.name != LOCK_NODE or self._locks.is_routed_everywhere
@@ -384,6 +394,8 @@ class LocalRoles:
         if hit or not (leaving or prepared) or self._in(Phase.CLOSING, Phase.RELEASING):
             return
         if not (self._is_enforcing() and self._is_blocked()):
+            return
+        if self._stalls.is_stalled or (self._peers.own.needs_grace and not self._stalls.is_checked):
             return
         if leaving:
             is_late = all(state.now_s >= role.since_s + peers.TIMEOUT_S for role in leaving)

@@ -24,6 +24,7 @@ from ctdbpy.services.nfs.handover.core.lock_node import LockManager
 from ctdbpy.services.nfs.handover.core.model import LOCK_NODE, Record, Report, home_role, is_address, is_home
 from ctdbpy.services.nfs.handover.core.orphans import Orphans
 from ctdbpy.services.nfs.handover.core.roles import ARRIVING, DEPARTING, OPEN, Phase
+from ctdbpy.services.nfs.handover.core.stalls import Stalls
 from ctdbpy.services.nfs.handover.core.state import NEVER, State
 
 _BUSY_STEP_S: Final = 0.25
@@ -50,7 +51,10 @@ class Handover:
         self._grace = Grace(state)
         self._orphans = Orphans(state, self._peers)
         self._locks = LockManager(state, self._peers)
-        self.roles = LocalRoles(state, self._peers, self._locks, self._is_enforcing, self._is_blocked)
+        self._stalls = Stalls(state)
+        self.roles = LocalRoles(
+            state, self._peers, self._locks, self._stalls, self._is_enforcing, self._is_blocked
+        )
         self._hosted: frozenset[str] = frozenset()
         #: By address: whether a script has announced that it comes or goes, and until when that counts.
         self._announced: dict[str, tuple[bool, float]] = {}
@@ -127,6 +131,11 @@ class Handover:
                 self.roles.on_observed(event)
             case inputs.SentinelsTried():
                 self.roles.sentinels = event.status
+            case inputs.StorageChecked():
+                if event.server == state.server:
+                    self._stalls.on_checked(is_stalled=event.is_stalled)
+                if self._stalls.is_stalled:
+                    self.roles.on_stalled()
             case inputs.Requested():
                 self._on_request(event)
             case inputs.Finished():
@@ -141,6 +150,7 @@ class Handover:
         if server:
             self._stopping_until_s = NEVER
         self._grace.on_server_changed()
+        self._stalls.reset()
         self.roles.on_server_changed()
 
     def _on_request(self, request: inputs.Requested) -> None:
@@ -183,7 +193,7 @@ class Handover:
             case effects.Evict():
                 if not error or self.state.server:  # A new server ends the sessions of the last one itself.
                     self._ended -= job.servers
-            case effects.Observe() | effects.Commit():
+            case effects.Observe() | effects.Commit() | effects.CheckStorage():
                 pass
 
     # -- what should be ----------------------------------------------------------------------
@@ -208,6 +218,10 @@ class Handover:
             self._blocked = None
         if self._ended and self._is_safe_to_free():
             state.start(effects.Evict(self._ended))
+        if self._grace.reason:
+            self._stalls.check(self._blocked if self._is_blocked() else None)
+        elif not self._grace.is_running:
+            self._stalls.reset()
         self.roles.start_jobs()
         self._commit()
         for request, since_s in list(self._requests.items()):
@@ -271,8 +285,10 @@ class Handover:
             epoch=self._locks.routed_epoch,
             notified=self._locks.notified,
             wants_notices=bool(lock_role and lock_role.phase is Phase.RECLAIMING),
+            has_late_requests=any(role.has_late_requests for role in roles.by_name.values()),
         )
-        self._peers.publish(report, confirms=self._is_enforcing())
+        is_checked = self._stalls.is_checked or not self._grace.reason
+        self._peers.publish(report, confirms=self._is_enforcing() and is_checked)
 
     def _ports(self) -> BlockPorts:
         """The ports at which the server must not answer now."""

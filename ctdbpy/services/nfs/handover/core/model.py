@@ -136,6 +136,7 @@ class Report:
     epoch: that of the lock node to which it sends lock traffic.
     notified: the addresses from which it has told the NFSv3 clients of that epoch to reclaim.
     wants_notices: it is the lock node, and waits for that.
+    has_late_requests: its server may hold locks that it has taken in the grace period; see `stalls`.
     confirmed: by node, the last serial that it has acted on: its grace period runs if one is needed.
     """
 
@@ -149,6 +150,7 @@ class Report:
     epoch: int = 0
     notified: frozenset[str] = frozenset()
     wants_notices: bool = False
+    has_late_requests: bool = False
     confirmed: Mapping[int, int] = field(default_factory=dict)
 
 

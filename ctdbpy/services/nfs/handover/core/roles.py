@@ -84,6 +84,8 @@ class Role:
         self.known: dict[str, float] = {}
         #: Whether clients may have state that they have not reclaimed yet.
         self.is_unsettled = False
+        #: Requests of its clients were stalled when the grace period began.
+        self.has_late_requests = False
         #: When the NFSv3 clients had been told to reclaim, on the service clock.
         self.notified_s: float | None = None
         #: The last evidence of reclaims, and how long there had been none at the last observation.
@@ -169,7 +171,7 @@ class Role:
 
     def drop_stateless(self, seen: ClientsObserved) -> None:
         """Delete the clients that hold nothing behind the blocked ports, so that no node waits for them."""
-        if not self.is_unsettled:
+        if not (self.is_unsettled or self.has_late_requests):
             self.v4 = {name: at_s for name, at_s in self.v4.items() if host_of(name) not in seen.stateless}
             self.v3 = {host: at_s for host, at_s in self.v3.items() if host in seen.v3}
 

@@ -26,6 +26,8 @@ def queue_of(job: Job) -> str:
             return "clients"
         case effects.Release():
             return "release"
+        case effects.CheckStorage():
+            return "stalls"
         case effects.Evict():
             return "storage"
         case effects.BlockPorts():

@@ -57,6 +57,8 @@ def run_faults(seed):
                 world.boot(node)
         fault, node = dice.choice(FAULTS), dice.choice(world.healthy)
         world.log.append(f"{world.now_s:.2f} {fault} {node.pnn}")
+        if seed % 4 == 0 and world.traits.has_online_grace:
+            dice.choice(world.nodes).stalls_until_s = world.now_s + 5
         getattr(world, fault)(node)
         world.run(dice.choice([0, 1, 4, 15]) * dice.random())
     # Without a lock node, an NFSv3 client is also awaited at the addresses that shared a node with its own.
@@ -299,6 +301,19 @@ def test_the_grace_period_of_the_kernels_server_outlasts_a_slow_takeover_run(mon
         world.lose_power(world.lock_node)
     world.take_over()
     assert world.settle() >= KERNEL.grace_s
+
+
+@pytest.mark.parametrize("stall_s", [20, 1000])
+def test_no_client_reclaims_before_a_stalled_server_has_released_what_late_requests_have_taken(stall_s):
+    world = busy()
+    world.nodes[2].stalls_until_s = world.now_s + stall_s
+    world.log.clear()
+    world.move(A, world.nodes[1])
+    world.run(18)
+    assert world.reach(A, 4) is world.reach(C, 4) is None
+    assert world.settle() < 30 + PROMPT_S
+    log = "".join(world.log)
+    assert log.index(f"released the state of the clients of {C}") < log.index("may reclaim")
 
 
 def test_an_address_is_served_although_the_database_cannot_be_written():

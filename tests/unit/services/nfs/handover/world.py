@@ -111,6 +111,7 @@ class Node:
         self.machine = self.server = self.route = None
         self.addresses, self.answered, self.sentinel_roles = set(), set(), frozenset()
         self.blocked, self.dbus_hangs_until_s = effects.BlockPorts(), 0.0
+        self.stalls_until_s = 0.0
 
     def start_agent(self):
         world = self.world
@@ -195,6 +196,8 @@ class Node:
                 self.blocked = job
             case effects.RouteLocks():
                 self.route = job.lock_node
+            case effects.CheckStorage():
+                self.post(inputs.StorageChecked(job.server, world.now_s < self.stalls_until_s))
             case effects.Evict():
                 world.evict(self)
             case effects.Commit():
