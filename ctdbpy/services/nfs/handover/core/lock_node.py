@@ -57,7 +57,9 @@ class LockManager:
     def can_notify_all(self) -> bool:
         """Whether each public address has a node. Those of release 0.3 do not report theirs."""
         hosted = {role for each in self._peers.everyone.values() for role in each.serving | each.arriving}
-        return bool(self._peers.unheard) or hosted.issuperset(filter(is_address, self._state.records.roles))
+        return bool(self._peers.unheard) or not any(
+            map(is_address, self._state.records.roles.keys() - hosted)
+        )
 
     @property
     def are_all_notified(self) -> bool:
