@@ -9,6 +9,7 @@ import pytest
 
 from ctdbpy.core.fencing.mounts import PROBE_INTERVAL_S
 from ctdbpy.lab import Lab, wait_until
+from ctdbpy.lab.bed import Bed
 from ctdbpy.lab.services import PASSWORD, USER
 from ctdbpy.lab.stack import Stack, StackSpec, booted
 from ctdbpy.lab.stack.storage import CephFs
@@ -160,6 +161,24 @@ def test_a_fuse_process_that_dies_is_replaced(fs, client):
         stack.lab.run("n1", ["pkill", "-KILL", "-f", client], timeout_s=LIMIT_S)
         wait_whole(stack)
         assert [remounts(stack, host) for host in stack.lab.nodes] == [0, 1, 0]
+
+
+@long
+def test_a_glusterfs_client_that_has_deadlocked_is_replaced():
+    lock = "f = open('/cluster/held', 'w'); {}; fcntl.lockf(f, fcntl.LOCK_EX | fcntl.LOCK_NB)"
+    locker = f'python3 -c "import fcntl, signal; {lock}"'
+    with Bed(StackSpec(3, "4.25", "gluster"), []) as bed:
+        lab = bed.lab
+        lab.shell("n0", "mkfifo /run/go; touch /cluster/held")
+        interrupted = locker.format("open('/run/opened', 'w'); open('/run/go'); signal.alarm(2)")
+        lab.spawn("n0", ["sh", "-c", interrupted], lab.path("n0", "/var/log/locker"))
+        lab.wait_for("n0", "test -e /run/opened")
+        lab.power_off("n2")
+        lab.shell("n0", ": >/run/go")
+        wait_until("n0 mounts again", lambda: remounts(bed, "n0"), timeout_s=LIMIT_S, pause_s=1)
+        assert "had deadlocked" in bed.cluster.log("n0").read_text()
+        lab.wait_for("n0", f"ctdb nodestatus; {locker.format('pass')}", timeout_s=LIMIT_S)
+        assert not remounts(bed, "n1")
 
 
 @long

@@ -242,14 +242,16 @@ def _gluster_sockets(netlink: Netlink, volumes: Collection[str]) -> list[TcpSock
 
 def _has_gluster_client(mount_point: str) -> bool:
     """Whether a process serves this mount, or the one that it is bound from. The errors do not tell."""
-    table = read_mounts()
-    if mount_point not in table:
-        return True
+    return mount_point not in read_mounts() or bool(client_processes(mount_point))
+
+
+def client_processes(mount_point: str) -> list[int]:
+    """The FUSE processes of this mount, or of the one that it is bound from."""
+    table, found = read_mounts(), []
     for process in Path("/proc").glob("[0-9]*"):
-        with suppress(OSError):
+        with suppress(OSError, KeyError):
             if (process / "comm").read_bytes() == b"glusterfs\n":
                 last = os.fsdecode((process / "cmdline").read_bytes()).rstrip("\0").rpartition("\0")[2]
-                served = table.get(os.path.normpath(last))
-                if served is not None and served.device == table[mount_point].device:
-                    return True
-    return False
+                if table[os.path.normpath(last)].device == table[mount_point].device:
+                    found.append(int(process.name))
+    return found

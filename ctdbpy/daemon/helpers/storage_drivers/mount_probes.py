@@ -5,7 +5,9 @@ from __future__ import annotations
 
 import json
 import os
+import signal
 import threading
+import time
 from collections.abc import Sequence
 from concurrent.futures import Future, wait
 from contextlib import suppress
@@ -13,9 +15,10 @@ from pathlib import Path
 from typing import Final
 
 from ctdbpy.config.schema.mounts import MOUNTS, Mount, mount_of
-from ctdbpy.config.schema.storage import FILE_SYSTEMS, mount_points, mounts_of
-from ctdbpy.daemon.helpers.storage_drivers import remount
+from ctdbpy.config.schema.storage import FILE_SYSTEMS, GLUSTERFS, mount_points, mounts_of
+from ctdbpy.daemon.helpers.storage_drivers import glusterfs, remount
 from ctdbpy.daemon.helpers.storage_drivers.driver import SILENT, MountFinding, load
+from ctdbpy.daemon.helpers.storage_drivers.gluster_deadlocks import Deadlocks
 
 TIMEOUT_S: Final = 2.0
 _DEAD: Final = ("evicted", "crashed")
@@ -27,6 +30,7 @@ class MountProbes:
     def __init__(self, driver: str) -> None:
         self._driver = driver
         self._table = b""
+        self._deadlocks = Deadlocks()
         self._probes: dict[str, Future[MountFinding]] = {}
 
     def probe(self, journal: str, cluster_lock: str) -> list[tuple[str, str, str, str, bool]]:
@@ -39,6 +43,17 @@ class MountProbes:
                 if found.get(each, SILENT)[0] not in _DEAD:
                     found[each] = ("unmounted", f"'{each}' did not work, and was unmounted")
         unused = unused_mounts(mounts_of(self._driver), cluster_lock)
+        if journal and self._driver == GLUSTERFS:
+            for each in self._deadlocks.find(time.monotonic()) & found.keys() - unused:
+                if not remount.obstacle(each):
+                    # No server could be stopped before that.
+                    for pid in glusterfs.client_processes(each):
+                        with suppress(ProcessLookupError):
+                            os.kill(pid, signal.SIGKILL)
+                    found[each] = (
+                        "evicted",
+                        f"the GlusterFS client of '{each}' had deadlocked, and was killed",
+                    )
         return [
             (
                 each,
