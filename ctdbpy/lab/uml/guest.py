@@ -1,9 +1,10 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""A machine with a Linux kernel of its own, which runs as a process of a lab's client host."""
+"""A machine with a Linux kernel of its own, which runs as a process of a lab's host."""
 
 from __future__ import annotations
 
 import shlex
+import shutil
 import socket
 from pathlib import Path
 from typing import Final
@@ -63,7 +64,7 @@ done
 
 
 class UmlGuest:
-    """A Linux client on the public network, with the programs of its lab host. A host can run several.
+    """A Linux machine on the public network, with the programs of its lab host. A host can run several.
 
     `logs` is the guest's /var/log as seen from outside. It also has the kernel's messages, in `console`.
     """
@@ -71,6 +72,12 @@ class UmlGuest:
     def __init__(self, lab: Lab, host: str, address: str) -> None:
         """Boot the guest, whose interface eth0 gets this IPv4 address. Raises `LabError`."""
         root = shlex.quote(str(kernel.prepare()))
+        if lab.run(
+            host, ["sh", "-c", f"test -d {root}"], timeout_s=_ANSWER_TIMEOUT_S, check=False
+        ).returncode:
+            root = "/var/tmp/uml"  # A host that runs an image does not see this machine's files.
+            if not lab.path(host, root).exists():
+                shutil.copytree(kernel.prepare(), lab.path(host, root), symlinks=True)
         self.address = address
         self.name = f"guest{address.rpartition('.')[2]}"
         logs, init = f"/var/log/{self.name}", f"/tmp/{self.name}.init"
