@@ -31,7 +31,7 @@ SUBJECTS: Final = {
     "document": "ctdbpy.services.nas.store",
     "inspection": "ctdbpy.services.nas.inspection",
     "membership": "ctdbpy.services.nas.domain",
-    "validation": "ctdbpy.services.nas.validation",
+    "survey": "ctdbpy.services.nas.survey",
     "samba": "ctdbpy.services.smb.setup",
     "script": "ctdbpy.services.runtime.script_setup",
     "shares": "ctdbpy.services.smb.share_list",

@@ -35,6 +35,8 @@ HEALTH_CHECKS: Final = "health-checks"
 DESIRED_STATE: Final = "desired-state"
 #: Feature: the node knows the ACLs, purposes, quotas and snapshots of shares, and the FSALs of exports.
 SHARE_PURPOSES: Final = "share-purposes"
+#: Feature: the node waits for the steps of a change of the desired state, and knows the options of shares.
+PLANNED_CHANGES: Final = "planned-changes"
 
 #: The field `storage` if other hosts have the same address for the file system.
 NO_ADDRESS: Final = "none"

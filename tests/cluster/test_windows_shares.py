@@ -156,7 +156,7 @@ def test_permissions_are_kept_as_set_and_bind_all_nodes_also_after_a_failover(la
 
 def test_domain_admins_can_set_the_permissions_of_a_directory_that_had_files(lab):
     lab.nodes[0].shell("mkdir -m 750 /clusterfs/old; touch /clusterfs/old/file")
-    assert "Domain Admins can change them" in ctl(lab, "share add old /clusterfs/old")
+    assert "Domain Admins can change them" in ctl(lab, "share add old /clusterfs/old --acls")
     assert smbclient(lab, "old", USER, "ls") == "ACCESS_DENIED"
     assert not smbcacls(lab, "old", "/", "Administrator", r"--add 'ACL:LAB\sales:ALLOWED/OI|CI/CHANGE'")
     assert works(lab, "old", USER, "put /etc/passwd new")

@@ -213,8 +213,6 @@ def _with_derived(value: Value, old: Value | None) -> Value:
         # A file that was written before shares had ACLs does not turn them on.
         acls = old.acls if value.acls in (None, bool(old.acls)) else value.acls
         return replace(value, name=old.name, fileid=old.fileid, admins=old.admins, acls=acls)
-    if isinstance(value, Share):
-        return replace(value, acls=value.acls is not False)
     if isinstance(value, Export) and isinstance(old, Export):
         is_privileged = old.privileged_port if value.privileged_port is None else value.privileged_port
         return replace(value, id=value.id or old.id, fsal=old.fsal, privileged_port=is_privileged)
@@ -222,9 +220,13 @@ def _with_derived(value: Value, old: Value | None) -> Value:
         # One with an id comes from a dump, and keeps the clients that it had.
         return replace(value, privileged_port=True)
     if isinstance(value, Target) and isinstance(old, Target):
-        sizes = {each.file: each.size for each in old.luns}
+        known = {each.file: each for each in old.luns}
+        luns = [(each, known.get(each.file, each)) for each in value.luns]
         return replace(
-            value, luns=[replace(each, size=each.size or sizes.get(each.file, 0)) for each in value.luns]
+            value,
+            luns=[
+                replace(a, size=a.size or b.size, identifier=a.identifier or b.identifier) for a, b in luns
+            ],
         )
     return old if isinstance(old, Continuous) and old.is_on else value
 

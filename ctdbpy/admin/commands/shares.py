@@ -166,7 +166,7 @@ def add(
     module: tuple[str, ...] = (),
     read: tuple[str, ...] = (),
     write: tuple[str, ...] = (),
-    acls: bool = True,
+    acls: bool | None = None,
     homes: bool = False,
     macos: bool = False,
     time_machine: bool = False,
@@ -190,7 +190,7 @@ def add(
         module: A VFS module, beside those of [global] and fileid.
         read: A user or @group who may read. With --read or --write, Domain Admins may connect, too.
         write: A user or @group who may write.
-        acls: Keep Windows ACLs and streams.
+        acls: Keep Windows ACLs and streams. Default: yes, except for an existing tree without Windows ACLs.
         homes: Give each user a private directory below the path. Name the share 'homes' for that.
         macos: Keep what Macs store beside a file, and list directories faster for them.
         time_machine: Macs can back up to it. Includes --macos.

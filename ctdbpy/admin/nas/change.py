@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""How every command changes the desired state: validate, commit in one transaction, and watch the nodes.
+"""How every command changes the desired state: plan, commit in one transaction, and watch the nodes.
 
 Nothing is undone here. After the commit the nodes finish the change, or return from it, without the command.
 """
@@ -17,13 +17,13 @@ from ctdbpy.client.names import format_pnns
 from ctdbpy.client.nodes import Cluster, active
 from ctdbpy.client.quorum import profiles_of
 from ctdbpy.errors import ClientError
-from ctdbpy.services.nas import commit, entries, inspection, validation
+from ctdbpy.services.nas import commit, entries, inspection, survey
 from ctdbpy.services.nas.commit import Refusal
 from ctdbpy.services.nas.document import Document, EntryError
 from ctdbpy.services.nas.entries import SambaSetup, Service, Value
 from ctdbpy.services.runtime.actions import Action
 from ctdbpy.services.runtime.node_actions import run_on_nodes
-from ctdbpy.wire.profiles import SHARE_PURPOSES
+from ctdbpy.wire.profiles import PLANNED_CHANGES
 
 _P = ParamSpec("_P")
 _R = TypeVar("_R")
@@ -134,14 +134,12 @@ def change(
                 # This finds the errors that need no node, and so refuses quickly.
                 Document.from_data(document.to_data()).propose(changes)
             outcome = Outcome(document)
-            used_ids = _validate(
-                cluster, outcome, changes, scripts, is_strict=is_strict, is_dry_run=is_dry_run
-            )
+            planned = _plan(cluster, outcome, changes, scripts, is_strict=is_strict)
             if is_dry_run or not outcome.changes:
                 return outcome
             expected = {key: document.revision_of(key) for key in (*outcome.changes, *basis)}
             with _interrupts_deferred():
-                revision = _commit(cluster, outcome.changes, expected, used_ids)
+                revision = _commit(cluster, outcome.changes, expected, planned)
             if revision is None and time.monotonic() > deadline_s:
                 raise ClientError("cannot commit, nothing was changed: other commands keep changing the same")
         _watch(cluster, revision, outcome)
@@ -159,7 +157,7 @@ def require_ready(cluster: Cluster) -> None:
     nodes, profiles = active(cluster.nodes()), profiles_of(cluster.connection)
     if cluster.connection.pnn not in nodes:
         raise ClientError("cannot change the NAS: this node is out of service; run this on another node")
-    if old := [pnn for pnn in nodes if pnn not in profiles or SHARE_PURPOSES not in profiles[pnn].features]:
+    if old := [pnn for pnn in nodes if pnn not in profiles or PLANNED_CHANGES not in profiles[pnn].features]:
         raise ClientError(f"cannot change the NAS: node {old[0]} runs an older release; upgrade it first")
 
 
@@ -171,41 +169,35 @@ def run_here(cluster: Cluster, action: Action[_P, _R], /, *args: _P.args, **kwar
     return results[cluster.connection.pnn]
 
 
-def _validate(
-    cluster: Cluster,
-    outcome: Outcome,
-    changes: Changes,
-    scripts: Collection[str],
-    *,
-    is_strict: bool,
-    is_dry_run: bool,
-) -> list[int]:
-    """Fill in the outcome. Returns the ids of exports that were made by hand."""
+def _plan(
+    cluster: Cluster, outcome: Outcome, changes: Changes, scripts: Collection[str], *, is_strict: bool
+) -> survey.Planned:
+    """Have the change planned, and fill in the outcome."""
     outcome.changes = dict(changes)
     if not scripts and not any(changes.values()):
-        return []
+        return survey.Planned(used_ids=[], steps={})
     cluster.progress("all nodes have checked the change")
     result = run_here(
-        cluster,
-        validation.validate,
-        changes=_encode(changes),
-        scripts=sorted(scripts),
-        is_strict=is_strict,
-        is_dry_run=is_dry_run,
+        cluster, survey.plan, changes=_encode(changes), scripts=sorted(scripts), is_strict=is_strict
     )
-    _raise_refusal(result["refusal"])
+    _raise_refusal(result.get("refusal"))
     outcome.changes = commit.decode_changes(result["changes"])
     outcome.notes, outcome.directory_notes = result["notes"], result["directory_notes"]
     outcome.handles = result["handles"]
-    return result["used_ids"]
+    return result
 
 
 def _commit(
-    cluster: Cluster, changes: Changes, expected: dict[str, int | None], used_ids: list[int]
+    cluster: Cluster, changes: Changes, expected: dict[str, int | None], planned: survey.Planned
 ) -> int | None:
     try:
         result = run_here(
-            cluster, commit.commit, changes=_encode(changes), expected=expected, used_ids=used_ids
+            cluster,
+            commit.commit,
+            changes=_encode(changes),
+            expected=expected,
+            used_ids=planned["used_ids"],
+            steps=planned["steps"],
         )
     except ClientError as error:
         raise ClientError(

@@ -105,8 +105,7 @@ def format_value(value: Value | Lun | Domain) -> list[str]:
         item, name = getattr(value, each.name), each.name.replace("_", " ")
         default = each.default if each.default_factory is MISSING else each.default_factory()
         if each.name == "acls":
-            # A share that a file adds gets them, unless it says otherwise.
-            item, default = bool(item), True
+            item = bool(item)  # Without it, a share that the file adds would depend on its directory.
         if item == default or each.name in entries.DERIVED:
             continue
         if each.name == "luns":

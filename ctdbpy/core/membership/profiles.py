@@ -21,6 +21,7 @@ from ctdbpy.wire.profiles import (
     EARLY_COMMITS,
     HEALTH_CHECKS,
     PERSISTENT_HANDLES,
+    PLANNED_CHANGES,
     SHARE_PURPOSES,
     Profile,
     Profiles,
@@ -49,6 +50,7 @@ FEATURES: Final = (
     TOLERANT_DEFAULT,
     DESIRED_STATE,
     SHARE_PURPOSES,
+    PLANNED_CHANGES,
     KEY_RANGES,
     ARBITERS,
 )

@@ -11,7 +11,8 @@ from ctdbpy.client.nodes import Cluster, active
 from ctdbpy.errors import CtdbpyError, InvalidArgument
 from ctdbpy.services.nas import entries, store
 from ctdbpy.services.nas.document import Document, EntryError
-from ctdbpy.services.nas.entries import Export, Fields, Share, Target, Value
+from ctdbpy.services.nas.entries import Fields, Value
+from ctdbpy.services.nas.steps import Step
 from ctdbpy.services.runtime.actions import action
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.storage import share_database, shared_directory
@@ -57,6 +58,7 @@ def commit(
     changes: dict[str, Fields | None],
     expected: dict[str, int | None],
     used_ids: list[int],
+    steps: dict[str, list[Step]] | None = None,
 ) -> Committed:
     """Commit a change, if these entries still have the expected revisions. After an error, it may be in."""
     revision = None
@@ -65,7 +67,7 @@ def commit(
         _check_paths(values, store.read(event))
         with store.transaction(event) as document:
             if all(document.revision_of(key) == each for key, each in expected.items()):
-                revision = document.propose(values, used_ids)
+                revision = document.propose(values, used_ids, steps)
     except CtdbpyError as error:
         if revision is not None:
             raise
@@ -119,14 +121,8 @@ def to_refusal(error: Exception) -> Refusal:
 def _check_paths(values: dict[str, Value | None], document: Document) -> None:
     """The API has no privileges, and must not get them by sharing the node's own files."""
     for key, value in values.items():
-        for path in set(_paths(value)).difference(_paths(document.value(key))):
+        for path in set(entries.paths_of(value)).difference(entries.paths_of(document.value(key))):
             shared_directory.require_servable(path)
-
-
-def _paths(value: Value | None) -> list[str]:
-    if isinstance(value, Target):
-        return [lun.file for lun in value.luns]
-    return [value.path] if isinstance(value, Share | Export) else []
 
 
 def _waits_for(document: Document, revision: int, cluster: Cluster) -> list[int]:

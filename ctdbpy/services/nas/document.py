@@ -4,7 +4,8 @@
     PROPOSED -- all active nodes have applied it --> SETTLED
     PROPOSED -- a node refuses it --> FINAL, with its last good value -- all have applied that --> SETTLED
 
-A removal begins as FINAL: no node can refuse it.
+A removal begins as FINAL: no node can refuse it. While a change has steps to do in the file system, the
+servers keep the values from before it.
 """
 
 from __future__ import annotations
@@ -31,12 +32,14 @@ from ctdbpy.services.nas.entries import (
     V,
     Value,
 )
+from ctdbpy.services.nas.steps import Step, undo_of
 from ctdbpy.services.nfs.export_table import IDS
 
 #: The document has to fit into the result of a node action.
 BYTES_MAX: Final = 3_000_000
 #: So many failures are kept for the commands that wait for them.
 _FAILURES_MAX: Final = 50
+_REMOVED_LUNS_MAX: Final = 1000
 
 
 class Phase(StrEnum):
@@ -53,6 +56,7 @@ class Entry:
 
     wanted: None for a removal. good: the value to return to, while it is PROPOSED.
     applied_by: the nodes that have applied this revision, until it is SETTLED.
+    steps: what is still to do in the file system. undo: the steps for the return to `good`.
     """
 
     revision: int
@@ -60,6 +64,8 @@ class Entry:
     phase: Phase = Phase.SETTLED
     good: Fields | None = None
     applied_by: list[int] = field(default_factory=list)
+    steps: list[Step] = field(default_factory=list)
+    undo: list[Step] = field(default_factory=list)
 
     @property
     def is_settled(self) -> bool:
@@ -86,12 +92,16 @@ class EntryError(InvalidArgument):
 
 @dataclass(slots=True)
 class Document:
-    """revision: counts the changes. Each entry has the number of the last one that has touched it."""
+    """revision: counts the changes. Each entry has the number of the last one that has touched it.
+
+    removed_luns: by identifier, the files that were LUNs, the oldest first.
+    """
 
     revision: int = 0
     entries: dict[str, Entry] = field(default_factory=dict)
     failures: list[Failure] = field(default_factory=list)
     next_export_id: int = IDS.start
+    removed_luns: dict[str, str] = field(default_factory=dict)
 
     @classmethod
     def from_data(cls, data: Mapping[str, Any]) -> Self:
@@ -106,11 +116,14 @@ class Document:
                         Phase(each.get("phase", Phase.SETTLED)),
                         each.get("good"),
                         each.get("applied_by", []),
+                        each.get("steps", []),
+                        each.get("undo", []),
                     )
                     for key, each in data["entries"].items()
                 },
                 [Failure(e["revision"], e["keys"], e["node"], e["error"]) for e in data["failures"]],
                 int(data["next_export_id"]),
+                dict(data.get("removed_luns", {})),
             )
             for key in document.entries:
                 document.value(key)
@@ -125,14 +138,26 @@ class Document:
             "entries": {
                 key: {"revision": each.revision, "wanted": each.wanted}
                 | ({} if each.is_settled else {"phase": each.phase, "good": each.good})
-                | ({"applied_by": each.applied_by} if each.applied_by else {})
+                | {name: items for name in ("applied_by", "steps", "undo") if (items := getattr(each, name))}
                 for key, each in self.entries.items()
             },
             "failures": [asdict(each) for each in self.failures],
             "next_export_id": self.next_export_id,
+            "removed_luns": self.removed_luns,
         }
 
     # -- reading ---------------------------------------------------------------------------------
+
+    def prepared(self) -> Self:
+        """What the servers are to have: the document without the changes whose steps are not done yet."""
+        proposed = {key: each for key, each in self.entries.items() if each.phase == Phase.PROPOSED}
+        waiting, found = {each.revision for each in proposed.values() if each.steps}, dict(self.entries)
+        for key, each in proposed.items():
+            if each.revision in waiting:
+                found[key] = Entry(each.revision, each.good)
+                if each.good is None:
+                    del found[key]
+        return replace(self, entries=found)
 
     def value(self, key: str) -> Value | None:
         """What is wanted for a key."""
@@ -180,7 +205,12 @@ class Document:
 
     # -- changing ---------------------------------------------------------------------------------
 
-    def propose(self, changes: Mapping[str, Value | None], used_ids: Collection[int] = ()) -> int:
+    def propose(
+        self,
+        changes: Mapping[str, Value | None],
+        used_ids: Collection[int] = (),
+        steps: Mapping[str, list[Step]] | None = None,
+    ) -> int:
         """Make a change, and return its revision. Raises InvalidArgument, and is then no longer usable.
 
         used_ids: those of exports that were made by hand.
@@ -190,10 +220,11 @@ class Document:
         asked = {each.id for each in changes.values() if isinstance(each, Export)}
         self.revision += 1
         for key, value in changes.items():
+            if isinstance(old := self.value(key), Target):
+                self._remember_luns(old, kept=entries.paths_of(value))
             if value is None:
                 self.entries[key] = Entry(self.revision, None, Phase.FINAL)
                 continue
-            old = self.value(key)
             try:
                 value.check(old)  # type: ignore[arg-type]
                 if isinstance(value, Export):
@@ -201,7 +232,10 @@ class Document:
             except InvalidArgument as error:
                 raise EntryError(key, error) from None
             good = self.entries[key].wanted if key in self.entries else None
-            self.entries[key] = Entry(self.revision, entries.encode(value), Phase.PROPOSED, good)
+            due = (steps or {}).get(key, [])
+            self.entries[key] = Entry(
+                self.revision, entries.encode(value), Phase.PROPOSED, good, steps=due, undo=undo_of(due)
+            )
         for kind, count in self._count().items():
             if count > max(entries.LIMITS.get(kind, count), counts[kind]):
                 raise InvalidArgument(
@@ -222,13 +256,27 @@ class Document:
         for key, value in changes.items():
             self.entries[key] = Entry(self.revision, entries.encode(value) if value else None, Phase.FINAL)
 
+    def report_steps(self, pnn: int, tried: Mapping[str, int], errors: Mapping[str, str]) -> None:
+        """A node has tried the steps of these revisions of entries."""
+        self.revision += 1
+        for key in self._current(tried):
+            entry = self.entries[key]
+            was_due, entry.steps = bool(entry.steps), []
+            if key in errors and was_due and entry.phase == Phase.PROPOSED:
+                self._fail([key], pnn, errors[key])
+            elif key in errors and was_due:
+                # The command that waits for the return has to say that it is incomplete.
+                self.failures += [
+                    Failure(
+                        each.revision, [key], each.node, f"{each.error}; while taking it back: {errors[key]}"
+                    )
+                    for each in self.failures
+                    if key in each.keys
+                ][-1:]
+
     def report(self, pnn: int, tried: Mapping[str, int], refused: Mapping[str, str]) -> None:
         """A node has tried these revisions of entries. refused: why its servers do not accept some."""
-        current = [
-            key
-            for key, revision in tried.items()
-            if self.revision_of(key) == revision and not self.entries[key].is_settled
-        ]
+        current = [key for key in self._current(tried) if not self.entries[key].steps]
         for key in current:
             if pnn not in self.entries[key].applied_by:
                 self.entries[key].applied_by.append(pnn)
@@ -245,6 +293,18 @@ class Document:
                 if each.wanted is None:
                     del self.entries[key]
 
+    def _current(self, tried: Mapping[str, int]) -> list[str]:
+        return [
+            key
+            for key, revision in tried.items()
+            if self.revision_of(key) == revision and not self.entries[key].is_settled
+        ]
+
+    def _remember_luns(self, target: Target, kept: Collection[str]) -> None:
+        removed = {target.identifier_of(each): each.file for each in target.luns if each.file not in kept}
+        older = [each for each in self.removed_luns.items() if each[0] not in removed]
+        self.removed_luns = dict([*older, *removed.items()][-_REMOVED_LUNS_MAX:])
+
     def _fail(self, keys: list[str], pnn: int, error: str) -> None:
         for revision in sorted({self.entries[key].revision for key in keys}):
             failed = [key for key in keys if self.entries[key].revision == revision]
@@ -257,7 +317,8 @@ class Document:
         self.failures = [each for each in self.failures if each.revision in recent]
         self.revision += 1
         for key in keys:
-            self.entries[key] = Entry(self.revision, self.entries[key].good, Phase.FINAL)
+            entry = self.entries[key]
+            self.entries[key] = Entry(self.revision, entry.good, Phase.FINAL, steps=entry.undo)
 
     def _is_basis(self, key: str) -> bool:
         return isinstance(self.value(key), Service | SambaSetup)

@@ -29,6 +29,8 @@ Fields = dict[str, Any]
 HOMES: Final = "homes"
 #: The fields that are found out when an entry is added, because they depend on the hosts.
 DERIVED: Final = ("fileid", "admins", "fsal")
+#: The size of a LUN is a multiple of this.
+BLOCK_BYTES: Final = 512
 
 _RESERVED: Final = ("global", "globals", HOMES, "printers", "print$", "ipc$", "admin$")
 #: Samba's INVALID_SHARENAME_CHARS, and the brackets of a section.
@@ -44,7 +46,8 @@ class Share:
 
     owner, group: for its directory, if that is new or empty. modules: its own VFS modules.
     fileid: the parameters of that module, None to go without it. They are found out when the share is added.
-    acls: it keeps Windows ACLs and streams. None: it was added before there was a choice, and keeps none.
+    acls: it keeps Windows ACLs and streams. None: it was added before there was a choice, and keeps none. For
+    a new share, None leaves the choice to the plan.
     read, write: users and @groups. admins: the SID of Domain Admins, if they own its permissions.
     homes: each user gets a directory of their own below `path`. quota: in bytes, 0 for none.
     snapshots: a schedule of `storage.snapshot_schedule`.
@@ -90,6 +93,27 @@ class Share:
         if self.admins and (self.read or self.write):
             names.append(self.admins)
         return list(dict.fromkeys(names))
+
+    @property
+    def grantees(self) -> set[str]:
+        """Who gets permissions on its directory."""
+        return {*self.read, *self.write}
+
+    @property
+    def access(self) -> tuple[object, ...]:
+        """The fields on which the permissions of its directory depend."""
+        return bool(self.acls), self.read, self.write
+
+    @property
+    def storage_needs(self) -> list[str]:
+        """What its file system has to support."""
+        needs = {
+            "streams": self.acls or self.macos or self.time_machine,
+            "acls": self.acls,
+            "quota": self.quota,
+            "snapshots": self.snapshots,
+        }
+        return [name for name, is_needed in needs.items() if is_needed]
 
     @property
     def all_modules(self) -> list[str]:
@@ -147,8 +171,6 @@ class Share:
         # smbd passes the path to a shell, and replaces such characters for that.
         if self.homes and not re.fullmatch(r"[\w ./,+-]+", self.path):
             refuse("the path of homes can have only letters, digits, spaces and . , + - _")
-        if (self.read or self.write) and not self.acls:
-            refuse("--read and --write need --acls")
         if self.time_machine and self.read_only:
             refuse("Time Machine has to write")
         if self.quota and self.quota not in _QUOTAS:
@@ -260,6 +282,12 @@ class Target:
     def __str__(self) -> str:
         return f"the target {self.name!r}"
 
+    def identifier_of(self, lun: Lun) -> str:
+        """The identifier with which it serves a LUN."""
+        from ctdbpy.config.services import iscsi_targets
+
+        return lun.identifier or iscsi_targets.identifier_of(self.name, lun.number)
+
     def check(self, _old: Target | None = None) -> None:
         """Raises InvalidArgument."""
         # Imported here, because few commands need the YAML parser.
@@ -268,7 +296,7 @@ class Target:
         if problem := iscsi_targets.find_problem(declare([self]), with_passwords=False):
             raise InvalidArgument(f"cannot use {self}: {problem}")
         for lun in self.luns:
-            if normalize(lun.file) != lun.file or lun.size % 512:
+            if normalize(lun.file) != lun.file or lun.size % BLOCK_BYTES:
                 raise InvalidArgument(f"cannot use {lun.file!r}: give a plain path, and blocks of 512 bytes")
 
 
@@ -347,6 +375,17 @@ LIMITS: Final = {Share.KIND: 3000, Continuous.KIND: 200, Export.KIND: 1000, Targ
 def key_of(value: Value) -> str:
     """The name of a value's entry."""
     return f"{value.KIND}/{value.identity}"
+
+
+def paths_of(value: Value | None) -> list[str]:
+    """The directories or files that a value serves."""
+    if isinstance(value, Target):
+        return [lun.file for lun in value.luns]
+    return [value.path] if isinstance(value, Share | Export) else []
+
+
+def directory_of(file: str) -> str:
+    return file.rpartition("/")[0] or "/"
 
 
 def encode(value: Value | Lun) -> Fields:

@@ -86,7 +86,7 @@ def _start(event: ScriptEvent) -> None:
 
     before = _enabled_scripts(event)
     with checks.locked(_lock_file(event)):
-        this = Run(event, store.read(event), is_starting=True)
+        this = Run(event, store.read(event).prepared(), is_starting=True)
         for _script, step in _steps():
             step(this)
     for key in (*this.document.keys(SambaSetup), *this.document.keys(Service)):
@@ -125,11 +125,12 @@ def _apply_and_report(
     event: ScriptEvent, pnn: int, conditions: list[Condition], warnings: list[str], *, has_started: bool
 ) -> bool:
     """Returns False if something has to be tried again."""
-    from ctdbpy.services.nas import domain, entries, store
+    from ctdbpy.services.nas import domain, entries, preparation, store
     from ctdbpy.services.nas.document import Phase
     from ctdbpy.services.nas.run import Run
 
-    this = Run(event, store.read(event), has_started=has_started)
+    preparation.run(event, has_started=has_started)
+    this = Run(event, store.read(event).prepared(), has_started=has_started)
     document, unknown = this.document, set()
     for script, step in _steps():
         try:

@@ -192,7 +192,7 @@ def _write_registry(run: Run) -> None:
         is_leader = connection.try_ask(Control.GET_LEADER) == connection.pnn
     with _locked(run.event):
         # Another node may have written a newer revision than this run began with.
-        document, shares = store.read(run.event), read_registry(configuration)
+        document, shares = store.read(run.event).prepared(), read_registry(configuration)
         plan = shares.plan(document, is_leader=is_leader)
         for name in plan.deletions:
             registry.delete_section(name)

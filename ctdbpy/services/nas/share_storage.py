@@ -12,11 +12,13 @@ import tempfile
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
+from itertools import islice
 from typing import Final
 
 from ctdbpy.config.schema.storage import CEPHFS, GLUSTERFS
 from ctdbpy.errors import ServiceError
 from ctdbpy.services.nas.entries import Share
+from ctdbpy.services.nas.steps import Permissions
 from ctdbpy.services.smb import accounts
 from ctdbpy.services.storage import acls, locations, quotas, shared_directory, snapshots
 from ctdbpy.services.storage.acls import Access, Account
@@ -24,31 +26,62 @@ from ctdbpy.services.storage.acls import Access, Account
 _ACL_OPTIONS: Final = {CEPHFS: "'ceph.client_acl_type=posix_acl'", GLUSTERFS: "'acl'"}
 #: Users create their own home there. They can list it, which smbd needs for the snapshots.
 _HOMES_MODE: Final = 0o1777
+_ACL_XATTRS: Final = (acls.ACCESS_XATTR, acls.DEFAULT_XATTR, acls.WINDOWS_XATTR)
+#: So many names near the top of a tree are searched for a Windows ACL.
+_NAMES_MAX: Final = 100
 
 
 @dataclass(slots=True)
 class Probes:
     """Tries what shares need in a scratch directory, once for each file system."""
 
-    _passed: set[tuple[object, int]] = field(default_factory=set)
+    _results: dict[tuple[str, int], str] = field(default_factory=dict)
 
-    def require(self, share: Share, old: Share | None) -> None:
-        """Fail unless the file system can store what is new in a share."""
-        new = [each for each in _needs(share) if old is None or each not in _needs(old)]
-        for probe in new:
-            nearest = shared_directory.nearest_existing(share.path)
-            key = (probe, nearest.stat().st_dev)
-            is_read_only = os.statvfs(nearest).f_flag & os.ST_RDONLY
-            if key in self._passed or (is_read_only and probe in (_require_acls, _require_streams)):
-                continue
+    def why_unsupported(self, need: str, path: str) -> str:
+        """Why the file system of a path lacks one of `Share.storage_needs`, or ""."""
+        nearest = shared_directory.nearest_existing(path)
+        if os.statvfs(nearest).f_flag & os.ST_RDONLY and need in ("acls", "streams"):
+            return ""
+        if (key := (need, nearest.stat().st_dev)) not in self._results:
+            self._results[key] = ""
             try:
                 with tempfile.TemporaryDirectory(
                     prefix=shared_directory.MARKER_PREFIX, dir=nearest
                 ) as scratch:
-                    probe(share.path, scratch)
+                    _PROBES[need](path, scratch)
             except (ServiceError, OSError) as error:
-                raise ServiceError(f"cannot share {share.path!r} in this way: {error}") from None
-            self._passed.add(key)
+                self._results[key] = str(error)
+        return self._results[key]
+
+
+def has_windows_acls(path: str) -> bool:
+    """Whether Samba has stored one for a directory, or for something near its top."""
+    for each in islice(shared_directory.walk(path), _NAMES_MAX):
+        with suppress(OSError):
+            if shared_directory.attribute(each, acls.WINDOWS_XATTR):
+                return True
+    return False
+
+
+def read_permissions(path: str) -> Permissions:
+    """Raises OSError."""
+    status = os.stat(path)
+    found = {name: value.hex() for name in _ACL_XATTRS if (value := shared_directory.attribute(path, name))}
+    return Permissions(uid=status.st_uid, gid=status.st_gid, mode=stat.S_IMODE(status.st_mode), acls=found)
+
+
+def restore_permissions(path: str, before: Permissions) -> None:
+    """Raises OSError, too."""
+    if (now := read_permissions(path)) == before:
+        return
+    with shared_directory.opened(path) as directory:
+        for name in _ACL_XATTRS:
+            if name in before["acls"]:
+                os.setxattr(directory, name, bytes.fromhex(before["acls"][name]))
+            elif name in now["acls"]:
+                os.removexattr(directory, name)
+        os.chown(directory, before["uid"], before["gid"])
+        os.chmod(directory, before["mode"])
 
 
 def prepare_homes(path: str) -> None:
@@ -57,8 +90,8 @@ def prepare_homes(path: str) -> None:
         os.chmod(directory, stat.S_IMODE(os.stat(directory).st_mode) | _HOMES_MODE)
 
 
-def grant(share: Share, uid: int, gid: int) -> bool:
-    """Create a share's directory, and give it all its permissions. False if it has files: it stays then.
+def grant(share: Share, uid: int, gid: int) -> None:
+    """Create a share's directory, and give it all its permissions. One that has files stays as it is.
 
     uid, gid: its owner and group, or -1.
     """
@@ -69,7 +102,7 @@ def grant(share: Share, uid: int, gid: int) -> bool:
     entries = acls.posix_entries(mode, grants)
     with shared_directory.opened(share.path) as directory:
         if shared_directory.has_files(directory):
-            return False
+            return
         os.chown(directory, uid, gid)
         os.chmod(directory, mode)
         for name in (acls.ACCESS_XATTR, acls.DEFAULT_XATTR):
@@ -83,31 +116,16 @@ def grant(share: Share, uid: int, gid: int) -> bool:
         digest = acls.hash_posix(entries, status.st_uid, status.st_gid, stat.S_IMODE(status.st_mode))
         owner_sid = share.admins if share.admins and status.st_uid == 0 else owner.sid
         os.setxattr(directory, acls.WINDOWS_XATTR, acls.pack_windows(owner_sid, group.sid, grants, digest))
-    return True
 
 
-def admit_admins(share: Share) -> bool:
+def admit_admins(path: str) -> None:
     """Let Domain Admins change the permissions of a directory that was there before, unless it has an ACL."""
-    if not share.admins or os.statvfs(share.path).f_flag & os.ST_RDONLY:
-        return False
-    with shared_directory.opened(share.path) as directory:
-        for name in (acls.ACCESS_XATTR, acls.WINDOWS_XATTR):
-            with suppress(OSError):
-                if os.getxattr(directory, name):
-                    return False
-        entries = acls.posix_entries(os.stat(directory).st_mode, [(accounts.domain_admins(), Access.FULL)])
-        os.setxattr(directory, acls.ACCESS_XATTR, acls.pack_posix(entries))
-    return True
-
-
-def _needs(share: Share) -> list[Callable[[str, str], None]]:
-    needs = {
-        _require_streams: share.acls or share.macos or share.time_machine,
-        _require_acls: share.acls,
-        quotas.require: share.quota,
-        snapshots.require: share.snapshots,
-    }
-    return [probe for probe, is_needed in needs.items() if is_needed]
+    if not shared_directory.attribute(path, acls.ACCESS_XATTR):
+        with shared_directory.opened(path) as directory:
+            entries = acls.posix_entries(
+                os.stat(directory).st_mode, [(accounts.domain_admins(), Access.FULL)]
+            )
+            os.setxattr(directory, acls.ACCESS_XATTR, acls.pack_posix(entries))
 
 
 def _require_streams(_path: str, scratch: str) -> None:
@@ -137,3 +155,11 @@ def _try_xattr(directory: str, name: str, value: bytes) -> str:
         return "" if os.getxattr(directory, name) == value else "it is read back changed"
     except OSError as error:
         return str(error.strerror)
+
+
+_PROBES: Final[dict[str, Callable[[str, str], None]]] = {
+    "streams": _require_streams,
+    "acls": _require_acls,
+    "quota": quotas.require,
+    "snapshots": snapshots.require,
+}

@@ -108,7 +108,7 @@ def _has_samba(document: Document) -> bool:
 
 def _old_exports(document: Document) -> list[export_table.Export]:
     found = []
-    for each in sorted(document.values(Export), key=lambda each: each.id):
+    for each in sorted(document.prepared().values(Export), key=lambda each: each.id):
         row = export_table.Export(
             path=each.path,
             export_id=each.id,

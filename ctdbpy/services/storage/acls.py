@@ -117,6 +117,11 @@ def pack_windows(owner: str, group: str, grants: Iterable[tuple[Account, Access]
     return b"".join([head, descriptor, *sids, dacl])
 
 
+def is_set_by_samba(value: bytes) -> bool:
+    """Whether a value of WINDOWS_XATTR has the hash that `pack_windows` leaves empty."""
+    return any(value[struct.calcsize("<HHIIH") :][:64])
+
+
 def _pack_ace(sid: str, access: Access, flags: int) -> bytes:
     trustee = _pack_sid(sid)
     return struct.pack("<BBHI", 0, flags, 8 + len(trustee), access) + trustee

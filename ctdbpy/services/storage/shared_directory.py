@@ -12,6 +12,7 @@ import os
 import pwd
 import re
 import unicodedata
+from collections import deque
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from functools import cache
@@ -98,8 +99,8 @@ def nearest_existing(path: str) -> Path:
     return nearest
 
 
-def mark(path: str, token: int, markers: ExitStack) -> bool:
-    """Create the marker, which `markers` deletes. Returns False if the file system is read-only."""
+def mark(path: str, token: int, markers: ExitStack) -> None:
+    """Create the marker, which `markers` deletes, unless the file system is read-only."""
     marker = _marker(nearest_existing(path), token)
     try:
         marker.touch(0o600, exist_ok=False)
@@ -107,10 +108,8 @@ def mark(path: str, token: int, markers: ExitStack) -> bool:
     except FileExistsError:
         pass  # Several new directories have this parent.
     except OSError as error:
-        if error.errno == errno.EROFS:
-            return False
-        raise ServiceError(f"cannot write to '{marker.parent}': {error.strerror}") from None
-    return True
+        if error.errno != errno.EROFS:
+            raise ServiceError(f"cannot write to '{marker.parent}': {error.strerror}") from None
 
 
 @action("directory.inspect", script="00.ctdb", needs_trust=False)
@@ -149,16 +148,11 @@ def view(
     )
 
 
-def create(path: str, uid: int, gid: int) -> bool:
-    """Create a directory for an owner or a group (-1: none).
-
-    False if it has files: it is not changed then.
-    """
+def create(path: str, uid: int, gid: int) -> None:
+    """Create a directory for an owner or a group (-1: none). One that has files stays as it is."""
     with opened(path) as directory:
-        if has_files(directory):
-            return False
-        _set_owner(directory, uid, gid)
-        return True
+        if not has_files(directory):
+            _set_owner(directory, uid, gid)
 
 
 @contextmanager
@@ -185,6 +179,28 @@ def has_files(directory: str | int) -> bool:
     """Whether a directory has more than the markers of commands."""
     with os.scandir(directory) as entries:
         return any(not each.name.startswith(MARKER_PREFIX) for each in entries)
+
+
+def walk(top: str) -> Iterator[str]:
+    """All paths, level by level."""
+    yield top
+    directories = deque([top])
+    while directories:
+        with suppress(OSError), os.scandir(directories.popleft()) as entries:
+            for entry in entries:
+                yield entry.path
+                if entry.is_dir(follow_symlinks=False):
+                    directories.append(entry.path)
+
+
+def attribute(path: str, name: str) -> bytes:
+    """An extended attribute; empty if there is none. Raises OSError."""
+    try:
+        return os.getxattr(path, name, follow_symlinks=False)
+    except OSError as error:
+        if error.errno in (errno.ENODATA, errno.EOPNOTSUPP):
+            return b""
+        raise
 
 
 def _set_owner(directory: int, uid: int, gid: int) -> None:

@@ -143,7 +143,8 @@ export const FORMS = {
   "share-add": () => openForm("share-add", {
     staysOpen: true,
     fields: [{ name: "share", label: "Name", required: true }, PATH, ...shareFields(NEW_SHARE)],
-    convert: shareEntries,
+    // Without the tick, the cluster chooses by what the directory has.
+    convert: (entries) => shareEntries({ ...entries, no_acls: entries.no_acls || undefined }),
   }),
   "share-set": (share) => openForm("share-set", {
     staysOpen: true, subject: share, values: { share },

@@ -9,12 +9,9 @@ Source: nfs-ganesha 4.3, 6.5 and 15.13, src/FSAL/FSAL_CEPH/ and src/FSAL/FSAL_VF
 
 from __future__ import annotations
 
-import errno
 import os
 import re
 import stat
-from collections import deque
-from collections.abc import Iterator
 from contextlib import suppress
 from enum import StrEnum
 from itertools import islice
@@ -29,6 +26,7 @@ from ctdbpy.services.nfs.servers.ganesha import Ganesha
 from ctdbpy.services.runtime import state
 from ctdbpy.services.runtime.directories import probe_in_child
 from ctdbpy.services.storage import acls
+from ctdbpy.services.storage.shared_directory import attribute, walk
 
 #: A health check looks at each export's directory, and at this many names below all of them together.
 _NAMES_MAX: Final = 100
@@ -112,18 +110,27 @@ def describe(fault: str, fsal: str, path: str, example: str) -> Condition:
     return codes.NFS_ACL_MISREAD(path=path, example=example)
 
 
-def find_misread(path: str, fault: str, names_max: int = _NAMES_MAX) -> str:
+def preview(path: str) -> dict[str, str]:
+    """By fault, what `find_misread` would find in a directory once it is exported. Raises OSError."""
+    fault = AclFault.NEEDS_ACCESS_ACL
+    return {
+        fault: find_misread(path, fault, skips_top=_lacks_only_masks(path)),
+        AclFault.IGNORES_MODE: find_misread(path, AclFault.IGNORES_MODE, 0),
+    }
+
+
+def find_misread(path: str, fault: str, names_max: int = _NAMES_MAX, *, skips_top: bool = False) -> str:
     """A directory or file near the top of an export that a fault affects, or "". May hang."""
-    for each in islice(_walk(path), 1 + names_max):
+    for each in islice(walk(path), int(skips_top), 1 + names_max):
         with suppress(OSError):
-            access = _attribute(each, acls.ACCESS_XATTR)
+            access = attribute(each, acls.ACCESS_XATTR)
             if fault == AclFault.IGNORES_ACLS:
                 # Where Samba keeps Windows ACLs, any user can close a folder further down.
-                is_affected = acls.names_accounts(access) or bool(_attribute(each, acls.WINDOWS_XATTR))
+                is_affected = acls.names_accounts(access) or bool(attribute(each, acls.WINDOWS_XATTR))
             elif fault == AclFault.NEEDS_ACCESS_ACL:
-                is_affected = not access and bool(_attribute(each, acls.DEFAULT_XATTR))
+                is_affected = not access and bool(attribute(each, acls.DEFAULT_XATTR))
             else:
-                is_affected = bool(_attribute(each, acls.DEFAULT_XATTR))
+                is_affected = bool(attribute(each, acls.DEFAULT_XATTR))
             if is_affected:
                 return os.fsencode(each).decode(errors="replace")
     return ""
@@ -145,14 +152,19 @@ def complete(path: str) -> None:
             os.close(directory)
 
 
+def _lacks_only_masks(path: str) -> bool:
+    mode = os.stat(path).st_mode
+    plain = map(acls.pack_posix, (acls.posix_entries(mode, ()), acls.masked_entries(mode)))
+    return not attribute(path, acls.ACCESS_XATTR) and attribute(path, acls.DEFAULT_XATTR) in plain
+
+
 def _add_masks(path: str) -> None:
+    if not _lacks_only_masks(path):
+        return
     status = os.stat(path)
     mode = stat.S_IMODE(status.st_mode)
     old, new = acls.posix_entries(mode, ()), acls.masked_entries(mode)
-    default = _attribute(path, acls.DEFAULT_XATTR)
-    if _attribute(path, acls.ACCESS_XATTR) or default not in map(acls.pack_posix, (old, new)):
-        return
-    if windows := _attribute(path, acls.WINDOWS_XATTR):
+    if windows := attribute(path, acls.WINDOWS_XATTR):
         # smbd ignores a Windows ACL that has the hash of another POSIX ACL.
         before, after = (acls.hash_posix(each, status.st_uid, status.st_gid, mode) for each in (old, new))
         if before not in windows and after not in windows:
@@ -160,24 +172,3 @@ def _add_masks(path: str) -> None:
         os.setxattr(path, acls.WINDOWS_XATTR, windows.replace(before, after))
     for name in (acls.DEFAULT_XATTR, acls.ACCESS_XATTR):
         os.setxattr(path, name, acls.pack_posix(new))
-
-
-def _walk(top: str) -> Iterator[str]:
-    """All paths, level by level."""
-    yield top
-    directories = deque([top])
-    while directories:
-        with suppress(OSError), os.scandir(directories.popleft()) as entries:
-            for entry in entries:
-                yield entry.path
-                if entry.is_dir(follow_symlinks=False):
-                    directories.append(entry.path)
-
-
-def _attribute(path: str, name: str) -> bytes:
-    try:
-        return os.getxattr(path, name, follow_symlinks=False)
-    except OSError as error:
-        if error.errno in (errno.ENODATA, errno.EOPNOTSUPP):
-            return b""
-        raise

@@ -21,11 +21,9 @@ EXAMPLE = re.search(r"```yaml\n(.*?)```", PAGE, re.DOTALL)[1]
 
 def test_the_manuals_example_is_dumped_as_it_was_applied():
     file, document = parse(EXAMPLE, "nas.yaml"), Document()
-    docs = file.values["share/docs"] = replace(file.values["share/docs"], acls=True)
+    file.values["share/docs"] = replace(file.values["share/docs"], acls=True)
     document.propose(file.values)
     again = parse(format_file(document, file.domain), "dump")
-    assert again.values["share/docs"] == replace(docs, acls=None), "a new share gets them anyway"
-    again.values["share/docs"] = docs
     assert again.domain == file.domain and again.values == {key: document.value(key) for key in file.values}
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import pytest
 
-from ctdbpy.services.nas.export_checks import why_not_forward
+from ctdbpy.services.nas.planning.exports import why_not_forward
 from ctdbpy.services.nfs.locking import nlm_forwarding
 from ctdbpy.services.nfs.locking.forwarding import sysctls
 
@@ -23,7 +23,8 @@ ABLE = {"why_not_forward": ""}
     ],
 )
 def test_one_node_that_cannot_forward_is_a_reason(state, addresses, reason):
-    assert why_not_forward({0: ABLE, 1: state}, {0: "127.0.0.1", **addresses}) == reason
+    between = nlm_forwarding.why_not_between({0: "127.0.0.1", **addresses})
+    assert (why_not_forward({0: ABLE, 1: state}) or between) == reason
 
 
 def test_a_host_needs_its_programs_and_writable_settings(tmp_path, monkeypatch):

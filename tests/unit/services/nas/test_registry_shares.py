@@ -130,7 +130,6 @@ def test_a_release_that_lacks_the_new_fields_leaves_a_share_as_it_is(share):
 @pytest.mark.parametrize(
     ("settings", "reason"),
     [
-        ({"read": ["anna"]}, "need --acls"),
         ({"acls": True, "write": ['a" "b']}, "one user"),
         ({"homes": True, "group": "staff"}, "belongs to its user"),
         ({"homes": True, "path": "/fs/a'b"}, "only letters"),

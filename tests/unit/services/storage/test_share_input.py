@@ -9,8 +9,8 @@ import pytest
 
 from ctdbpy.errors import CheckError, InvalidArgument, ServiceError
 from ctdbpy.services.nas.entries import Share, check_share_name
-from ctdbpy.services.nas.export_checks import why_not_export
-from ctdbpy.services.nas.validation import fileid_parameters
+from ctdbpy.services.nas.planning.exports import why_not_export
+from ctdbpy.services.nas.planning.shares import fileid_parameters
 from ctdbpy.services.nfs import export_table
 from ctdbpy.services.nfs.servers.ganesha import Ganesha
 from ctdbpy.services.nfs.servers.kernel import KernelServer

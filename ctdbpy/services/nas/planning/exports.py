@@ -1,0 +1,201 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Plans the exports of a change: whether the servers can serve them, by which FSAL, and with which locks."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from dataclasses import replace
+from pathlib import PurePosixPath
+from typing import Final
+
+from ctdbpy.config.schema.storage import CEPHFS, GLUSTERFS
+from ctdbpy.errors import InvalidArgument, ServiceError
+from ctdbpy.services.nas import entries
+from ctdbpy.services.nas.entries import LOCK_FORWARDING, NFS, Export, Service, Share
+from ctdbpy.services.nas.planning import directories
+from ctdbpy.services.nas.planning.facts import DirectoryFacts
+from ctdbpy.services.nas.planning.plan import Plan, blaming
+from ctdbpy.services.nas.steps import Operation
+from ctdbpy.services.nfs.managed_exports import NfsState
+from ctdbpy.services.nfs.servers import ganesha_acls
+from ctdbpy.services.nfs.servers.ganesha_acls import AclFault
+from ctdbpy.services.storage import shared_directory
+
+_FSALS: Final = {CEPHFS: "CEPH", GLUSTERFS: "GLUSTER"}
+
+
+def plan_exports(plan: Plan) -> None:
+    """Raises Refused."""
+    states = {pnn: each["nfs"] for pnn, each in plan.facts.nodes.items() if each["nfs"]}
+    plan.used_ids = [each["export_id"] or 0 for state in states.values() for each in state["by_hand"]]
+    if new := {key: each for key, each in plan.wanted(Export).items() if plan.has_new_path(each)}:
+        unlocked = plan.facts.configuration.without_posix_locks()
+        for key, export in new.items():
+            with blaming(key):
+                plan.changes[key] = _plan_export(plan, export, states, unlocked)
+        _plan_servers(plan, new.values(), states.values())
+    _note_common_files(plan)
+
+
+def why_not_export(path: str, pnn: int, state: NfsState, kind: str = "") -> str:
+    """Why a node's server cannot get this export, or "". kind: that of its file system."""
+    if not state["is_installed"]:
+        ganesha = f"nfs-ganesha and {_package(kind)}"
+        return f"node {pnn} lacks the NFS server; install {ganesha}" + (
+            "" if state["is_ganesha"] else ", or nfs-kernel-server"
+        )
+    if state["by_hand"] and state["is_running"] and not state["is_enabled"]:
+        return f"node {pnn} serves NFS without {NFS}; enable that script first, which restarts the server"
+    for each in state["by_hand"]:
+        other = repr(each["path"])
+        if each["is_mounted"] and shared_directory.overlaps(path, each["path"]):
+            return "it is exported already" if each["path"] == path else f"it overlaps the export {other}"
+        if "pseudo" in each and PurePosixPath(path).is_relative_to(each["pseudo"]):
+            return f"NFSv4 clients would look for it inside the export {other}; give that one another Pseudo"
+    return ""
+
+
+def why_not_forward(states: Mapping[int, NfsState | None]) -> str:
+    """Why the first export cannot enable 61.nlm-forward on these nodes, or ""."""
+    for pnn, state in sorted(states.items()):
+        if state is None:
+            return f"node {pnn} does not serve NFS"
+        if reason := state.get("why_not_forward", "an older release runs"):
+            return f"on node {pnn}, {reason}"
+    return ""
+
+
+def _plan_export(
+    plan: Plan, export: Export, states: Mapping[int, NfsState], unlocked: Mapping[str, str]
+) -> Export:
+    path, directory = export.path, plan.facts.directories[export.path]
+    for pnn, state in states.items():
+        if reason := why_not_export(path, pnn, state, directory.kind):
+            raise InvalidArgument(f"cannot export {path!r}: {reason}")
+    for name, shared in unlocked.items():
+        if shared_directory.overlaps(path, shared):
+            raise ServiceError(
+                f"cannot export {path!r}: the share {name!r} has 'posix locking = no', "
+                "so NFS and SMB clients could lock the same range"
+            )
+    export = replace(export, fsal=(fsal := _choose_fsal(directory, states.values())))
+    views = plan.facts.views[entries.key_of(export), path].values()
+    if fsal is None and any(view["is_fuse"] for view in views):
+        plan.note(_fuse_warning(directory.kind))
+    elif fsal and fsal["Name"] == _FSALS[GLUSTERFS]:
+        plan.note("clients mount it by NFSv3, because NFSv4 locks are unsafe on GlusterFS")
+        # That FSAL grants locks that GlusterFS denies, so one node has to grant all of them.
+        _forward_locks(plan)
+    if fsal and not all(each["mounts_by_pseudo"] for each in states.values()):
+        plan.note(f"NFSv3 clients mount it as {fsal['Path']!r}; see 'mount_path_pseudo'")
+    if not directories.plan_owners(plan, export):
+        plan.directory_notes.append(directories.KEPT)
+    _plan_acls(plan, export, states.values())
+    return export
+
+
+def _choose_fsal(directory: DirectoryFacts, states: Collection[NfsState]) -> dict[str, str] | None:
+    """None if the servers have to use the mount."""
+    name = _FSALS.get(directory.kind)
+    if name is None or not states or not all(name in each["fsals"] for each in states):
+        return None
+    if (place := directory.location) is None:
+        raise ServiceError(f"cannot find the process that serves '{directory.mount}'")
+    if place.kind == CEPHFS:
+        return {"Name": name, "Path": place.path, "User_Id": place.user} | (
+            {"Filesystem": place.name} if place.name else {}
+        )
+    # The volume's servers know each other, so each node can ask its own, and needs no other to be up.
+    server = "localhost" if all(each["has_glusterd"] for each in states) else place.server
+    return {"Name": name, "Path": place.path, "Hostname": server, "Volume": place.name}
+
+
+def _fuse_warning(kind: str) -> str:
+    repair = f"; install {_package(kind)} on all nodes, and add it again" if kind else ""
+    return f"WARNING: it is on a FUSE mount, so clients may get stale file handles after a failover{repair}"
+
+
+def _plan_acls(plan: Plan, export: Export, states: Collection[NfsState]) -> None:
+    """Fit the ACL of the directory to these servers, and say what they will still get wrong."""
+    fsal, misread = (export.fsal or {}).get("Name", "VFS"), plan.facts.directories[export.path].misread
+    faults = {each.get("acl_faults", {}).get(fsal) for each in states}
+    gets_default_acl = export.path in plan.prepared and (export.group or not export.owner)
+    if AclFault.IGNORES_ACLS in faults:
+        plan.note(
+            "WARNING: this NFS-Ganesha ignores ACLs, so NFS clients can open folders that an ACL closes; "
+            f"if you use ACLs, {ganesha_acls.REPAIRS[fsal]}"
+        )
+    if (fault := AclFault.NEEDS_ACCESS_ACL) in faults:
+        plan.add_step(export, Operation.COMPLETE_ACL, export.path)
+        if example := misread.get(fault):
+            plan.note(f"WARNING: {ganesha_acls.describe(fault, fsal, export.path, example)}")
+    if AclFault.IGNORES_MODE in faults and (gets_default_acl or misread.get(AclFault.IGNORES_MODE)):
+        plan.note(
+            "this NFS-Ganesha gives a new file all that the directory's default ACL allows, "
+            "also if the client asks for a private one"
+        )
+
+
+def _plan_servers(plan: Plan, new: Collection[Export], states: Collection[NfsState]) -> None:
+    if not any(each["is_enabled"] for each in states):
+        _forward_locks_if_possible(plan)
+    has_new_kernel_server = any(each.get("is_new") and not each["is_ganesha"] for each in states)
+    if has_new_kernel_server and all(each.privileged_port is not None for each in new):
+        plan.note("clients mount it by NFSv3, because the kernel's server loses NFSv4 locks in a failover")
+    if any(each["has_warnings"] for each in states):
+        plan.note("the server's settings need changes for failover: see 'ctdbctl config check'")
+
+
+def _forward_locks_if_possible(plan: Plan) -> None:
+    """Without a lock node, a request that waits in the file system for a lost node gets its locks."""
+    states = {pnn: each["nfs"] for pnn, each in plan.facts.nodes.items()}
+    is_forwarding = all(each and each.get("is_forwarding") for each in states.values())
+    if is_forwarding or plan.will_have(Service(LOCK_FORWARDING)):
+        return
+    if reason := why_not_forward(states) or plan.facts.why_not_forward:
+        plan.note(
+            f"WARNING: NFSv3 clients can lose locks in a failover without {LOCK_FORWARDING}, "
+            f"which was not enabled: {reason}"
+        )
+    else:
+        _forward_locks(plan)
+
+
+def _forward_locks(plan: Plan) -> None:
+    if not plan.will_have(service := Service(LOCK_FORWARDING)):
+        plan.changes[entries.key_of(service)] = service
+        plan.note(f"{LOCK_FORWARDING} is enabled")
+
+
+def _note_common_files(plan: Plan) -> None:
+    """Say what holds between SMB and NFS, for the first new entry that both will serve."""
+    configuration = plan.facts.configuration
+    new = {each.name: each.path for each in plan.wanted(Share).values() if plan.has_new_path(each)}
+    served = {
+        name: each.directory for name in configuration.sections if (each := configuration.directory_of(name))
+    }
+    for export in (*plan.document.values(Export), *plan.wanted(Export).values()):
+        for name, path in (served | new if plan.has_new_path(export) else new).items():
+            if shared_directory.overlaps(export.path, path):
+                is_managed = name in new or plan.document.find(Share(name, "")) is not None
+                plan.note(_describe_locks(export, name, is_managed=is_managed))
+                return
+
+
+def _describe_locks(export: Export, share: str, *, is_managed: bool) -> str:
+    both = f"the share {share!r} and {export} have files in common"
+    if (export.fsal or {}).get("Name") == _FSALS[GLUSTERFS]:
+        return f"WARNING: {both}, but on GlusterFS, NFS clients can get locks that SMB clients hold"
+    caching = (
+        "the share gets 'oplocks = no' if either is writable, so that SMB clients cache no data or locks"
+        if is_managed
+        else "SMB clients cache data and locks unless the share has 'oplocks = no'"
+    )
+    return (
+        f"{both}: byte-range locks hold between SMB and NFS, but SMB's share modes and Deny entries "
+        f"do not bind NFS clients; {caching}"
+    )
+
+
+def _package(kind: str) -> str:
+    return f"nfs-ganesha-{_FSALS.get(kind, 'VFS').lower()}"

@@ -1,0 +1,217 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Plans the shares of a change: their file ids, the kind of their permissions, and their directories."""
+
+from __future__ import annotations
+
+import os
+import stat
+from collections.abc import Collection
+from dataclasses import replace
+from pathlib import PurePosixPath
+
+from ctdbpy.errors import InvalidArgument, ServiceError
+from ctdbpy.services.nas import entries
+from ctdbpy.services.nas.entries import Continuous, LocalOpenIds, Share
+from ctdbpy.services.nas.planning import directories
+from ctdbpy.services.nas.planning.facts import DirectoryFacts
+from ctdbpy.services.nas.planning.plan import Plan, blaming
+from ctdbpy.services.nas.steps import Operation
+from ctdbpy.services.smb import open_ids
+from ctdbpy.services.smb.smb_conf import FILEID, MODULES, SambaConfiguration, split_list
+from ctdbpy.services.storage import acls
+from ctdbpy.services.storage.shared_directory import DirectoryView
+
+
+def plan_shares(plan: Plan) -> None:
+    """Raises Refused and ServiceError."""
+    served = _ServedDirectories(plan.facts.configuration)
+    # Samba merges [homes] of the registry into that of smb.conf.
+    names = {entries.canonical(name) for each in plan.facts.sambas for name in each["sections"]}
+    names.discard(entries.HOMES)
+    for key, share in plan.wanted(Share).items():
+        old = plan.document.find(share)
+        with blaming(key):
+            if key not in plan.document.entries and share.identity in names:
+                raise InvalidArgument(f"cannot add {share.name!r}: a share with this name exists")
+            plan.changes[key] = share = _complete(plan, share, old, served)
+            _require_possible(plan, share, old)
+            if old is None or plan.has_new_path(share):
+                _plan_directory(plan, share)
+            elif share.access != old.access and not share.homes:
+                _renew_permissions(plan, share, old)
+            _warn_of_existing_files(plan, share, old)
+    _plan_handles(plan)
+
+
+def fileid_parameters(path: str, views: list[DirectoryView], *, has_module: bool) -> dict[str, str] | None:
+    """How Samba identifies a file system alike on all nodes. None: by its device number."""
+    for algorithm in ("fsname", "fsid") if has_module else ():
+        if len({view.get(algorithm) for view in views}) == 1:
+            return {f"{FILEID}:algorithm": algorithm}
+    # Without a block device, the kernel picks a number at each mount. Equal numbers are then a coincidence.
+    if len({view["device"] for view in views}) == 1 and os.major(views[0]["device"]):
+        return None
+    repair = "mount it from the same source" if has_module else "install samba-vfs-modules"
+    raise ServiceError(
+        f"cannot share {path!r}: its device number can differ between the nodes, "
+        f"so they would not see each other's locks; {repair} on all nodes"
+    )
+
+
+def _complete(plan: Plan, share: Share, old: Share | None, served: _ServedDirectories) -> Share:
+    """Fill in the fields that depend on the hosts."""
+    facts = plan.facts
+    if plan.has_new_path(share):
+        views = list(facts.views[entries.key_of(share), share.path].values())
+        has_module = all(each["has_fileid_module"] for each in facts.sambas)
+        fileid = fileid_parameters(share.path, views, has_module=has_module)
+        share = replace(share, fileid=served.fileid_for(share.path, fileid))
+    if old is None and share.acls is None:
+        is_posix = _is_posix_tree(share, facts.directories[share.path]) and not served.has_acls(share.path)
+        share = replace(share, acls=not is_posix)
+        if is_posix:
+            plan.note("existing directories stay with POSIX permissions, without Windows ACLs and streams")
+    if old is None or plan.has_new_path(share) or share.access != old.access:
+        has_admins = share.acls and not share.homes and any(each["is_member"] for each in facts.sambas)
+        if has_admins and not facts.domain_admins:
+            raise ServiceError("cannot find the group Domain Admins: see 'ctdbctl domain status'")
+        share = replace(share, admins=facts.domain_admins if has_admins else "")
+    return share
+
+
+def _is_posix_tree(share: Share, directory: DirectoryFacts) -> bool:
+    """Whether acl_xattr would change who may do what: it gives a new file its creator's primary group."""
+    if not (permissions := directory.permissions) or directory.has_windows_acls:
+        return False
+    passes_on = bool(permissions["mode"] & stat.S_ISGID) or acls.DEFAULT_XATTR in permissions["acls"]
+    return directory.has_files or (passes_on and not (share.owner or share.group or share.grantees))
+
+
+def _require_possible(plan: Plan, share: Share, old: Share | None) -> None:
+    for module in set(share.all_modules).difference(old.all_modules if old else ()):
+        if any(module.partition(":")[0] not in each["modules"] for each in plan.facts.sambas):
+            raise ServiceError(
+                f"cannot use the module {module!r}: it is not installed on all nodes; "
+                "Debian 12 has most modules in samba-vfs-modules"
+            )
+    for name in sorted(share.grantees):
+        if len({each["ids"].get(name) for each in plan.facts.nodes.values() if each["samba"]}) > 1:
+            raise ServiceError(f"cannot use '{name}': it has different ids on the nodes")
+    if (directory := plan.facts.directories.get(share.path)) is None:
+        return
+    if share.grantees and not (share.acls or directory.has_files or (old and old.access == share.access)):
+        raise InvalidArgument(f"cannot use {share}: for an empty directory, --read and --write need --acls")
+    for need in share.storage_needs:
+        if reason := directory.unsupported.get(need):
+            raise ServiceError(f"cannot share {share.path!r} in this way: {reason}")
+    if share.time_machine and directory.exported_as:
+        raise ServiceError(
+            f"cannot use {share.path!r} for Time Machine: it overlaps the export {directory.exported_as!r}, "
+            "so NFS and SMB clients could lock the same range"
+        )
+
+
+def _plan_directory(plan: Plan, share: Share) -> None:
+    directory = plan.facts.directories[share.path]
+    if share.homes:
+        if directory.has_files and directory.permissions and not directory.permissions["mode"] & stat.S_IXOTH:
+            raise ServiceError(
+                f"cannot use {share.path!r} for homes: it is closed to other users, and all could then reach "
+                "its files; if that is intended, open it with 'chmod o+x' first"
+            )
+        plan.add_step(share, Operation.PREPARE_HOMES, share.path)
+        plan.directory_notes.append("each user gets a home there at the first login")
+    elif not directories.plan_owners(plan, share):
+        _keep_permissions(plan, share, share.grantees)
+
+
+def _renew_permissions(plan: Plan, share: Share, old: Share) -> None:
+    """An empty directory follows the share's lists, unless a client has changed its ACL."""
+    directory = plan.facts.directories[share.path]
+    if (now := directory.permissions) is None:
+        raise ServiceError(f"cannot change the permissions of {share.path!r}: the directory is missing")
+    is_edited = acls.is_set_by_samba(bytes.fromhex(now["acls"].get(acls.WINDOWS_XATTR, "")))
+    if share.acls and share.grantees and not (directory.has_files or is_edited):
+        gid = now["gid"] if now["mode"] & stat.S_ISGID else -1
+        plan.add_step(share, Operation.GRANT, share.path, now["uid"], gid)
+    else:
+        _keep_permissions(plan, share, {*share.write} - {*old.write} | {*share.read} - old.grantees)
+
+
+def _keep_permissions(plan: Plan, share: Share, new_names: Collection[str]) -> None:
+    directory, note = plan.facts.directories[share.path], directories.KEPT
+    now = directory.permissions
+    is_plain = now and not now["acls"].keys() & {acls.ACCESS_XATTR, acls.WINDOWS_XATTR}
+    if share.admins and is_plain and not directory.is_read_only:
+        plan.add_step(share, Operation.ADMIT_ADMINS, share.path)
+        note += ", and Domain Admins can change them"
+    if names := ", ".join(f"'{each}'" for each in sorted(new_names)):
+        how = "in Explorer" if share.acls else "with setfacl, unless they have it"
+        note += f"; WARNING: {share} is in use, so grant {names} access to its files {how}"
+    plan.directory_notes.append(note)
+
+
+def _warn_of_existing_files(plan: Plan, share: Share, old: Share | None) -> None:
+    """Say where an option changes the meaning of what is stored."""
+    if (directory := plan.facts.directories.get(share.path)) is None:
+        return
+    has_new_acls = share.acls and (old is None or not old.acls or plan.has_new_path(share))
+    if has_new_acls and _is_posix_tree(share, directory):
+        plan.directory_notes.append(
+            f"WARNING: with Windows ACLs, new files of {share} get their creator's primary group, and that "
+            "gets the rights of the folder's group; --no-acls avoids that"
+        )
+    had_streams = old and directory.has_files and "streams_xattr" in old.all_modules
+    if old and had_streams and ("fruit" in old.all_modules) != ("fruit" in share.all_modules):
+        plan.directory_notes.append(
+            f"WARNING: the resource forks that Macs have stored in {share} are hidden until you undo this"
+        )
+
+
+def _plan_handles(plan: Plan) -> None:
+    if len(kinds := {each["handles"] for each in plan.facts.nodes.values()} - {""}) > 1:
+        raise ServiceError("cannot make a share continuous: only some nodes have Samba 4.25; upgrade all")
+    plan.handles = min(kinds, default="")
+    # The nodes have checked the shares that they serve already.
+    durable = [key for key, each in plan.wanted(Share).items() if each.time_machine]
+    durable += [key for key, each in plan.wanted(Continuous).items() if each.is_on]
+    if durable and plan.will_have(LocalOpenIds()):
+        with blaming(durable[0]):
+            raise ServiceError(open_ids.EXCLUDES_DURABLE_HANDLES)
+
+
+class _ServedDirectories:
+    """A file needs the same id and the same permissions in all shares that have it."""
+
+    def __init__(self, configuration: SambaConfiguration) -> None:
+        self._configuration = configuration
+        self._at: dict[PurePosixPath, str] = {}
+        self._below: dict[PurePosixPath, str] = {}
+        for name, options in configuration.sections.items():
+            if (text := options.get("path", "").replace('"', "").partition("%")[0]).startswith("/"):
+                self._at[PurePosixPath(text)] = name
+                self._below |= dict.fromkeys(PurePosixPath(text).parents, name)
+
+    def fileid_for(self, path: str, default: dict[str, str] | None) -> dict[str, str] | None:
+        """The parameters of a share that overlaps this path, or else the default."""
+        if self._has_module("global", FILEID):
+            return {}
+        if (name := self._overlapping(path)) is None:
+            return default
+        options = self._configuration.sections[name]
+        own = {key: value for key, value in options.items() if key.startswith(f"{FILEID}:")}
+        return own if self._has_module(name, FILEID) else None
+
+    def has_acls(self, path: str) -> bool:
+        """Whether Windows ACLs may bind the clients of this directory already."""
+        return any(
+            self._has_module(each, "acl_xattr") for each in ("global", self._overlapping(path)) if each
+        )
+
+    def _overlapping(self, text: str) -> str | None:
+        path = PurePosixPath(text)
+        above = (self._at[each] for each in (path, *path.parents) if each in self._at)
+        return next(above, self._below.get(path))
+
+    def _has_module(self, section: str, module: str) -> bool:
+        return module in split_list(self._configuration.text(section, MODULES))

@@ -1,0 +1,220 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Collects the facts for a change from all active nodes, and has it planned.
+
+It writes only marker files and scratch directories. This is one node action, so that these are removed even
+if the command dies.
+"""
+
+from __future__ import annotations
+
+import os
+import secrets
+import shutil
+from collections.abc import Iterator, Mapping
+from contextlib import ExitStack, suppress
+from dataclasses import replace
+from typing import TypedDict
+
+from ctdbpy.client.connection import Connection
+from ctdbpy.client.nodes import Cluster, absent, active
+from ctdbpy.errors import CtdbpyError, ServiceError
+from ctdbpy.services.nas import entries, inspection, lun_files, share_storage, store
+from ctdbpy.services.nas.commit import Refusal, decode_changes, to_refusal
+from ctdbpy.services.nas.document import Document
+from ctdbpy.services.nas.entries import (
+    NFS,
+    SAMBA,
+    Continuous,
+    Export,
+    Fields,
+    LocalOpenIds,
+    Share,
+    Target,
+    Value,
+)
+from ctdbpy.services.nas.inspection import Directory
+from ctdbpy.services.nas.planning.facts import DirectoryFacts, Facts
+from ctdbpy.services.nas.planning.plan import Refused, blaming
+from ctdbpy.services.nas.planning.planner import plan_change
+from ctdbpy.services.nas.steps import Step
+from ctdbpy.services.nfs import managed_exports, overlap
+from ctdbpy.services.nfs.locking import nlm_forwarding
+from ctdbpy.services.nfs.servers import ganesha_acls
+from ctdbpy.services.runtime.actions import action, script_options
+from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.services.runtime.node_actions import require_all, run_on_nodes
+from ctdbpy.services.smb import accounts, setup
+from ctdbpy.services.storage import locations, shared_directory
+from ctdbpy.wire.constants import NodeFlag
+
+_Changes = Mapping[str, Value | None]
+
+
+class Planned(TypedDict, total=False):
+    """A refusal, or else the fields of a `planning.plan.Plan`."""
+
+    refusal: Refusal
+    changes: dict[str, Fields | None]
+    steps: dict[str, list[Step]]
+    used_ids: list[int]
+    notes: list[str]
+    directory_notes: list[str]
+    handles: str
+
+
+@action("survey.plan", script=SAMBA)
+def plan(
+    event: ScriptEvent, *, changes: dict[str, Fields | None], scripts: list[str], is_strict: bool
+) -> Planned:
+    """scripts: the services that the change needs. is_strict: see `inspection.Directory`."""
+    try:
+        document, values = store.read(event), decode_changes(changes)
+        with store.connect(event) as connection:
+            facts = _ask_nodes(connection, document, values, scripts, is_strict=is_strict)
+        _inspect_here(facts, document, values)
+        found = plan_change(document, facts, values, scripts)
+    except Refused as refused:
+        return Planned(refusal=refused.refusal)
+    except CtdbpyError as error:
+        return Planned(refusal=to_refusal(error))
+    return Planned(
+        changes={key: entries.encode(each) if each else None for key, each in found.changes.items()},
+        steps=found.steps,
+        used_ids=found.used_ids,
+        notes=found.notes,
+        directory_notes=found.directory_notes,
+        handles=found.handles,
+    )
+
+
+# -- all nodes -----------------------------------------------------------------------------------
+
+
+def _ask_nodes(
+    connection: Connection, document: Document, changes: _Changes, scripts: list[str], *, is_strict: bool
+) -> Facts:
+    token, directories = secrets.randbits(48), list(_new_directories(document, changes, is_strict=is_strict))
+    shares = [
+        (key, each, document.find(each) or Share("", ""))
+        for key, each in changes.items()
+        if isinstance(each, Share)
+    ]
+    new_shares = {new.identity for _, new, old in shares if not old.name}
+    with ExitStack() as markers:
+        for each in directories:
+            with blaming(each["key"]):
+                shared_directory.mark(each["path"], token, markers)
+        results, errors = run_on_nodes(
+            connection,
+            sorted(active(Cluster(connection).nodes()), key=lambda pnn: pnn != connection.pnn),
+            inspection.check,
+            servers=sorted({*scripts, *(each.script for each in changes.values() if each)}),
+            directories=directories,
+            token=token,
+            names={key: sorted(names) for key, new, old in shares if (names := {*new.allow} - {*old.allow})},
+            others={
+                key: entries.encode(each)
+                for key, each in changes.items()
+                if isinstance(each, Target | LocalOpenIds)
+                or (isinstance(each, Continuous) and each.identity not in new_shares)
+            },
+            grantees={
+                key: sorted(names) for key, new, old in shares if (names := new.grantees - old.grantees)
+            },
+        )
+    # A node that was lost while it was asked counts like one that was off before.
+    nodes = Cluster(connection).nodes()
+    errors = {pnn: each for pnn, each in errors.items() if pnn not in absent(nodes) or pnn == connection.pnn}
+    facts = Facts(connection.pnn, require_all((results, errors)), secrets.token_hex(16), absent(nodes))
+    for pnn, check in facts.nodes.items():
+        if refusal := check["refusal"]:
+            raise Refused({**refusal, "text": f"node {pnn}: {refusal['text']}"})
+        for each, view in zip(directories, check["views"], strict=True):
+            facts.views.setdefault((each["key"], each["path"]), {})[pnn] = view
+    if any(check["nfs"] and not check["nfs"]["is_enabled"] for check in facts.nodes.values()):
+        own = {node.pnn: node.address.host for node in nodes if not node.flags & NodeFlag.DELETED}
+        facts.why_not_forward = nlm_forwarding.why_not_between(own) or nlm_forwarding.why_not_on_link(
+            own.values()
+        )
+    return facts
+
+
+def _new_directories(document: Document, changes: _Changes, *, is_strict: bool) -> Iterator[Directory]:
+    for key, value in changes.items():
+        new = set(entries.paths_of(value)).difference(entries.paths_of(document.value(key)))
+        if isinstance(value, Share | Export) and new:
+            yield Directory(
+                key=key, path=value.path, owner=value.owner, group=value.group, is_strict=is_strict
+            )
+        else:
+            for path in sorted(set(map(entries.directory_of, new))):
+                yield Directory(key=key, path=path, owner="", group="", is_strict=False)
+
+
+# -- this node -----------------------------------------------------------------------------------
+
+
+def _inspect_here(facts: Facts, document: Document, changes: _Changes) -> None:
+    probes = share_storage.Probes()
+    for key, path in facts.views:
+        with blaming(key):
+            _directory(facts, path)
+    if any(isinstance(changes[key], Share | Export) for key, _ in facts.views) and shutil.which("smbd"):
+        facts.configuration = setup.read_configuration()
+    if any(each["is_member"] for each in facts.sambas):
+        with suppress(ServiceError):
+            facts.domain_admins = accounts.domain_admins().sid
+    for key, value in changes.items():
+        with blaming(key):
+            if isinstance(value, Share):
+                old = None if (key, value.path) in facts.views else document.find(value)
+                _inspect_share(facts, value, old, probes)
+            elif isinstance(value, Export) and (key, value.path) in facts.views:
+                _inspect_export(facts.directories[value.path], value.path)
+            elif isinstance(value, Target):
+                facts.files |= {
+                    each.file: found for each in value.luns if (found := lun_files.inspect(each.file))
+                }
+
+
+def _directory(facts: Facts, path: str) -> DirectoryFacts:
+    if path not in facts.directories:
+        nearest = shared_directory.nearest_existing(path)
+        space = os.statvfs(nearest)
+        found = facts.directories[path] = DirectoryFacts(
+            shared_directory.mount_of(path).mount_point,
+            is_read_only=bool(space.f_flag & os.ST_RDONLY),
+            free_bytes=space.f_bfree * space.f_frsize if space.f_blocks else None,
+            kind=locations.kind_of(path),
+        )
+        if str(nearest) == path:
+            found.permissions = share_storage.read_permissions(path)
+            found.has_files = shared_directory.has_files(path)
+    return facts.directories[path]
+
+
+def _inspect_share(facts: Facts, share: Share, old: Share | None, probes: share_storage.Probes) -> None:
+    """old: None if the directory is new to the share. Most changes work while the file system does not."""
+    if old is None and share.acls is None:
+        share = replace(share, acls=True)  # The plan may choose that.
+    needs = set(share.storage_needs).difference(old.storage_needs if old else ())
+    is_new_for_backups = share.time_machine and not (old and old.time_machine)
+    if old and (old.access, old.macos) == (share.access, share.macos) and not (needs or is_new_for_backups):
+        return
+    directory = _directory(facts, share.path)
+    directory.unsupported |= {need: probes.why_unsupported(need, share.path) for need in needs}
+    directory.has_windows_acls = bool(directory.permissions) and share_storage.has_windows_acls(share.path)
+    if is_new_for_backups:
+        with script_options(NFS, plan.name) as event:
+            exports = managed_exports.inspect.function(event)["by_hand"]
+        directory.exported_as = next(
+            (e["path"] for e in exports if overlap.common_directory(e, share.path)), ""
+        )
+
+
+def _inspect_export(directory: DirectoryFacts, path: str) -> None:
+    if directory.kind:
+        with suppress(ServiceError):
+            directory.location = locations.locate(path)
+        if directory.permissions:
+            directory.misread = ganesha_acls.preview(path)

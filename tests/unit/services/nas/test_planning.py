@@ -1,0 +1,157 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""What a change does to directories, and to the files and identities of LUNs."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import replace
+
+import pytest
+
+from ctdbpy.services.nas import entries, store
+from ctdbpy.services.nas.document import Document
+from ctdbpy.services.nas.entries import Continuous, Export, Lun, Share, Target, key_of
+from ctdbpy.services.nas.planning.facts import DirectoryFacts, Facts, FileFacts
+from ctdbpy.services.nas.planning.plan import Refused
+from ctdbpy.services.nas.planning.planner import plan_change
+from ctdbpy.services.nfs import export_table
+from ctdbpy.services.storage import acls
+from tests.unit.services.nas.test_document import NODES, apply_on, put, settled
+
+PATH, MIB = "/fs/d", 1 << 20
+DOCS = Share("docs", PATH)
+ONE, TWO = Lun(1, f"{PATH}/one", MIB), Lun(2, f"{PATH}/two", MIB)
+TARGET = Target("iqn.2026-01.test.lab:a", "10.0.0.1", ["10.0.0.2"], [ONE, TWO])
+NODE = {
+    "samba": None,
+    "nfs": None,
+    "handles": "",
+    "addresses": [TARGET.address],
+    "default_groups": {"share": "users", "export": "users"},
+}
+VIEW = {"has_marker": True, "is_local": False, "is_fuse": False, "inode": 1, "fsname": "fs", "ids": [-1, 100]}
+
+
+def existing(mode=0o755, attributes=(), **facts):
+    return DirectoryFacts("/fs", {"uid": 0, "gid": 0, "mode": mode, "acls": dict(attributes)}, **facts)
+
+
+def plan(document, *values, directory=None, files=()):
+    facts = Facts(0, {0: NODE}, seed=str(document.revision), files=dict(files))
+    facts.directories[PATH] = directory or DirectoryFacts("/fs")
+    facts.views = {(key, PATH): {0: VIEW} for key in put(*values) if key not in document.entries}
+    return plan_change(document, facts, put(*values))
+
+
+def operations(planned):
+    return [step["operation"] for steps in planned.steps.values() for step in steps]
+
+
+@pytest.mark.parametrize(
+    ("directory", "settings", "has_acls", "steps"),
+    [
+        (None, {}, True, ["grant"]),
+        (None, {"acls": False}, False, ["set owner"]),
+        (existing(), {}, True, []),
+        (existing(), {"write": ["anna"]}, True, ["grant"]),
+        (existing(0o2770), {}, False, []),
+        (existing(has_files=True), {}, False, []),
+        (existing(has_files=True), {"write": ["anna"]}, False, []),
+        (existing(has_files=True), {"acls": True}, True, []),
+        (existing(has_files=True, has_windows_acls=True), {}, True, []),
+    ],
+)
+def test_a_directory_that_exists_keeps_its_kind_of_permissions(directory, settings, has_acls, steps):
+    planned = plan(Document(), replace(DOCS, **settings), directory=directory)
+    assert (planned.changes["share/docs"].acls, operations(planned)) == (has_acls, steps)
+
+
+@pytest.mark.parametrize(
+    ("value", "directory", "reason"),
+    [
+        (replace(DOCS, homes=True), existing(0o700, has_files=True), "closed to other users"),
+        (replace(DOCS, acls=False, read=["anna"]), None, "need --acls"),
+        (DOCS, existing(unsupported={"acls": "no ACLs"}), "no ACLs"),
+        (TARGET, existing(free_bytes=2 * MIB - 1), "two'.* only 0 MiB"),
+        (replace(TARGET, luns=[replace(ONE, size=0)]), None, "give a size"),
+    ],
+)
+def test_what_cannot_work_is_refused_by_its_key(value, directory, reason):
+    with pytest.raises(Refused, match=reason) as refused:
+        plan(Document(), value, directory=directory)
+    assert refused.value.refusal["key"] == key_of(value)
+
+
+def test_the_default_group_of_an_export_does_not_open_the_directory_of_a_share():
+    assert operations(plan(Document(), Export(PATH, ["*"]), replace(DOCS, write=["anna"]))) == ["grant"]
+
+
+def test_new_lists_replace_only_an_acl_that_no_client_has_changed():
+    old = replace(DOCS, acls=True, write=["anna"])
+    ours = acls.pack_windows("S-1-1-0", "S-1-1-0", [], b"\1" * 32)
+    for value, steps in ((ours, ["grant"]), (ours[:14] + b"\1" + ours[15:], [])):
+        directory = existing(attributes={acls.WINDOWS_XATTR: value.hex()})
+        assert operations(plan(settled(old), replace(old, read=["bert"]), directory=directory)) == steps
+
+
+def test_servers_get_a_change_after_its_steps_and_a_refusal_restores_the_permissions():
+    document, directory = Document(), existing(0o700)
+    planned = plan(document, Export(PATH, ["*"], group="staff"), directory=directory)
+    (key,), revision = (
+        planned.steps,
+        document.propose(planned.changes | put(Continuous("a")), (), planned.steps),
+    )
+    records = store.encode(document)
+    assert store.decode(records.get) == document
+    assert not document.prepared().entries and not json.loads(records[export_table.KEY])["exports"]
+    document.report_steps(0, {key: revision}, {})
+    assert document.prepared() == document
+    apply_on(document, [1], {key: "no"})
+    apply_on(document, NODES)
+    (step,) = document.entries[key].steps
+    assert (step["operation"], step["before"]) == ("restore", directory.permissions)
+    document.report_steps(0, {key: document.revision_of(key)}, {key: "it hangs"})
+    apply_on(document, NODES)
+    assert key not in document.entries
+    assert document.failures_of(revision)[-1].error == "no; while taking it back: it hangs"
+
+
+def serve(document, *luns, files=None):
+    """Make these the target's LUNs. Returns their identifiers. files: by default, all exist."""
+    files = {each.file: FileFacts(MIB) for each in luns} if files is None else files
+    document.propose(
+        plan(document, replace(TARGET, luns=list(luns)), directory=existing(), files=files).changes
+    )
+    apply_on(document, NODES)
+    return [TARGET.identifier_of(each) for each in document.find(TARGET).luns]
+
+
+def test_the_missing_file_of_a_lun_is_not_created_and_its_size_is_fixed():
+    document = settled(replace(TARGET, luns=[ONE]))
+    assert [each["path"] for each in plan(document, TARGET, directory=existing()).steps[key_of(TARGET)]] == [
+        TWO.file
+    ]
+    with pytest.raises(Refused, match="cannot change the size"):
+        serve(document, replace(ONE, size=2 * MIB))
+
+
+@pytest.mark.parametrize("exists", [True, False])
+@pytest.mark.parametrize("is_from_older_release", [True, False])
+def test_an_identity_stays_with_its_file(exists, is_from_older_release):
+    document = settled(TARGET) if is_from_older_release else Document()
+    first, second = serve(document, ONE, TWO, files={})
+    assert (second == TARGET.identifier_of(TWO)) == is_from_older_release
+    assert serve(document, ONE) == [first]
+    with pytest.raises(Refused, match="empty disk"):
+        serve(document, ONE, replace(TWO, identifier=second), files={})
+    other = replace(TWO, file=f"{PATH}/other")
+    _, third = serve(document, ONE, other, files=None if exists else {})
+    assert third not in (first, second)
+    moved = replace(other, file=f"{PATH}/moved")
+    assert serve(document, moved, replace(TWO, number=3), replace(ONE, number=4)) == [third, second, first]
+
+
+def test_a_rebuilt_cluster_knows_a_file_by_its_attribute_but_not_its_copy():
+    stored = f"6{'a' * 31}"
+    files = dict.fromkeys(entries.paths_of(TARGET), FileFacts(MIB, identifier=stored))
+    assert serve(Document(), ONE, TWO, files=files) == [stored, TARGET.identifier_of(TWO)]
