@@ -183,7 +183,7 @@ def test_what_is_changed_by_hand_stays_but_is_checked():
         wait_until("the share has [global]'s module", lambda: modules() == ["catia", *own], timeout_s=90)
 
         lab.shell("n0", "net conf setparm docs 'read only' yes; net conf setparm docs 'hide files' /x/")
-        nas.wait_for_status("WARNING", "by hand, the share 'docs' was changed in 'read only'")
+        nas.wait_for_status("WARNING", "by hand, the share 'docs' was changed in 'hide files', 'read only'")
         assert "restore the share 'docs'" in nas.ctl("apply /tmp/nas.yaml")
         assert not nas.shares()["docs"]["is_read_only"]
         assert lab.shell("n1", "net conf getparm docs 'hide files'") == "/x/\n"
@@ -347,6 +347,7 @@ def test_shares_and_exports_of_the_last_release_are_taken_over_and_going_back_wo
         assert "upgrade it first" in nas.refusal("share add new /cluster/new")
         change_release("n1", ROOT)
         dump = yaml.safe_load(nas.ctl("dump"))
+        assert set(dump["shares"][0].pop("options", ())) <= {"smbd search ask sharemode"}
         assert dump["shares"][0] == {
             "name": "docs",
             "path": "/cluster/docs",

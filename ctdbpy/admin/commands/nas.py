@@ -19,6 +19,7 @@ from ctdbpy.services.domain import steps
 from ctdbpy.services.nas import entries, inspection
 from ctdbpy.services.nas.document import Document, EntryError
 from ctdbpy.services.nas.entries import Continuous, Export, LocalOpenIds, Service, Share, Target, Value
+from ctdbpy.services.nas.registry_shares import inherit_options
 from ctdbpy.services.nfs import managed_exports
 
 
@@ -121,7 +122,13 @@ def apply(
         else:
             scripts = {each.script for each in file.values.values()}
             outcome = change.change(
-                cluster, edit, scripts=scripts, with_shares=True, is_strict=False, is_dry_run=dry_run
+                cluster,
+                edit,
+                scripts=scripts,
+                with_shares=True,
+                keep_further=file.values,
+                is_strict=False,
+                is_dry_run=dry_run,
             )
     except (EntryError, EntryRefused) as error:
         kind = InvalidArgument if isinstance(error, EntryError) else ClientError
@@ -212,7 +219,8 @@ def _with_derived(value: Value, old: Value | None) -> Value:
     if isinstance(value, Share) and isinstance(old, Share):
         # A file that was written before shares had ACLs does not turn them on.
         acls = old.acls if value.acls in (None, bool(old.acls)) else value.acls
-        return replace(value, name=old.name, fileid=old.fileid, admins=old.admins, acls=acls)
+        value = replace(value, name=old.name, fileid=old.fileid, admins=old.admins, acls=acls)
+        return inherit_options(value, old) if value.options is None else value
     if isinstance(value, Export) and isinstance(old, Export):
         is_privileged = old.privileged_port if value.privileged_port is None else value.privileged_port
         return replace(value, id=value.id or old.id, fsal=old.fsal, privileged_port=is_privileged)

@@ -30,7 +30,9 @@ from ctdbpy.services.nas.entries import (
     Share,
     canonical,
     key_of,
+    option_name,
 )
+from ctdbpy.services.nas.registry_shares import inherit_options
 from ctdbpy.services.runtime.node_actions import require_all, run_on_node, run_on_nodes
 from ctdbpy.services.smb import setup as samba
 from ctdbpy.services.smb import share_list
@@ -173,6 +175,7 @@ def add(
     audit: bool = False,
     quota: str = "",
     snapshots: str = "",
+    option: tuple[str, ...] = (),
 ) -> Done:
     """Share a directory by SMB on all nodes.
 
@@ -197,6 +200,7 @@ def add(
         audit: Log who opens, creates, renames and deletes files, to each node's syslog.
         quota: The most that it may hold, as 500G. Needs CephFS or GlusterFS.
         snapshots: How many snapshots to keep as Previous Versions, as 'hourly=24,daily=7'. Needs CephFS.
+        option: A further parameter of Samba, as 'hosts allow=192.0.2.0/24'.
     """
     new = Share(
         share,
@@ -217,6 +221,7 @@ def add(
         audit=audit,
         quota=_parse_quota(quota),
         snapshots=snapshot_schedule.normalize(snapshots),
+        options=_parse_options(option),
     )
     new.check()
 
@@ -253,6 +258,8 @@ def set_(
     audit: bool | None = None,
     quota: str | None = None,
     snapshots: str | None = None,
+    option: tuple[str, ...] = (),
+    remove_option: tuple[str, ...] = (),
 ) -> Done:
     """Change a share on all nodes. Connected clients keep their access until they reconnect.
 
@@ -276,6 +283,8 @@ def set_(
         audit: Log who opens, creates, renames and deletes files, to each node's syslog.
         quota: The most that it may hold, as 500G, or 'off'.
         snapshots: How many snapshots to keep, as 'hourly=24,daily=7', or 'off'. A lower count deletes some.
+        option: A further parameter of Samba, as 'hosts allow=192.0.2.0/24'. The other options stay.
+        remove_option: The name of an option to remove.
     """
 
     def names(items: tuple[str, ...], is_emptied: bool, options: str) -> list[str] | None:
@@ -300,11 +309,27 @@ def set_(
     }
     settings = {name: value for name, value in settings.items() if value is not None}
     key = key_of(Share(share, ""))
-    if not settings and key not in read_current(cluster, with_shares=True).changed_by_hand:
+    added, removed = _parse_options(option), set(map(option_name, remove_option))
+    if (
+        not (settings or added or removed)
+        and key not in read_current(cluster, with_shares=True).changed_by_hand
+    ):
         raise InvalidArgument(f"cannot change {share!r}: no setting is given")
 
     def edit(current: Current) -> Changes:
-        return put(replace(_find_managed(current, share), **settings))
+        old = _find_managed(current, share)
+        if unknown := removed.difference(old.options or ()):
+            raise NotFound(f"cannot find the option {min(unknown)!r} of {old}; see 'ctdbctl dump'")
+        new = inherit_options(replace(old, **settings), old, sets_lists=bool(read or write))
+        if new.options is None:
+            if added:
+                raise ClientError(
+                    f"cannot set options of {old} yet: it is being taken over from an older release"
+                )
+            return put(new)
+        return put(
+            replace(new, options={n: text for n, text in new.options.items() if n not in removed} | added)
+        )
 
     outcome = change(cluster, edit, with_shares=True, keep=[key])
     old = _find_managed(Current(outcome.before), share)
@@ -429,6 +454,12 @@ def undo_setup(cluster: Cluster) -> Done:
 def _directory(entry: share_list.ShareEntry) -> str:
     """The directory whose space a share uses, or ""."""
     return entry["path"] if entry["is_mounted"] else entry.get("parent", "") if entry["is_managed"] else ""
+
+
+def _parse_options(texts: tuple[str, ...]) -> dict[str, str]:
+    if wrong := [each for each in texts if "=" not in each]:
+        raise InvalidArgument(f"cannot use the option {wrong[0]!r}: give NAME=VALUE")
+    return {option_name(name): value.strip(" ") for name, _, value in (each.partition("=") for each in texts)}
 
 
 def _parse_quota(text: str) -> int:

@@ -89,12 +89,18 @@ def drop(*values: Value) -> dict[str, Value | None]:
     return dict.fromkeys(map(entries.key_of, values))
 
 
-def read(cluster: Cluster, *, with_shares: bool = False, keep: Collection[str] = ()) -> Current:
-    """The document as this node has it. keep: see `inspection.read_shares`. Raises ClientError."""
+def read(
+    cluster: Cluster,
+    *,
+    with_shares: bool = False,
+    keep: Collection[str] = (),
+    keep_further: Collection[str] = (),
+) -> Current:
+    """The document as this node has it. For the keys, see `inspection.read_shares`. Raises ClientError."""
     if not with_shares:
         data = run_here(cluster, commit.read)
         return Current(Document.from_data(data))
-    found = run_here(cluster, inspection.read_shares, keep=list(keep))
+    found = run_here(cluster, inspection.read_shares, keep=list(keep), keep_further=list(keep_further))
     return Current(Document.from_data(found["document"]), found["sections"], found["changed_by_hand"])
 
 
@@ -105,6 +111,7 @@ def change(
     scripts: Collection[str] = (),
     with_shares: bool = False,
     keep: Collection[str] = (),
+    keep_further: Collection[str] = (),
     is_strict: bool = True,
     is_dry_run: bool = False,
 ) -> Outcome:
@@ -122,7 +129,9 @@ def change(
     try:
         require_ready(cluster)
         while revision is None:
-            current = read(cluster, with_shares=with_shares, keep=keep)
+            current = read(
+                cluster, with_shares=with_shares, keep=keep, keep_further=() if is_dry_run else keep_further
+            )
             document, changes = current.document, edit(current)
             involved = {*basis, *(key for key, value in changes.items() if value)}
             if busy := [

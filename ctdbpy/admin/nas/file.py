@@ -106,10 +106,12 @@ def format_value(value: Value | Lun | Domain) -> list[str]:
         default = each.default if each.default_factory is MISSING else each.default_factory()
         if each.name == "acls":
             item = bool(item)  # Without it, a share that the file adds would depend on its directory.
-        if item == default or each.name in entries.DERIVED:
+        if item in (default, {}) or each.name in entries.DERIVED:
             continue
         if each.name == "luns":
             lines += ["luns:", *(f"  - {{{', '.join(format_value(lun))}}}" for lun in item)]
+        elif isinstance(item, dict):
+            lines += [f"{name}:", *(f"  {quoted(key)}: {quoted(text)}" for key, text in sorted(item.items()))]
         elif each.name == "quota":
             lines.append(f"{name}: {format_size(item)}")
         elif isinstance(item, list):
@@ -210,6 +212,8 @@ def _record(kind: type[Any], tree: Tree, extra: dict[str, Tree | None] | None = 
 def _convert(hint: Any, name: str, tree: Tree) -> Any:
     if get_origin(hint) is list:
         return [_convert(get_args(hint)[0], name, each) for each in _items(tree)]
+    if name == "options":
+        return _options(tree)
     if hint is Lun:
         return _record(Lun, tree)
     text = _text(tree, f"'{name}'")
@@ -219,6 +223,21 @@ def _convert(hint: Any, name: str, tree: Tree) -> Any:
         return parse_quantity(text, "bytes" if name in ("size", "quota") else "") if hint is int else text
     except InvalidValue as error:
         raise _Invalid(tree, f"{text!r} cannot be used for '{name}'; {error}") from None
+
+
+def _options(tree: Tree) -> dict[str, str]:
+    if not isinstance(tree, Mapping):
+        raise _Invalid(
+            tree, f"'options' is {describe_value(tree)}; write Samba's parameters with their values"
+        )
+    found = {}
+    for key, value in tree:
+        if (name := entries.option_name(key.text)) in found:
+            raise _Invalid(key, f"'options' has {name!r} twice")
+        if isinstance(value, Scalar) and value.is_null:
+            raise _Invalid(key, f"{name!r} has no value; write '' for an empty one")
+        found[name] = _text(value, repr(name)).strip(" ")
+    return found
 
 
 def _fields(tree: Tree, what: str, known: tuple[str, ...]) -> dict[str, Tree]:

@@ -20,7 +20,8 @@ from ctdbpy.lab.stack.domain import Domain
 from ctdbpy.lab.stack.spec import StackSpec
 from ctdbpy.lab.stack.storage import FILE_SYSTEMS
 from ctdbpy.lab.waiting import wait_until
-from ctdbpy.services.smb.continuous import GLOBAL_SETTINGS, SHARE_SETTINGS
+from ctdbpy.services.smb.continuous import GLOBAL_SETTINGS
+from ctdbpy.services.smb.smb_conf import CONTINUOUS_SHARE
 
 #: The cluster's name in the domain and in DNS.
 NAME: Final = "nas"
@@ -28,7 +29,7 @@ NAME: Final = "nas"
 _NODES_MAX: Final = 55
 _SETTLE_TIMEOUT_S: Final = 180.0
 _COPY_TIMEOUT_S: Final = 600.0
-_CONTINUOUS: Final = {**GLOBAL_SETTINGS, **SHARE_SETTINGS}
+_CONTINUOUS: Final = {**GLOBAL_SETTINGS, **CONTINUOUS_SHARE}
 
 
 def check_size(spec: StackSpec) -> None:

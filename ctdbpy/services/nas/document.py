@@ -256,6 +256,12 @@ class Document:
         for key, value in changes.items():
             self.entries[key] = Entry(self.revision, entries.encode(value) if value else None, Phase.FINAL)
 
+    def amend(self, values: Mapping[str, Value]) -> None:
+        """Complete settled entries by what the servers have already. Nothing is written to these."""
+        self.revision += bool(values)
+        for key, value in values.items():
+            self.entries[key] = Entry(self.revision, entries.encode(value))
+
     def report_steps(self, pnn: int, tried: Mapping[str, int], errors: Mapping[str, str]) -> None:
         """A node has tried the steps of these revisions of entries."""
         self.revision += 1
@@ -371,6 +377,12 @@ class Document:
                         )
                         for value in (export, share, Continuous(share.name)):
                             yield entries.key_of(value), text
+        # Samba compares names in upper case, where some letters that differ in lower case are the same.
+        names: dict[tuple[str, ...], Share] = {}
+        for share in self.values(Share):
+            if (same := names.setdefault(tuple(map(str.upper, share.identity)), share)) is not share:
+                for value in (share, same):
+                    yield entries.key_of(value), f"cannot have {share} beside {same}: they have one name"
         users: dict[str, Target] = {}
         for target in self.values(Target):
             for lun in target.luns:

@@ -29,12 +29,25 @@ Fields = dict[str, Any]
 HOMES: Final = "homes"
 #: The fields that are found out when an entry is added, because they depend on the hosts.
 DERIVED: Final = ("fileid", "admins", "fsal")
+#: Samba's parameters that a share has fields for.
+FIELD_PARAMETERS: Final = {
+    "path": "path",
+    "comment": "comment",
+    "read only": "read_only",
+    "browseable": "browseable",
+    "valid users": "allow",
+    "vfs objects": "modules",
+}
+#: An option with this value leaves a parameter to [global] that would otherwise be set.
+DEFAULT: Final = "(default)"
 #: The size of a LUN is a multiple of this.
 BLOCK_BYTES: Final = 512
 
 _RESERVED: Final = ("global", "globals", HOMES, "printers", "print$", "ipc$", "admin$")
 #: Samba's INVALID_SHARENAME_CHARS, and the brackets of a section.
 _NOT_IN_NAMES: Final = '%<>*?|/\\+=;:",[]'
+#: These modules do the I/O themselves, so those after them would not see it. Source: vfs_io_uring(8).
+_LAST_MODULES: Final = ("io_uring",)
 _NAME_MAX: Final = 80
 _COMMENT_MAX: Final = 256
 _QUOTAS: Final = range(1 << 20, 1 << 62)
@@ -51,6 +64,7 @@ class Share:
     read, write: users and @groups. admins: the SID of Domain Admins, if they own its permissions.
     homes: each user gets a directory of their own below `path`. quota: in bytes, 0 for none.
     snapshots: a schedule of `storage.snapshot_schedule`.
+    options: further parameters of Samba. None: it is of an older release, so only the registry has them.
     """
 
     KIND: ClassVar = "share"
@@ -76,6 +90,7 @@ class Share:
     audit: bool = False
     quota: int = 0
     snapshots: str = ""
+    options: dict[str, str] | None = None
 
     @property
     def identity(self) -> str:
@@ -127,10 +142,14 @@ class Share:
             "streams_xattr": self.acls or is_for_macs,
         }
         implied = [name for name, is_needed in needed.items() if is_needed]
-        return [each for each in self.modules if each not in implied] + implied
+        modules = [each for each in self.modules if each not in implied] + implied
+        return sorted(modules, key=lambda each: each in _LAST_MODULES)
 
     def __str__(self) -> str:
         return f"the share {self.name!r}"
+
+    def new_options(self, old: Share | None) -> dict[str, str]:
+        return dict(sorted((self.options or {}).items() - ((old and old.options) or {}).items()))
 
     def check(self, old: Share | None = None) -> None:
         """Raise InvalidArgument for text that Samba would misread. What `old` has already is accepted."""
@@ -152,6 +171,17 @@ class Share:
         for name, value in (self.fileid or {}).items() - ((old and old.fileid) or {}).items():
             if not re.fullmatch(r"fileid:[\w ]+=[^\n\r\0]*", f"{name}={value}"):
                 raise InvalidArgument(f"cannot use {name!r}: it is no parameter of the module fileid")
+        for name, value in self.new_options(old).items():
+            reject_control_characters(f"{name} = {value}", "set")
+            if not re.fullmatch(r"\w[\w :.*/-]*", name, re.ASCII) or value.endswith("\\"):
+                raise InvalidArgument(f"cannot set {name!r} to {value!r}: Samba would misread that line")
+            if not is_option(name, value):
+                use = (
+                    f"; use its field {FIELD_PARAMETERS[name].replace('_', ' ')!r}"
+                    if name in FIELD_PARAMETERS
+                    else ""
+                )
+                raise InvalidArgument(f"cannot set {name!r} as an option of a share{use}")
         if old is None or self.comment != old.comment:
             reject_control_characters(self.comment, "use the comment")
             if len(self.comment) > _COMMENT_MAX or re.search(r'%[A-Za-z$]|\\ *$|"', self.comment):
@@ -425,6 +455,17 @@ def script_of(key: str) -> str:
 def canonical(name: str) -> str:
     """A section's name as Samba's `strwicmp` compares it: without case and spaces."""
     return name.lower().replace(" ", "")
+
+
+def option_name(text: str) -> str:
+    """The name of a parameter of Samba, as an option has it."""
+    return " ".join(text.lower().split())
+
+
+def is_option(name: str, value: str) -> bool:
+    """Whether a parameter can be an option. No field can say that [global]'s `valid users` is lifted."""
+    is_reserved = name in FIELD_PARAMETERS or name == "include" or name.startswith("ctdbpy:")
+    return not is_reserved or (name, value) == ("valid users", "")
 
 
 def check_share_name(name: str) -> None:

@@ -20,14 +20,24 @@ from ctdbpy.services.iscsi import events as iscsi
 from ctdbpy.services.nas import samba, services, store, targets
 from ctdbpy.services.nas.commit import Refusal, decode_changes
 from ctdbpy.services.nas.document import Document
-from ctdbpy.services.nas.entries import ISCSI, NFS, SAMBA, Continuous, Fields, LocalOpenIds, Share, Target
+from ctdbpy.services.nas.entries import (
+    DEFAULT,
+    ISCSI,
+    NFS,
+    SAMBA,
+    Continuous,
+    Fields,
+    LocalOpenIds,
+    Share,
+    Target,
+)
 from ctdbpy.services.nfs import managed_exports
 from ctdbpy.services.nfs.managed_exports import NfsState
 from ctdbpy.services.runtime import addresses
 from ctdbpy.services.runtime.actions import action, script_options
 from ctdbpy.services.runtime.directories import probe_in_child
 from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.smb import accounts, continuous, open_ids, setup
+from ctdbpy.services.smb import accounts, continuous, open_ids, setup, share_options
 from ctdbpy.services.smb.setup import SambaState
 from ctdbpy.services.storage import shared_directory
 from ctdbpy.services.storage.shared_directory import DirectoryView
@@ -88,20 +98,18 @@ class ListedLun(TypedDict):
 
 
 @action("inspection.shares", script=SAMBA)
-def read_shares(event: ScriptEvent, *, keep: list[str]) -> SambaShares:
-    """This first takes over the shares of older releases. keep: also what was changed by hand in these."""
+def read_shares(event: ScriptEvent, *, keep: list[str], keep_further: list[str] | None = None) -> SambaShares:
+    """This first takes over the shares of older releases, and what `samba.take_over` says of these keys."""
     document = store.read(event)
     if not shutil.which("smbd"):
         return SambaShares(document=document.to_data(), sections=[], changed_by_hand=[])
-    configuration, changed = setup.read_configuration(), {}
-    if document.keys(Share):
-        changed = samba.read_registry(configuration).changed_by_hand(document)
-    if kept := [key for key in keep if changed.get(key)] or samba.has_unknown_shares(configuration, document):
-        samba.take_over(event, configuration, keep)
+    configuration, further = samba.last_configuration(event), keep_further or []
+    changed = samba.read_registry(document, configuration).drift() if document.keys(Share) else {}
+    if changed.keys() & {*keep, *further} or samba.has_older_shares(configuration, document):
+        samba.take_over(event, configuration, set(keep), set(further))
+        document = store.read(event)
     return SambaShares(
-        document=(store.read(event) if kept else document).to_data(),
-        sections=list(configuration.sections),
-        changed_by_hand=sorted(changed),
+        document=document.to_data(), sections=list(configuration.sections), changed_by_hand=sorted(changed)
     )
 
 
@@ -141,10 +149,11 @@ def check(
     names: dict[str, list[str]],
     others: dict[str, Fields | None],
     grantees: dict[str, list[str]] | None = None,
+    options: dict[str, dict[str, str]] | None = None,
 ) -> NodeCheck:
     """servers: the scripts to describe. names: users and groups by key. others: targets and the like.
 
-    grantees: by key, the users and groups that get permissions in the file system.
+    grantees: by key, the users and groups that get permissions in the file system. options: those of shares.
     """
     result = NodeCheck(
         samba=None,
@@ -187,6 +196,10 @@ def check(
     for key, granted in (grantees or {}).items() if result["samba"] else ():
         with blaming(key):
             result["ids"] |= {name: accounts.find(name).id for name in granted}
+    for key, parameters in (options or {}).items() if result["samba"] else ():
+        with blaming(key):
+            for name, text in parameters.items():
+                share_options.require_valid(name, None if text == DEFAULT else text)
     for key, value in decode_changes(others).items():
         with blaming(key):
             if isinstance(value, Target) and ISCSI in result["enabled"]:

@@ -1,21 +1,22 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """Managed shares as sections of Samba's registry. This module does no I/O.
 
-A section has the parameters of its share's fields, and two marks. Its other parameters belong to the
-administrator. `vfs objects` is computed: the modules of [global], the share's own, and `fileid`.
+`RegistryShares.render` gives all parameters of a share. Whatever else its section has is drift. `vfs objects`
+is computed: the modules of [global], the share's own, and `fileid`.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Final
 
 from ctdbpy.services.nas import entries
 from ctdbpy.services.nas.document import Document
-from ctdbpy.services.nas.entries import HOMES, Continuous, Export, Share, Value
+from ctdbpy.services.nas.entries import DEFAULT, FIELD_PARAMETERS, HOMES, Continuous, Export, Share, Value
 from ctdbpy.services.smb.smb_conf import (
     CONTINUOUS,
+    CONTINUOUS_SHARE,
     FILEID,
     MANAGED,
     MODULES,
@@ -28,20 +29,13 @@ from ctdbpy.services.storage.snapshot_schedule import NAME_FORMAT
 
 #: The value that was last computed for MODULES. Any other one was set by hand.
 _COMPUTED: Final = "ctdbpy:vfs objects"
-#: This prefix and the name of a parameter of `_purpose_parameters` keep the value that was last set.
-_LAST: Final = "ctdbpy:last "
-#: Marks an `oplocks = no` that was set because an export has files of the share.
-_EXPORTED: Final = "ctdbpy:exported"
-#: These are set once, and may be changed by hand.
-_INITIAL: Final = {"guest ok": "no", "inherit permissions": "yes", SEARCH_ASKS: "no", MANAGED: "yes"}
-_PARAMETERS: Final = {
-    "path": "path",
-    "comment": "comment",
-    "read_only": "read only",
-    "browseable": "browseable",
-    "allow": "valid users",
-    "modules": MODULES,
-}
+#: Release 0.3 tells by these marks what was set by hand. This prefix and the name of a parameter of
+#: `_purpose_parameters` keep its computed value. The other marks an `oplocks = no` that is due to an export.
+_LAST, _EXPORTED = "ctdbpy:last ", "ctdbpy:exported"
+_BASE: Final = {"guest ok": "no", "inherit permissions": "yes", SEARCH_ASKS: "no"}
+_USERS: Final = "valid users"
+_LISTS: Final = ("read list", "write list")
+_BOOLEANS: Final = {"true": "yes", "on": "yes", "yes": "yes", "false": "no", "off": "no", "no": "no"}
 
 Section = Mapping[str, str]
 
@@ -59,88 +53,202 @@ class Plan:
 
 
 class RegistryShares:
-    """The sections of the registry, and the [global] section that is in effect on this node."""
+    """The sections of the registry beside the document. defaults: this node's [global]."""
 
-    def __init__(self, sections: Mapping[str, Section], defaults: Section) -> None:
+    def __init__(self, document: Document, sections: Mapping[str, Section], defaults: Section) -> None:
+        self._document = document
+        self._exports = document.values(Export)
         self._names = {entries.key_of(Share(name, "")): name for name in sections if name != "global"}
-        self._sections = sections
+        # Samba ignores the case of a parameter's name.
+        self._sections = {
+            name: {p.lower(): text for p, text in each.items()} for name, each in sections.items()
+        }
         self._defaults = defaults
         self._global_modules = split_list(defaults.get(MODULES, ""))
         # A managed share lies in a directory of the host.
         self._inherited = [each for each in self._global_modules if not is_remote_module(each)]
 
-    def unknown(self, document: Document) -> dict[str, Value]:
+    def unknown(self) -> dict[str, Value]:
         """The managed shares that the document lacks: those of an older release or a restored registry."""
         found: list[Value] = []
         for key, name in self._names.items():
-            if key not in document.entries and (section := self._managed(key)):
+            if key not in self._document.entries and (section := self._managed(key)):
                 found.append(self._to_share(name, section))
                 if section.get(CONTINUOUS, section.get("durable handles")) == "yes":
                     found.append(Continuous(name))
         return {entries.key_of(each): each for each in found}
 
-    def changed_by_hand(self, document: Document) -> dict[str, Share | None]:
-        """The settled shares that differ from the document, as they are served. None: it was removed."""
-        changed: dict[str, Share | None] = {}
-        for share in document.values(Share):
-            if document.entries[key := entries.key_of(share)].is_settled:
-                served = self._served(share)
-                if served != share:
-                    changed[key] = served
-        return changed
+    def render(self, share: Share) -> dict[str, str]:
+        """The parameters of a share's section, and its marks."""
+        purposes, options = _purpose_parameters(share), self._options(share)
+        found: dict[str, str | None] = {
+            **_BASE,
+            MANAGED: "yes",
+            "path": share.samba_path,
+            "comment": share.comment,
+            "read only": "yes" if share.read_only else "no",
+            "browseable": "yes" if share.browseable else "no",
+            # Without it, that of [global] applies; but that of Debian's [homes] must not.
+            _USERS: "" if share.identity == HOMES else None,
+            **purposes,
+            **{_LAST + name: text for name, text in purposes.items()},
+            **(share.fileid or {}),
+            **self._modules(share),
+            **(
+                {"oplocks": "no", _EXPORTED: "yes"}
+                if "oplocks" not in options and self._is_exported(share)
+                else {}
+            ),
+            **{name: None if text == DEFAULT else text for name, text in options.items()},
+            **({_USERS: _join(share.valid_users)} if share.valid_users else {}),
+        }
+        return {name: text for name, text in found.items() if text is not None}
 
-    def plan(self, document: Document, *, is_leader: bool) -> Plan:
+    def drift(self) -> dict[str, list[str]]:
+        """By the key of each settled share that differs: in which parameters. Empty if it is gone."""
+        found = {}
+        for key, share in self._settled().items():
+            names = sorted(self._edits(share)) if self._managed(key) else []
+            if names or not self._managed(key):
+                found[key] = names
+        return found
+
+    def with_options(self, further: Collection[str] = ()) -> dict[str, Value]:
+        """The shares of older releases, with their edits by hand as options.
+
+        further: the keys of shares that also get the parameters that were added by hand since.
+        """
+        found: dict[str, Value] = {}
+        for key, share in self._settled().items():
+            options = self._options(share)
+            if key in further and self._managed(key):
+                rendered = {*self.render(share), *FIELD_PARAMETERS, *options}
+                options = options | {n: text for n, text in self._edits(share).items() if n not in rendered}
+            if options != share.options:
+                found[key] = replace(share, options=options)
+        return found
+
+    def as_served(self, share: Share) -> Share:
+        """The share with all its drift in its fields and options."""
+        if not (section := self._managed(entries.key_of(share))):
+            return share
+        edits, served = self._edits(share), self._to_share(share.name, section)
+        fields = {each: getattr(served, each) for name, each in FIELD_PARAMETERS.items() if name in edits}
+        if _USERS in edits:
+            # A writer must not end up in `allow`, or could still connect after being taken out.
+            read, write = (
+                [name for name in each if name in served.allow] for each in (share.read, share.write)
+            )
+            implied = {*read, *write, *[share.admins] * bool(read or write)}.difference(share.allow)
+            fields |= {"read": read, "write": write, "allow": [n for n in served.allow if n not in implied]}
+            fields["admins"] = share.admins if share.admins in served.allow or not (read or write) else ""
+        bare = replace(share, **fields, options={})
+        options = {name: text for name, text in self._options(share).items() if name not in edits}
+        options |= {name: text for name, text in self._edits(bare).items() if entries.is_option(name, text)}
+        return replace(bare, options=options)
+
+    def plan(self, *, is_leader: bool) -> Plan:
         """Write the entries that are not settled. Of the others, only `vfs objects` and `oplocks` change.
 
         is_leader: [global] may differ between the nodes, so only one of them may pass on its modules.
         """
-        plan, exports = Plan(), document.values(Export)
+        plan, document = Plan(), self._document
         for key in document.keys(Share):
             share, section = document.value(key), self._managed(key)
+            wanted: dict[str, str | None] = {}
             if not isinstance(share, Share):
                 plan.deletions += [self._names[key]] if section else []
-                continue
-            if document.entries[key].is_settled:
-                wanted = self._renewed_modules(share, section, is_leader=is_leader) if section else {}
+            elif document.entries[key].is_settled:
+                if section:
+                    wanted = self._renewed_modules(share, section, is_leader=is_leader)
+                    wanted |= self._renewed_oplocks(share, section)
             elif key in self._names and not section:
                 plan.refused[key] = "a share with this name was made by hand"
-                continue
             else:
-                wanted = self._parameters(share, section)
-            if section or wanted:
-                wanted |= _oplocks(share, section, exports)
-            if update := {name: value for name, value in wanted.items() if section.get(name) != value}:
+                wanted = self._differences(share)
+            update = {name: value for name, value in wanted.items() if section.get(name) != value}
+            if update and isinstance(share, Share):
                 plan.updates[self._names.get(key, share.name)] = update
         return plan
+
+    def _settled(self) -> dict[str, Share]:
+        shares = {entries.key_of(each): each for each in self._document.values(Share)}
+        return {key: each for key, each in shares.items() if self._document.entries[key].is_settled}
 
     def _managed(self, key: str) -> Section:
         section = self._sections[self._names[key]] if key in self._names else {}
         return section if section.get(MANAGED) == "yes" else {}
 
-    def _parameters(self, share: Share, section: Section) -> dict[str, str | None]:
-        served = self._to_share(share.name, section) if section else None
-        wanted = replace(share, path=share.samba_path, allow=share.valid_users)
-        texts = {
-            "path": wanted.path,
-            "comment": share.comment,
-            "read_only": "yes" if share.read_only else "no",
-            "browseable": "yes" if share.browseable else "no",
-            "allow": _join(wanted.allow),
-        }
-        if served is None and not wanted.allow and share.identity != HOMES:
-            del texts["allow"]  # That of [global] applies; but that of Debian's [homes] must not.
-        changed = {
-            _PARAMETERS[name]: text
-            for name, text in texts.items()
-            if served is None or getattr(served, name) != getattr(wanted, name)
-        }
+    def _differences(self, share: Share) -> dict[str, str | None]:
+        """What to set in the share's section, or to delete, so that it is as rendered."""
+        wanted, section = self.render(share), self._managed(entries.key_of(share))
         return {
-            **({} if section else _INITIAL),
-            **changed,
-            **_changed_purposes(share, section),
-            **(share.fileid or {}),
-            **self._modules(share),
+            name: wanted.get(name)
+            for name in {**wanted, **section}
+            if _normalized(name, wanted.get(name)) != _normalized(name, section.get(name))
+            and not self._is_foreign(share, name)
         }
+
+    def _edits(self, share: Share) -> dict[str, str]:
+        """The parameters that were changed by hand, with their values."""
+        section = self._managed(entries.key_of(share))
+        ours = {MODULES} if section.get(MODULES) == section.get(_COMPUTED) else set()
+        if not (
+            share.valid_users or section.get(_USERS) or self._defaults.get(_USERS) or share.identity == HOMES
+        ):
+            ours.add(_USERS)  # Release 0.3 leaves an empty list behind.
+        ours |= self._renewed_oplocks(share, section).keys()
+        return {
+            name: section.get(name, DEFAULT)
+            for name in self._differences(share)
+            if name not in ours and not name.startswith("ctdbpy:")
+        }
+
+    def _is_foreign(self, share: Share, name: str) -> bool:
+        """Whether a parameter belongs to the share's continuous availability, or is its list of includes."""
+        if name in CONTINUOUS_SHARE and (continuous := self._document.find(Continuous(share.name))):
+            return continuous.is_on or name not in (share.options or {})
+        return name == "include" or name.startswith("ctdbpy:previous ")
+
+    def _options(self, share: Share) -> dict[str, str]:
+        """Its options. An older release stores none: they are what its marks do not account for."""
+        if share.options is not None or not (section := self._managed(entries.key_of(share))):
+            return share.options or {}
+        last = {name.removeprefix(_LAST): text for name, text in section.items() if name.startswith(_LAST)}
+        purposes = _purpose_parameters(share)
+        if share.acls is None and not purposes:
+            last = {}  # A still older release has dropped the fields, but not what they have set.
+        written = {
+            **_BASE,
+            **last,
+            **(share.fileid or {}),
+            **({"oplocks": "no"} if _EXPORTED in section else {}),
+        }
+        if section.get(_USERS) == "" and (share.identity == HOMES or not self._defaults.get(_USERS)):
+            written[_USERS] = ""
+        return {
+            name: section.get(name, DEFAULT)
+            for name in {**written, **section}
+            if _normalized(name, section.get(name)) != _normalized(name, written.get(name))
+            and purposes.get(name) == last.get(name)
+            and entries.is_option(name, section.get(name, DEFAULT))
+            and not self._is_foreign(share, name)
+        }
+
+    def _is_exported(self, share: Share) -> bool:
+        """An SMB client with an oplock or a lease hides its locks and writes from NFS clients."""
+        shared = f"{share.path}/"
+        exported = (f"{each.path}/" for each in self._exports if not (each.read_only and share.read_only))
+        return any(shared.startswith(each) or each.startswith(shared) for each in exported)
+
+    def _renewed_oplocks(self, share: Share, section: Section) -> dict[str, str | None]:
+        """A value that was set by hand stays."""
+        if "oplocks" in (share.options or {}):
+            return {}
+        if "oplocks" not in section:
+            return {"oplocks": "no", _EXPORTED: "yes"} if self._is_exported(share) else {}
+        is_ours = _EXPORTED in section and section["oplocks"] == "no"
+        return {"oplocks": None, _EXPORTED: None} if is_ours and not self._is_exported(share) else {}
 
     def _modules(self, share: Share) -> dict[str, str | None]:
         modules = [each for each in self._inherited if each not in share.all_modules] + share.all_modules
@@ -160,21 +268,6 @@ class RegistryShares:
 
     def _effective_modules(self, section: Section) -> list[str]:
         return split_list(section[MODULES]) if MODULES in section else self._global_modules
-
-    def _served(self, share: Share) -> Share | None:
-        if not (section := self._managed(entries.key_of(share))):
-            return None
-        served = self._to_share(share.name, section)
-        is_computed = section.get(MODULES) == section.get(_COMPUTED)
-        return replace(
-            share,
-            path=share.path if served.path == share.samba_path else served.path,
-            comment=served.comment,
-            read_only=served.read_only,
-            browseable=served.browseable,
-            allow=share.allow if served.allow == share.valid_users else served.allow,
-            modules=share.modules if is_computed else served.modules,
-        )
 
     def _to_share(self, name: str, section: Section) -> Share:
         def is_set(parameter: str) -> bool:
@@ -198,38 +291,31 @@ class RegistryShares:
         )
 
 
-def describe_change(wanted: Share, served: Share | None) -> str:
+def describe_drift(share: Share, names: list[str]) -> str:
     """What was done by hand to a share, as the end of a sentence."""
-    if served is None:
-        return "removed"
-    names = [text for name, text in _PARAMETERS.items() if getattr(served, name) != getattr(wanted, name)]
-    kept = f" ({FILEID} is kept in it)" if MODULES in names and wanted.fileid is not None else ""
-    return f"changed in {', '.join(map(repr, names))}{kept}"
+    kept = f" ({FILEID} is kept in it)" if MODULES in names and share.fileid is not None else ""
+    return f"changed in {', '.join(map(repr, names))}{kept}" if names else "removed"
 
 
-def _oplocks(share: Share, section: Section, exports: list[Export]) -> dict[str, str | None]:
-    """An SMB client with an oplock or a lease hides its locks and writes from NFS. A value by hand stays."""
-    shared = f"{share.path}/"
-    exported = (f"{each.path}/" for each in exports if not (each.read_only and share.read_only))
-    if any(shared.startswith(each) or each.startswith(shared) for each in exported):
-        return {} if "oplocks" in section else {"oplocks": "no", _EXPORTED: "yes"}
-    if _EXPORTED in section and section.get("oplocks") == "no":
-        return {"oplocks": None, _EXPORTED: None}
-    return {_EXPORTED: None}
+def inherit_options(new: Share, old: Share, *, sets_lists: bool = False) -> Share:
+    """`new` with the options of `old`, except those that would override what is changed."""
+    before, after = _purpose_parameters(old), _purpose_parameters(new)
+    changed = {name for name in before | after if before.get(name) != after.get(name)}
+    changed |= after.keys() & _LISTS if sets_lists else set()
+    changed |= {_USERS} if new.valid_users else set()
+    return replace(
+        new, options=old.options and {n: text for n, text in old.options.items() if n not in changed}
+    )
 
 
-def _changed_purposes(share: Share, section: Section) -> dict[str, str | None]:
-    """The parameters whose value follows from a changed field. So what was tuned by hand stays until then."""
-    wanted = _purpose_parameters(share)
-    if share.acls is None and not wanted:
-        return {}  # An older release may have dropped its fields, but not what they have set.
-    last = {name.removeprefix(_LAST): value for name, value in section.items() if name.startswith(_LAST)}
-    return {
-        prefix + name: wanted.get(name)
-        for name in wanted | last
-        if wanted.get(name) != last.get(name)
-        for prefix in ("", _LAST)
-    }
+def _normalized(name: str, text: str | None) -> object:
+    if text is None:
+        return "" if name == "comment" else None
+    if name == _USERS or name in _LISTS:
+        return set(split_list(text))
+    if name in ("path", "comment"):
+        return text.replace('"', "")
+    return _BOOLEANS.get(text.lower(), text)
 
 
 def _purpose_parameters(share: Share) -> dict[str, str]:

@@ -13,10 +13,11 @@ from ctdbpy.client.nodes import Cluster, connected
 from ctdbpy.client.quorum import profiles_of
 from ctdbpy.client.transactions import ClusterMutex
 from ctdbpy.conditions import codes
+from ctdbpy.errors import CheckError
 from ctdbpy.services.nas import entries, services, store
 from ctdbpy.services.nas.document import Document
-from ctdbpy.services.nas.entries import SAMBA, Continuous, LocalOpenIds, SambaSetup, Share, Value
-from ctdbpy.services.nas.registry_shares import RegistryShares, describe_change
+from ctdbpy.services.nas.entries import SAMBA, Continuous, LocalOpenIds, SambaSetup, Share
+from ctdbpy.services.nas.registry_shares import RegistryShares, describe_drift
 from ctdbpy.services.nas.run import Run
 from ctdbpy.services.runtime import script_setup, state
 from ctdbpy.services.runtime.event import ScriptEvent
@@ -68,14 +69,29 @@ def finish(run: Run) -> None:
         _reload(run)
 
 
-def read_registry(configuration: SambaConfiguration) -> RegistryShares:
+def last_configuration(event: ScriptEvent) -> SambaConfiguration:
+    """Samba's configuration, or its last one that loaded: a share that breaks it has to be removable."""
+    cache = ConfigurationCache(event.state_dir("samba"))
+    try:
+        return cache.run_testparm()
+    except CheckError:
+        return cache.load() or setup.read_configuration()
+
+
+def read_registry(document: Document, configuration: SambaConfiguration) -> RegistryShares:
     """The registry as it is now. Raises ServiceError."""
-    return RegistryShares(registry.read(), configuration.sections["global"])
+    return RegistryShares(document, registry.read(), configuration.sections["global"])
 
 
-def take_over(event: ScriptEvent, configuration: SambaConfiguration, keys: Collection[str] = ()) -> None:
-    """Add the managed shares that the document lacks, and what was changed by hand in those with these keys.
+def take_over(
+    event: ScriptEvent,
+    configuration: SambaConfiguration,
+    whole: Collection[str] = (),
+    further: Collection[str] = (),
+) -> None:
+    """Add the shares and options of older releases to the document. Nothing changes for clients.
 
+    whole: the keys of shares whose drift is kept. further: of those whose added parameters are.
     That waits until all nodes are upgraded, because an older release changes only the registry.
     """
     with store.connect(event) as connection:
@@ -84,18 +100,20 @@ def take_over(event: ScriptEvent, configuration: SambaConfiguration, keys: Colle
             if pnn not in profiles or DESIRED_STATE not in profiles[pnn].features:
                 return
     with _locked(event):
-        shares = read_registry(configuration)
+        sections = registry.read()
         with store.transaction(event) as document:
-            found: dict[str, Value] = shares.unknown(document)
-            for key, served in shares.changed_by_hand(document).items():
-                if served and key in keys:
-                    found[key] = served
-            document.adopt(found)
+            shares = RegistryShares(document, sections, configuration.sections["global"])
+            document.adopt(shares.unknown())
+            document.amend(shares.with_options(further))
+            drifted = {
+                key: document.value(key) for key, names in shares.drift().items() if names and key in whole
+            }
+            document.amend({key: shares.as_served(e) for key, e in drifted.items() if isinstance(e, Share)})
 
 
-def has_unknown_shares(configuration: SambaConfiguration, document: Document) -> bool:
+def has_older_shares(configuration: SambaConfiguration, document: Document) -> bool:
     """Whether there may be something to take over."""
-    return any(
+    return any(each.options is None for each in document.values(Share)) or any(
         section.get(MANAGED) == "yes" and entries.key_of(Share(name, "")) not in document.entries
         for name, section in configuration.sections.items()
     )
@@ -183,8 +201,8 @@ def _follow_open_ids(run: Run, *, is_on: bool) -> None:
 def _write_registry(run: Run) -> None:
     if not (run.document.keys(Share) or run.document.is_on(SambaSetup()) or run.event.is_enabled(SAMBA)):
         return
-    configuration = _configuration(run)
-    if has_unknown_shares(configuration, run.document):
+    configuration = last_configuration(run.event)
+    if has_older_shares(configuration, run.document):
         take_over(run.event, configuration)
     if not run.document.keys(Share):
         return
@@ -192,23 +210,23 @@ def _write_registry(run: Run) -> None:
         is_leader = connection.try_ask(Control.GET_LEADER) == connection.pnn
     with _locked(run.event):
         # Another node may have written a newer revision than this run began with.
-        document, shares = store.read(run.event).prepared(), read_registry(configuration)
-        plan = shares.plan(document, is_leader=is_leader)
+        document = store.read(run.event).prepared()
+        shares = read_registry(document, configuration)
+        plan = shares.plan(is_leader=is_leader)
         for name in plan.deletions:
             registry.delete_section(name)
         registry.update_sections(plan.updates)
         if plan.updates:
-            shares = read_registry(configuration)
-            for name, left in shares.plan(document, is_leader=is_leader).updates.items():
+            shares = read_registry(document, configuration)
+            for name, left in shares.plan(is_leader=is_leader).updates.items():
                 plan.refused[entries.key_of(Share(name, ""))] = (
                     f"Samba has not stored {min(left)!r} as it was given"
                 )
     run.refused |= plan.refused
-    changed = shares.changed_by_hand(document)
-    for key, served in sorted(changed.items())[:_REPORTED_MAX]:
+    for key, names in sorted(shares.drift().items())[:_REPORTED_MAX]:
         if isinstance(share := document.value(key), Share):
             run.conditions.append(
-                codes.SHARE_CHANGED_BY_HAND(share=share.name, how=describe_change(share, served))
+                codes.SHARE_CHANGED_BY_HAND(share=share.name, how=describe_drift(share, names))
             )
 
 

@@ -118,6 +118,7 @@ def _ask_nodes(
                 if isinstance(each, Target | LocalOpenIds)
                 or (isinstance(each, Continuous) and each.identity not in new_shares)
             },
+            options={key: found for key, new, old in shares if (found := new.new_options(old))},
             grantees={
                 key: sorted(names) for key, new, old in shares if (names := new.grantees - old.grantees)
             },

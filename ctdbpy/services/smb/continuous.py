@@ -29,6 +29,8 @@ from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.smb import dcerpcd, defaults, file_ids, open_ids, registry, smbd
 from ctdbpy.services.smb.smb_conf import (
     CONTINUOUS,
+    CONTINUOUS_SHARE,
+    DURABLE_SHARE,
     MODULES,
     PERSISTENT,
     SYNCED_WRITES,
@@ -39,14 +41,6 @@ from ctdbpy.services.smb.smb_conf import (
 )
 from ctdbpy.services.storage.locations import Location
 
-#: smbd grants no durable or persistent handle on a share whose state the kernel has, too.
-_DURABLE_SHARE: Final = {
-    "durable handles": "yes",
-    "kernel oplocks": "no",
-    "kernel share modes": "no",
-    "posix locking": "no",
-}
-SHARE_SETTINGS: Final = {**_DURABLE_SHARE, **SYNCED_WRITES, CONTINUOUS: "yes"}
 GLOBAL_SETTINGS: Final = {PERSISTENT: "yes", "rpc start on demand helpers": "no"}
 PERSISTENT_KIND: Final = "persistent"
 #: smb.conf includes this file last, so its settings win.
@@ -116,10 +110,10 @@ def _plan(
     if conflict := _nfs_conflict(event, configuration, share):
         raise ServiceError(conflict)
     if is_persistent:
-        return kind, {"global": GLOBAL_SETTINGS, share: SHARE_SETTINGS}
+        return kind, {"global": GLOBAL_SETTINGS, share: CONTINUOUS_SHARE}
     if configuration.value(share, "oplocks") == "no":
         raise ServiceError("with 'oplocks = no', smbd grants no durable handles")
-    return kind, {share: _DURABLE_SHARE}
+    return kind, {share: DURABLE_SHARE}
 
 
 def _read(event: ScriptEvent) -> SambaConfiguration:
@@ -150,7 +144,7 @@ def _configuration_warnings(event: ScriptEvent, configuration: SambaConfiguratio
             yield from filter(None, [_nfs_conflict(event, configuration, share)])
         if configuration.value(share, CONTINUOUS) != "yes":
             continue
-        needs = _missing_settings(configuration, {"global": GLOBAL_SETTINGS, share: SHARE_SETTINGS})
+        needs = _missing_settings(configuration, {"global": GLOBAL_SETTINGS, share: CONTINUOUS_SHARE})
         if not event.is_enabled(dcerpcd.SCRIPT):
             needs.append(f"the event script {dcerpcd.SCRIPT} for the witness service")
         if needs:

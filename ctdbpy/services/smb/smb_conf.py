@@ -39,6 +39,14 @@ SEARCH_ASKS: Final = "smbd search ask sharemode"
 #: smbd opens a persistent handle with O_SYNC, but reopens it without when its client reclaims it. The client
 #: does not repeat acknowledged writes, so smbd has to sync each. Source: Samba 4.25's source3/smbd/durable.c.
 SYNCED_WRITES: Final = {"strict sync": "yes", "sync always": "yes"}
+#: smbd grants no durable or persistent handle on a share whose state the kernel has, too.
+DURABLE_SHARE: Final = {
+    "durable handles": "yes",
+    "kernel oplocks": "no",
+    "kernel share modes": "no",
+    "posix locking": "no",
+}
+CONTINUOUS_SHARE: Final = {**DURABLE_SHARE, **SYNCED_WRITES, CONTINUOUS: "yes"}
 
 # $1: the cache file. $2: the registry's sequence number. If another refresh runs, this one exits at once.
 # testparm takes seconds for thousands of shares, so it runs only if a file or the registry has changed, and

@@ -66,6 +66,8 @@ def _complete(plan: Plan, share: Share, old: Share | None, served: _ServedDirect
         has_module = all(each["has_fileid_module"] for each in facts.sambas)
         fileid = fileid_parameters(share.path, views, has_module=has_module)
         share = replace(share, fileid=served.fileid_for(share.path, fileid))
+    if old is None:
+        share = replace(share, options=share.options or {})
     if old is None and share.acls is None:
         is_posix = _is_posix_tree(share, facts.directories[share.path]) and not served.has_acls(share.path)
         share = replace(share, acls=not is_posix)

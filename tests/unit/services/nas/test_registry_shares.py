@@ -10,14 +10,14 @@ import pytest
 from ctdbpy.errors import InvalidArgument
 from ctdbpy.services.nas.document import Document
 from ctdbpy.services.nas.entries import Export, Share, key_of
-from ctdbpy.services.nas.registry_shares import RegistryShares
+from ctdbpy.services.nas.registry_shares import RegistryShares, inherit_options
 
 KEY = "share/docs"
 DOCS = Share("docs", "/fs/docs", allow=["@a b"], modules=["catia"], fileid={"fileid:algorithm": "fsname"})
 
 
 def reconcile(document, sections, global_modules=""):
-    plan = RegistryShares(sections, {"vfs objects": global_modules}).plan(document, is_leader=True)
+    plan = RegistryShares(document, sections, {"vfs objects": global_modules}).plan(is_leader=True)
     for name, update in plan.updates.items():
         merged = sections.get(name, {}) | update
         sections[name] = {key: value for key, value in merged.items() if value is not None}
@@ -25,9 +25,9 @@ def reconcile(document, sections, global_modules=""):
     return plan
 
 
-def served():
+def served(share=DOCS):
     document, sections = Document(), {}
-    document.propose({KEY: DOCS})
+    document.propose({KEY: share})
     reconcile(document, sections)
     return document, sections
 
@@ -38,7 +38,7 @@ def test_the_modules_follow_those_of_global_and_end_with_fileid():
     assert not reconcile(document, sections).updates
     reconcile(document, sections, "acl_xattr ceph")
     assert sections["docs"]["vfs objects"] == "acl_xattr catia fileid"
-    assert not RegistryShares(sections, {"vfs objects": "acl_xattr ceph"}).changed_by_hand(document)
+    assert not RegistryShares(document, sections, {"vfs objects": "acl_xattr ceph"}).drift()
 
 
 def test_modules_that_were_set_by_hand_stay_but_get_fileid_back():
@@ -46,7 +46,9 @@ def test_modules_that_were_set_by_hand_stay_but_get_fileid_back():
     sections["docs"]["vfs objects"] = "recycle"
     reconcile(document, sections)
     assert sections["docs"]["vfs objects"] == "recycle fileid"
-    assert RegistryShares(sections, {}).changed_by_hand(document) == {KEY: replace(DOCS, modules=["recycle"])}
+    assert RegistryShares(document, sections, {}).as_served(DOCS) == replace(
+        DOCS, modules=["recycle"], options={}
+    )
 
 
 def test_a_change_touches_only_its_own_parameters():
@@ -66,7 +68,7 @@ def test_a_section_that_was_made_by_hand_is_neither_changed_nor_removed():
 
 
 def test_a_managed_section_that_the_document_lacks_is_taken_over_as_it_is():
-    assert RegistryShares(served()[1], {}).unknown(Document()) == {KEY: DOCS}
+    assert RegistryShares(Document(), served()[1], {}).unknown() == {KEY: DOCS}
 
 
 EVERYTHING = replace(
@@ -91,7 +93,7 @@ def test_purposes_come_and_go_with_their_parameters_and_spare_what_was_tuned():
     assert section["valid users"] == '"@a b" "@audit" "@sales" "S-1-5-21-1-512"'
     assert (section["read list"], section["write list"]) == ('"@audit"', '"@sales" "S-1-5-21-1-512"')
     section["full_audit:success"] = "all"
-    assert not RegistryShares(sections, {}).changed_by_hand(document)
+    assert not RegistryShares(document, sections, {}).drift()
     document.propose({KEY: replace(EVERYTHING, time_machine=False, read_only=True)})
     reconcile(document, sections)
     assert sections["docs"]["full_audit:success"] == "all" and "write list" not in sections["docs"]
@@ -122,9 +124,10 @@ def test_a_release_that_lacks_the_new_fields_leaves_a_share_as_it_is(share):
         "fileid",
     )
     entry.wanted = {name: value for name, value in entry.wanted.items() if name in known}
-    assert not RegistryShares(sections, {}).changed_by_hand(document)
+    assert not RegistryShares(document, sections, {}).drift()
     document.adopt({key_of(share): document.find(share)})
-    assert not reconcile(document, sections).updates
+    updates = reconcile(document, sections).updates
+    assert all(name.startswith("ctdbpy:last ") for name in updates[share.name])
 
 
 @pytest.mark.parametrize(
@@ -135,6 +138,9 @@ def test_a_release_that_lacks_the_new_fields_leaves_a_share_as_it_is(share):
         ({"homes": True, "path": "/fs/a'b"}, "only letters"),
         ({"name": "homes"}, "reserves"),
         ({"time_machine": True, "read_only": True}, "has to write"),
+        ({"options": {"path": "/etc"}}, "use its field"),
+        ({"options": {"a:b": "1\n[x]"}}, "control character"),
+        ({"options": {"[x]": "1"}}, "misread"),
         ({"quota": 500}, "at least 1M"),
         ({"snapshots": "often"}, "how many to keep"),
     ],
@@ -156,3 +162,55 @@ def test_a_share_has_no_oplocks_while_it_is_exported_unless_they_are_set_by_hand
     document.propose({key_of(export): None})
     reconcile(document, sections)
     assert sections["docs"] == before
+
+
+TUNED = replace(EVERYTHING, comment="a", options={"hosts allow": "10."})
+PARAMETERS = [name for name in served(TUNED)[1]["docs"] if not name.startswith("ctdbpy:")]
+
+
+def parameters(sections):
+    return {name: text for name, text in sections["docs"].items() if not name.startswith("ctdbpy:")}
+
+
+@pytest.mark.parametrize(
+    ("name", "value"),
+    [*((name, value) for name in PARAMETERS for value in (None, "other")), ("force user", "root")],
+)
+def test_each_difference_is_drift_until_the_share_is_written_again(name, value):
+    document, sections = served(TUNED)
+    before = sections["docs"]
+    sections["docs"] = {key: text for key, text in (before | {name: value}).items() if text is not None}
+    reconcile(document, sections)
+    assert RegistryShares(document, sections, {}).drift() == {KEY: [name]}
+    document.propose({KEY: TUNED})
+    reconcile(document, sections)
+    assert sections["docs"] == before
+
+
+@pytest.mark.parametrize("is_upgrade", [True, False])
+def test_edits_by_hand_become_options_without_a_change_for_clients(is_upgrade):
+    document, sections = served(EVERYTHING if is_upgrade else replace(EVERYTHING, options={}))
+    sections["docs"] |= {"invalid users": "bert", "guest ok": "yes"}
+    del sections["docs"]["read list"]
+    before, shares = parameters(sections), RegistryShares(document, sections, {})
+    kept = shares.with_options()[KEY] if is_upgrade else shares.as_served(document.value(KEY))
+    assert kept.options == {"invalid users": "bert", "guest ok": "yes", "read list": "(default)"}
+    assert parameters(served(kept)[1]) == before
+    assert "read list" not in inherit_options(kept, kept, sets_lists=True).options
+
+
+def test_a_name_that_was_added_by_hand_does_not_take_the_writers_along():
+    document, sections = served(TUNED)
+    sections["docs"]["valid users"] += " guest"
+    assert RegistryShares(document, sections, {}).as_served(TUNED) == replace(TUNED, allow=["@a b", "guest"])
+
+
+def test_without_its_own_list_a_share_has_the_users_of_global_again():
+    document, sections = served(replace(DOCS, options={}))
+    document.propose({KEY: replace(DOCS, allow=[], options={})})
+    assert reconcile(document, sections).updates == {"docs": {"valid users": None}}
+
+
+def test_names_that_samba_takes_for_one_are_refused():
+    with pytest.raises(InvalidArgument, match="one name"):
+        Document().propose({key_of(each): each for each in (Share("ΟΔΟΣ", "/fs/a"), Share("οδοσ", "/fs/b"))})
