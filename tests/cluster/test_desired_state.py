@@ -116,7 +116,8 @@ def test_the_dump_of_one_cluster_makes_the_same_nas_of_a_new_one():
 
         file = write(nas, SHARES)
         assert "nothing to change" in nas.ctl(f"apply {file}")
-        nas.ctl(f"apply {file} --prune")
+        assert "all would be removed" in nas.refusal(f"apply {file} --prune")
+        nas.ctl(f"apply {file} --prune --force")
         assert (set(smb_shares(nas, "n1")), nfs_exports(nas, "n1")) == ({"docs", "archive"}, set())
         assert "no LUNs" in nas.ctl("lun list") and lab.path("n0", "/cluster/disks/one").exists()
     with Lab(nodes=2, clients=1) as lab:

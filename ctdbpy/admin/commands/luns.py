@@ -14,7 +14,7 @@ from ctdbpy.config.parsing.quantities import parse_quantity
 from ctdbpy.config.parsing.values import InvalidValue
 from ctdbpy.errors import InvalidArgument, NotFound
 from ctdbpy.services.nas import inspection
-from ctdbpy.services.nas.entries import ISCSI, Lun, Target
+from ctdbpy.services.nas.entries import BLOCK_BYTES, ISCSI, Lun, Target
 from ctdbpy.services.storage.shared_directory import normalize
 
 
@@ -95,7 +95,14 @@ def add(
         reservations_lost: Confirm for several initiators that a failover loses persistent reservations.
     """
     try:
-        lun = Lun(0, normalize(file), parse_quantity(size or "0", "bytes"), read_only, write_cache, sparse)
+        lun = Lun(
+            0,
+            normalize(file),
+            parse_quantity(size or "0", "bytes", multiple_of=BLOCK_BYTES),
+            read_only,
+            write_cache,
+            sparse,
+        )
     except InvalidValue as error:
         raise InvalidArgument(f"cannot use the size {size!r}: {error}") from None
     asked = Target(target, address and parse_address(address).host, [], [], user, password_file)

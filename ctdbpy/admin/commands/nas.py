@@ -95,16 +95,18 @@ def apply(
     dry_run: bool = False,
     user: str = "Administrator",
     password: str = "",
+    force: bool = False,
 ) -> NasApplied:
     """Make the cluster as nas.yaml says, in one transaction. If the file has an error, nothing is changed.
 
     Args:
         text: The content of the file.
         source: Its name for messages.
-        prune: Remove the shares, exports, targets and services that the file lacks. No file is deleted.
+        prune: Remove the shares, exports, LUNs and services that the file lacks. No file is deleted.
         dry_run: Only check the file, and report what would change.
         user: An account that may add computers to the domain.
         password: That user's password. It is needed only to join the file's domain, and is not stored.
+        force: Also open a share to all users, or remove all entries of a kind.
     """
     file = parse(text, source)
     change.require_ready(cluster)
@@ -112,7 +114,10 @@ def apply(
     joined = _join(cluster, file, domain, user, password, is_dry_run=dry_run)
 
     def edit(current: Current) -> change.Changes:
-        return dict(_differences(file, current, prune=prune, is_member=is_member))
+        changes = dict(_differences(file, current, prune=prune, is_member=is_member))
+        if not force:
+            _refuse_if_incomplete(file, current.document, changes)
+        return changes
 
     try:
         if joined and dry_run:
@@ -186,8 +191,13 @@ def _differences(
     file: NasFile, current: Current, *, prune: bool, is_member: bool
 ) -> Iterator[tuple[str, Value | None]]:
     document = current.document
+    paths = {path for each in file.values.values() for path in entries.paths_of(each)}
     for key, value in file.values.items():
         value = _with_derived(value, old := document.value(key))
+        if isinstance(value, Target) and isinstance(old, Target) and not prune:
+            numbers = {each.number for each in value.luns}
+            kept = [each for each in old.luns if each.number not in numbers and each.file not in paths]
+            value = replace(value, luns=sorted([*value.luns, *kept], key=lambda each: each.number))
         share_key = entries.key_of(Share(value.share, "")) if isinstance(value, Continuous) else key
         if value != old or share_key in current.changed_by_hand:
             yield key, value
@@ -212,6 +222,22 @@ def _differences(
                 yield key, None
             case _:
                 pass
+
+
+def _refuse_if_incomplete(file: NasFile, document: Document, changes: change.Changes) -> None:
+    """Raise EntryError for what a file would do that a template or a full disk has left incomplete."""
+    advice = "if that is intended, add --force"
+    kinds = {each.KIND for each in file.values.values()}
+    for key, new in sorted(changes.items()):
+        old = document.value(key)
+        if isinstance(new, Share) and isinstance(old, Share) and old.valid_users and not new.valid_users:
+            raise EntryError(key, f"{old} would admit all users; {advice}")
+        if isinstance(new, Target) and isinstance(old, Target) and old.user and not new.user:
+            raise EntryError(key, f"{old} would need no password; {advice}")
+        if isinstance(old, Share | Export | Target) and old.KIND not in kinds:
+            raise EntryError(key, f"it has no {old.KIND}s, so all would be removed; {advice}")
+    if changes and not kinds and not file.domain:
+        raise EntryError("", f"it has no entries, so all services would stop; {advice}")
 
 
 def _with_derived(value: Value, old: Value | None) -> Value:

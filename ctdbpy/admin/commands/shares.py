@@ -464,7 +464,7 @@ def _parse_options(texts: tuple[str, ...]) -> dict[str, str]:
 
 def _parse_quota(text: str) -> int:
     try:
-        return 0 if text.lower() in ("", "off") else parse_quantity(text, "bytes")
+        return 0 if text.lower() in ("", "off") else parse_quantity(text, "bytes", multiple_of=1)
     except InvalidValue as error:
         raise InvalidArgument(f"cannot use the quota {text!r}: {error}") from None
 

@@ -30,6 +30,8 @@ _LISTS: Final[dict[str, type[Share | Export | Target]]] = {
     "exports": Export,
     "targets": Target,
 }
+#: The parser needs about 0.5 kB for each value. 3,000 shares with all their fields stay below this.
+_VALUES_MAX: Final = 200_000
 _TOP: Final = ("domain", "services", "local open ids", "shares", "continuous shares", "exports", "targets")
 
 
@@ -60,19 +62,23 @@ class NasFile:
 
 def parse(text: str, source: str) -> NasFile:
     """Read the file. Raises InvalidArgument with one line, which names the place and the cause."""
-    if len(text) > BYTES_MAX:
-        raise InvalidArgument(f"cannot apply '{source}': it is larger than {BYTES_MAX // 1_000_000} MB")
+    require_small(len(text.encode(errors="replace")), source)
     if not text.strip():
-        # With --prune, the output of a program that has failed would remove everything.
         raise InvalidArgument(f"cannot apply '{source}': it is empty")
     file = NasFile(source)
     try:
-        _read(file, parse_yaml(text, source))
+        _read(file, parse_yaml(text, source, _VALUES_MAX))
     except ConfigError as error:
         raise InvalidArgument(str(error)) from None
     except _Invalid as error:
         raise InvalidArgument(f"cannot apply '{source}:{error.line}': {error}") from None
     return file
+
+
+def require_small(size_bytes: int, source: str) -> None:
+    """Raise InvalidArgument if the file is too large. A part of it could mean wider access."""
+    if size_bytes > BYTES_MAX:
+        raise InvalidArgument(f"cannot apply '{source}': it is larger than {BYTES_MAX // 1_000_000} MB")
 
 
 def format_file(document: Document, domain: Domain | None) -> str:
@@ -220,7 +226,9 @@ def _convert(hint: Any, name: str, tree: Tree) -> Any:
     try:
         if hint in (bool, bool | None):
             return parse_bool(text)
-        return parse_quantity(text, "bytes" if name in ("size", "quota") else "") if hint is int else text
+        if name in ("size", "quota"):
+            return parse_quantity(text, "bytes", multiple_of=entries.BLOCK_BYTES if name == "size" else 1)
+        return parse_quantity(text) if hint is int else text
     except InvalidValue as error:
         raise _Invalid(tree, f"{text!r} cannot be used for '{name}'; {error}") from None
 
@@ -245,6 +253,10 @@ def _fields(tree: Tree, what: str, known: tuple[str, ...]) -> dict[str, Tree]:
     if not isinstance(tree, Mapping):
         raise _Invalid(tree, f"{what} is {describe_value(tree)}; write names with values: {', '.join(known)}")
     found = dict(_named(tree, what, known))
+    for name in ("allow", "read", "write"):
+        # A template's loop over no names leaves this, and it would admit everybody.
+        if isinstance(value := found.get(name), Scalar) and value.is_null:
+            raise _Invalid(value, f"'{name}' has no value; give names, or leave it out")
     return {name: each for name, each in found.items() if not (isinstance(each, Scalar) and each.is_null)}
 
 

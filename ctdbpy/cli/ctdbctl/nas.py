@@ -8,6 +8,7 @@ from typing import BinaryIO, Final
 import click
 
 from ctdbpy.admin.commands import nas
+from ctdbpy.admin.nas.file import require_small
 from ctdbpy.cli.ctdbctl.domain import password_option, read_password, user_option
 from ctdbpy.cli.ctdbctl.framework.commands import Answer, CtlCommand
 from ctdbpy.cli.ctdbctl.framework.remote import supports_api
@@ -24,6 +25,9 @@ _LISTED_MAX: Final = 40
 @click.option("--diff", is_flag=True, help="Show each change field by field.")
 @click.option("--dry-run", is_flag=True, help="Only check the file, and show what would change.")
 @click.option("--prune", is_flag=True, help="Remove what the file lacks. No file or directory is deleted.")
+@click.option(
+    "--force", is_flag=True, help="Also open a share to all users, or remove all entries of a kind."
+)
 @user_option
 @password_option
 @click.option("-y", "--yes", is_flag=True, expose_value=False, hidden=True)
@@ -34,6 +38,7 @@ def apply(
     diff: bool,
     dry_run: bool,
     prune: bool,
+    force: bool,
     user: str,
     password_file: BinaryIO | None,
 ) -> int:
@@ -43,11 +48,14 @@ def apply(
     says, the command says so. A password is needed only to join a domain.
     """
     source = click.format_filename(file.name)
+    content = file.read(BYTES_MAX + 1)
+    require_small(len(content), source)
     result = session.run(
         nas.apply,
-        text=decode_text(file.read(BYTES_MAX + 1), source),
+        text=decode_text(content, source),
         source=source,
         prune=prune,
+        force=force,
         dry_run=dry_run,
         user=user,
         password=read_password(user, password_file) if password_file else "",

@@ -48,11 +48,11 @@ def parse_bool(text: str) -> bool:
     return found
 
 
-def parse_quantity(text: str, unit: str = "") -> int:
+def parse_quantity(text: str, unit: str = "", *, multiple_of: int = 0) -> int:
     """Parse a quantity and convert it to `unit`: s, ms or us for times, bytes for sizes, flag for yes and no.
 
     Raises InvalidValue if the text is not a number, has a unit of another kind, or is not a whole number of
-    `unit`.
+    `unit`. multiple_of: round up to that instead.
     """
     text = text.strip()
     if unit == "flag" and text.lower() in _BOOLEANS:
@@ -70,6 +70,8 @@ def parse_quantity(text: str, unit: str = "") -> int:
     number = Fraction(found[1])
     if found[2]:
         number = number * units[found[2].lower()] / units[{"bytes": "b"}.get(unit, unit)]
+    if multiple_of:
+        return -(-number // multiple_of) * multiple_of
     if number.denominator != 1:
         raise InvalidValue(f"it is not a whole number of {_UNIT_NAMES.get(unit, 'them')}")
     return int(number)

@@ -26,6 +26,8 @@ def explain(error: yaml.MarkedYAMLError, text: str) -> tuple[int, str]:
     for number in dict.fromkeys((context_line, problem_line - 1, problem_line)):
         if 0 < number <= len(lines) and (typo := _find_typo(lines[number - 1])):
             return number, typo
+    if "escape" in problem:
+        return problem_line, "a backslash between double quotes begins an escape; use single quotes"
     if "quoted scalar" in context:
         return context_line, "a quote is not closed; write the closing one"
     if "flow" in context and "expected ',' or" in problem:

@@ -57,10 +57,10 @@ class Mapping:
 Tree = Scalar | Sequence | Mapping
 
 
-def parse_yaml(text: str, source: str) -> Tree:
+def parse_yaml(text: str, source: str, values_max: int | None = None) -> Tree:
     """Parse a file's text. `source` is its name for errors. "" is an empty mapping. Raises ConfigError."""
     try:
-        node = _Loader(text).get_single_node()
+        node = _Loader(text, values_max).get_single_node()
         return Mapping(1, ()) if node is None else _to_tree(node, source)
     except yaml.MarkedYAMLError as error:
         line, reason = _explain_unsupported(error) or explain(error, text)
@@ -97,6 +97,10 @@ class _Loader(yaml.SafeLoader):
     files from other nodes, so it needs that limit.
     """
 
+    def __init__(self, text: str, values_max: int | None) -> None:
+        super().__init__(text)
+        self._values, self._values_max = 0, values_max
+
     def compose_node(self, parent: yaml.Node | None, index: int) -> yaml.Node | None:
         if self.check_event(yaml.AliasEvent):
             raise _UnsupportedYaml(
@@ -106,6 +110,9 @@ class _Loader(yaml.SafeLoader):
                 self.peek_event().start_mark,  # type: ignore[no-untyped-call]
             )
         event = self.peek_event()  # type: ignore[no-untyped-call]
+        if self._values == self._values_max:
+            raise _UnsupportedYaml(None, None, f"it has more than {self._values} values", event.start_mark)
+        self._values += 1
         if getattr(event, "tag", None) not in (None, _TEXT):
             raise _UnsupportedYaml(None, None, _NO_TAGS, event.start_mark)
         # An anchor on a list or a mapping is harmless: it takes nothing away from a value.

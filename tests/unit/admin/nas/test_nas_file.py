@@ -54,6 +54,10 @@ def test_a_file_as_people_save_it_means_the_same(encoding):
         ("shares:\n- {name: a, path: /fs/a}\n- {name: A, path: /fs/b}\n", "f:3.*on line 2 already"),
         ("shares:\n- {name: a, path: /fs/a, read only: maybe}\n", "f:2.*'maybe'"),
         ("exports:\n- {path: fs, clients: '*'}\n", "f:2"),
+        ("shares:\n- name: a\n  path: /fs/a\n  allow:\n", "f:4.*'allow' has no value"),
+        ("shares:\n- {name: a, path: /fs/a, options: {hosts allow: }}\n", "f:2.*has no value"),
+        ('shares:\n- {name: a, path: /fs/a, allow: "@LAB\\sales"}\n', "f:2.*single quotes"),
+        pytest.param(f"# {'ü' * 1_500_000}", "larger than 3 MB", id="large"),
         ("shares: [\n", "f:"),
         ("- a\n", "f:1.*write names with values"),
     ],
@@ -62,3 +66,9 @@ def test_a_wrong_file_gets_one_line_with_the_place(text, message):
     with pytest.raises(InvalidArgument, match=message) as refusal:
         parse(text, "f")
     assert "\n" not in str(refusal.value)
+
+
+@pytest.mark.parametrize(("size", "blocks"), [("1.1G", 2306868), ("1 MB", 1954), ("1M", 2048)])
+def test_the_size_of_a_lun_is_rounded_up_to_whole_blocks(size, blocks):
+    *_, target = parse(EXAMPLE.replace("100GiB", size), "f").values.values()
+    assert target.luns[0].size == blocks * 512
