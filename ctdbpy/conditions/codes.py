@@ -1148,6 +1148,24 @@ EXPORT_REFUSED: Final = _code(
     subject="path",
     cause=Cause.STORAGE,
 )
+LUN_NOT_SERVED: Final = _code(
+    "lun_not_served",
+    _ERROR,
+    "a LUN is left out: {error}",
+    "Its file is missing or cannot be a disk, or tgtd refuses its target. The other LUNs are still served.",
+    "repair that, or remove the LUN; the next health check serves it again",
+    subject="file",
+    cause=Cause.STORAGE,
+)
+TARGET_ADDRESS_UNKNOWN: Final = _code(
+    "target_address_unknown",
+    _ERROR,
+    "no node serves the target {target!r}: {address} is not a public address",
+    "The address of a managed iSCSI target was removed, or replaced by a restore.",
+    "add that address, or give the target another one with 'ctdbctl dump' and 'ctdbctl apply'",
+    subject="target",
+    cause=Cause.STORAGE,
+)
 EXPORTS_NOT_APPLIED: Final = _code(
     "exports_not_applied", _WARNING, "{error}", "The node cannot apply the cluster's managed exports."
 )

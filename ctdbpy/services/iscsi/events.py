@@ -14,9 +14,9 @@ from typing import TYPE_CHECKING, Any, Final
 from ctdbpy.conditions import codes
 from ctdbpy.config.paths import ISCSI_FILE
 from ctdbpy.errors import ConfigError, ServiceError
-from ctdbpy.services.iscsi import health, supervisor_client
+from ctdbpy.services.iscsi import health, launch, supervisor_client
 from ctdbpy.services.iscsi.stgt import PORT
-from ctdbpy.services.runtime import addresses, checks, directories, state
+from ctdbpy.services.runtime import addresses, checks, configured, directories, state
 from ctdbpy.services.runtime.event import ScriptEvent
 
 if TYPE_CHECKING:
@@ -26,6 +26,7 @@ _UPSTREAM_OPTION: Final = "CTDB_START_ISCSI_SCRIPTS"
 #: Timeout for the request `load`, which may stop the tgtds of changed addresses one by one.
 LOAD_TIMEOUT_S: Final = 20.0
 _POLL_INTERVAL_S: Final = 0.1
+_REPORTED_MAX: Final = 5
 _UNKNOWN_STATUS: Final = {"phase": "unknown", "standing": False}
 
 
@@ -139,6 +140,7 @@ def _monitor(event: ScriptEvent) -> None:
     else:
         if declared and (declaration is None or declared != declaration.to_json()):
             event.warnings.append("the iSCSI targets have changed: run 'ctdb ipreallocate' to apply that")
+        _report_unknown_addresses(event)
     if not declared:
         return  # Nothing is served before `startup` or the next `ipreallocated`.
     served = _parse_declaration(declared)
@@ -148,8 +150,13 @@ def _monitor(event: ScriptEvent) -> None:
         lambda: codes.DIRECTORY_HANGS(what="the iSCSI directory", path=directories.last_probed(directory)),
     ):
         _check_directories(directory, files, timeout_s=None)
+    # All nodes have such a fault, so moving addresses would not help.
+    unfit = {file: reason for file in files if (reason := launch.why_unfit(file))}
+    event.conditions.extend(
+        codes.LUN_NOT_SERVED(file=file, error=unfit[file]) for file in list(unfit)[:_REPORTED_MAX]
+    )
     for file in files:
-        if not os.path.isfile(file):
+        if file not in unfit and not os.path.isfile(file):
             raise ServiceError(
                 f"cannot serve LUN '{file}': there is no such file here; is its file system mounted?"
             )
@@ -158,6 +165,16 @@ def _monitor(event: ScriptEvent) -> None:
     portals = _portal_statuses(directory, timeout_s)
     for address, targets in served.by_address().items():
         portal = portals.get(address, _UNKNOWN_STATUS)
+        if "left_out" in portal and portal["phase"] == "serving":
+            if unfit.keys() & portal["lockers"]:
+                # It would go on acknowledging writes to a deleted file. Its successor leaves that LUN out.
+                supervisor_client.kill(
+                    supervisor_client.lock_files(directory)[address], f"the tgtd of '{address}'"
+                )
+                continue
+            for file in sorted(portal["left_out"].keys() - unfit.keys())[:1]:
+                event.conditions.append(codes.LUN_NOT_SERVED(file=file, error=portal["left_out"][file]))
+                supervisor_client.send_request(directory, "load", timeout_s=LOAD_TIMEOUT_S)
         try:
             _check_portal(event, address, targets, portal, timeout_s)
         except ServiceError:
@@ -166,6 +183,14 @@ def _monitor(event: ScriptEvent) -> None:
             latest = _portal_statuses(directory, timeout_s).get(address, _UNKNOWN_STATUS)
             if latest["standing"] or latest == portal:
                 raise
+
+
+def _report_unknown_addresses(event: ScriptEvent) -> None:
+    """Each node leaves out the targets at addresses that it cannot have, but some node has to serve them."""
+    if configured.has_cluster_file(event) and (managed := load_managed(event)):
+        known = addresses.public_of_cluster(event)
+        for each in [each for each in managed.targets if each.address not in known][:_REPORTED_MAX]:
+            event.conditions.append(codes.TARGET_ADDRESS_UNKNOWN(target=each.name, address=each.address))
 
 
 def _portal_statuses(directory: Path, timeout_s: float) -> dict[str, Any]:
@@ -251,16 +276,20 @@ def merge(by_hand: IscsiConfig | None, managed: IscsiConfig) -> IscsiConfig:
     return replace(managed, targets=(*own, *managed.targets))
 
 
-def wait_served(event: ScriptEvent, name: str) -> None:
-    """If this node has a target's address, wait until all its LUNs are served. Raises ServiceError."""
+def wait_served(event: ScriptEvent, name: str, files: set[str]) -> None:
+    """If this node has a target's address, wait until it serves these LUNs. Raises ServiceError."""
     directory, deadline_s = _directory(event), time.monotonic() + LOAD_TIMEOUT_S
     declared = _load(event)
     target = next((each for each in (declared.targets if declared else ()) if each.name == name), None)
     while target is not None:
         portal = supervisor_client.send_request(directory, "status").get(target.address, _UNKNOWN_STATUS)
-        is_served = portal["phase"] == "serving" and all(lun.file in portal["lockers"] for lun in target.luns)
+        is_served = portal["phase"] == "serving" and files <= set(
+            portal.get("served", portal.get("lockers", ()))
+        )
         if not portal["standing"] or (is_served and not portal["reason"]):
             return
+        for file in files.intersection(portal.get("left_out", ())):
+            raise ServiceError(portal["left_out"][file])
         if portal["phase"] == "failed" or time.monotonic() >= deadline_s:
             raise ServiceError(
                 portal["reason"] or portal["failure"] or f"the tgtd of '{target.address}' is not ready"

@@ -12,6 +12,7 @@ import sys
 import time
 from collections.abc import Callable
 from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final
 
@@ -66,8 +67,11 @@ class Portal:
         self.failure = ""
         #: By backing file of the running tgtd: the process that has it locked.
         self.lockers: dict[str, int] = {}
+        #: By backing file: why the running tgtd goes without that LUN.
+        self.left_out: dict[str, str] = {}
         #: The targets that the running tgtd has been given.
         self._configured = targets
+        self._served: list[str] = []
         self._has_additions = False
         #: Lockers are separate from the supervisor's other children: they must not be killed before their
         #: tgtd.
@@ -99,6 +103,11 @@ class Portal:
     def pid(self) -> int:
         """The process id of the tgtd, also while it is being set up; 0 if there is none."""
         return self._child.pid if self._child is not None else 0
+
+    @property
+    def served(self) -> list[str]:
+        """The backing files of the LUNs that the tgtd has."""
+        return self._served if self.phase is Phase.SERVING else []
 
     def set_enabled(self, is_enabled: bool) -> None:
         """Serve the address, or stop serving it. Stopping kills its tgtd at once, even during a write."""
@@ -160,7 +169,7 @@ class Portal:
     async def _serve(self) -> None:
         """Start a tgtd and wait until it exits. Always raises ServiceError or HostError."""
         self._enter(Phase.STARTING)
-        self._configured = self.targets
+        self._configured, self.left_out = (), {}
         files = _files(self.targets)
         request = {"note": str(self.lock_file), "files": files, "argv": stgt.TGTD_ARGV}
         child, report = self._launch(self._children, request, signal.SIGKILL)
@@ -169,10 +178,9 @@ class Portal:
         try:
             await self._wait_for_locks(report, Phase.WAITING)
             self._enter(Phase.STARTING)
-            self.lockers = dict.fromkeys(files, child.pid)
+            self.lockers = {each: child.pid for each in files if each not in self.left_out}
             await self._wait_listening(child)
-            for argv in stgt.configure(self.address, self.targets):
-                await self._tgtadm(argv)
+            await self._configure(self.targets, is_new=True)
             self._enter(Phase.SERVING)
             self._serving_since_s = time.monotonic()
             while child.is_running:
@@ -199,19 +207,44 @@ class Portal:
     async def _apply_additions(self, tgtd: Child) -> None:
         """Give the running tgtd what `extend` has added. Raises ServiceError or HostError if tgtadm fails."""
         self._has_additions = False
-        targets = self.targets
+        targets, self.left_out = self.targets, {}
         files = [file for file in _files(targets) if file not in self.lockers]
         if files and not await self._start_locker(tgtd, files):
             return
-        commands = stgt.additions(self.address, self._configured, targets)
-        assert commands is not None, "`extend` has checked that"
-        self._configured = targets
-        for argv in commands:
-            await self._tgtadm(argv)
+        await self._configure(targets, is_new=False)
         self._enter(Phase.SERVING)
 
+    async def _configure(self, targets: tuple[Target, ...], *, is_new: bool) -> None:
+        """Give the tgtd what it lacks of these targets. A LUN or a target that cannot be served is left out."""
+        before, usable = self._configured, []
+        # Meanwhile, `extend` must not accept less than the tgtd may get.
+        self._configured = targets
+        for target in targets:
+            luns = tuple(each for each in target.luns if each.file in self.lockers)
+            if luns and (any(each.name == target.name for each in before) or await self._create(target)):
+                usable.append(replace(target, luns=luns))
+        self._configured, created = tuple(usable), list(map(stgt.new_target, usable))
+        commands = (
+            stgt.configure(self.address, usable) if is_new else stgt.additions(self.address, before, usable)
+        )
+        assert commands is not None, "`extend` has checked that"
+        for argv in commands:
+            if argv not in created:
+                await self._tgtadm(argv)
+        self._served = _files(self._configured)
+
+    async def _create(self, target: Target) -> bool:
+        try:
+            await self._tgtadm(stgt.new_target(target))
+        except ServiceError as error:
+            if stgt.REFUSED not in str(error):
+                raise
+            self.left_out |= dict.fromkeys(_files((target,)), f"tgtd refuses the name '{target.name}'")
+            return False
+        return True
+
     async def _start_locker(self, tgtd: Child, files: list[str]) -> bool:
-        """Start a locker for these files, and return whether it locked them. The tgtd keeps serving."""
+        """Start a locker for these files, and return whether it is done. The tgtd keeps serving."""
         pidfd = os.pidfd_open(tgtd.pid)
         try:
             request = {"files": files, "tgtd": pidfd}
@@ -230,8 +263,11 @@ class Portal:
             self._waiting_locker = None
         if self._has_additions:
             return False  # `extend` has killed the locker.
-        locker.add_exit_callback(tgtd.kill)
-        self.lockers |= dict.fromkeys(files, locker.pid)
+        if locked := [each for each in files if each not in self.left_out]:
+            locker.add_exit_callback(tgtd.kill)
+            self.lockers |= dict.fromkeys(locked, locker.pid)
+        else:
+            locker.kill()
         return True
 
     def _launch(
@@ -239,7 +275,13 @@ class Portal:
     ) -> tuple[Child, int]:
         """Start `launch`. Returns its process and the descriptor of its report."""
         read_fd, write_fd = os.pipe()
-        argv = (sys.executable, "-I", "-S", launch.__file__, json.dumps({**request, "report": write_fd}))
+        argv = (
+            sys.executable,
+            "-I",
+            "-S",
+            launch.__file__,
+            json.dumps({**request, "report": write_fd, "skips": True}),
+        )
         try:
             child = children.spawn(
                 argv,
@@ -273,6 +315,9 @@ class Portal:
                             waiting,
                             f"'{self.address}' waits for '{rest}': another process still has it locked",
                         )
+                    case "skipped":
+                        path, reason = json.loads(rest)
+                        self.left_out[path] = reason
                     case "locked":
                         return
                     case _:

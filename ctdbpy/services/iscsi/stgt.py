@@ -17,6 +17,7 @@ if TYPE_CHECKING:
 PORT: Final = 3260
 #: Environment variable with the socket between tgtd and tgtadm. Each tgtd has its own socket.
 SOCKET_VARIABLE: Final = "TGT_IPC_SOCKET"
+REFUSED: Final = "invalid request"
 VENDOR: Final = "CTDBPY"
 PRODUCT: Final = "DISK"
 #: The caching mode page that tgtd makes, without the bit that promises a write cache (WCE).
@@ -32,12 +33,17 @@ def ping() -> list[str]:
     return _tgtadm("show", "sys")
 
 
+def new_target(target: Target) -> list[str]:
+    """The first command for a target. It fails with REFUSED if tgtd does not accept the name."""
+    return _tgtadm("new", "target", "--tid", str(target.number), "--targetname", target.name)
+
+
 def configure(address: str, targets: Sequence[Target]) -> Iterator[list[str]]:
     """The commands that make a new tgtd serve these targets at an address."""
     users: set[str] = set()
     for target in targets:
         tid = ("--tid", str(target.number))
-        yield _tgtadm("new", "target", *tid, "--targetname", target.name)
+        yield new_target(target)
         for lun in target.luns:
             number = (*tid, "--lun", str(lun.number))
             flags = () if lun.write_cache else ("--bsoflags", "sync")

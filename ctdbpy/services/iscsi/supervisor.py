@@ -190,6 +190,8 @@ class Supervisor:
             "standing": portal.address in self._local_addresses,
             "pid": portal.pid,
             "lockers": portal.lockers,
+            "served": portal.served,
+            "left_out": portal.left_out,
         }
 
     def _on_phase_change(self, text: str) -> None:

@@ -51,7 +51,8 @@ def load(run: Run) -> None:
         for target in due:
             if entries.key_of(target) not in run.refused:
                 with run.refusing(target):
-                    events.wait_served(run.event, target.name)
+                    new = set(entries.paths_of(target)).difference(entries.paths_of(run.last_applied(target)))
+                    events.wait_served(run.event, target.name, new)
     for target in (*due, *gone):
         if entries.key_of(target) not in run.refused:
             run.record(target)
