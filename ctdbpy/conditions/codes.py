@@ -1132,6 +1132,15 @@ SNAPSHOT_FAILED: Final = _code(
     subject="share",
     cause=Cause.STORAGE,
 )
+SNAPSHOT_IN_FUTURE: Final = _code(
+    "snapshot_in_future",
+    _WARNING,
+    "the share {share!r} has a snapshot with a date in the future: '{snapshot}'",
+    "A clock is or was wrong, or a user has made it. The schedule neither counts nor deletes it.",
+    "check the nodes' clocks, and delete it with rmdir",
+    subject="share",
+    cause=Cause.STORAGE,
+)
 FILE_SYSTEM_NEARLY_FULL: Final = _code(
     "file_system_nearly_full",
     _WARNING,

@@ -13,11 +13,13 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final
 
+from ctdbpy.client.nodes import Cluster, connected
 from ctdbpy.conditions import codes
 from ctdbpy.errors import CtdbpyError, ServiceError
 from ctdbpy.services.runtime import checks, commands, state, supervisor
 from ctdbpy.services.runtime.actions import action
 from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.wire.controls import Control
 
 EVENT: Final = "snapshots"
 _INTERVAL_S: Final = 60
@@ -39,6 +41,8 @@ def monitor(event: ScriptEvent) -> None:
     last = state.read_dict(_result_file(event))
     for share, error in list(last.get("errors", {}).items())[:1]:
         event.conditions.append(codes.SNAPSHOT_FAILED(share=share, error=error))
+    for share, name in list(last.get("future", {}).items())[:1]:
+        event.conditions.append(codes.SNAPSHOT_IN_FUTURE(share=share, snapshot=name))
     is_recent = "at_s" in last and 0 <= time.monotonic() - last["at_s"] < _INTERVAL_S
     if not is_recent and not checks.is_locked(_lock_file(event)):
         commands.spawn_event("nas", EVENT)
@@ -51,12 +55,12 @@ def run(event: ScriptEvent) -> None:
     from ctdbpy.services.nas.entries import Share, key_of
     from ctdbpy.services.storage import snapshot_schedule, snapshots
 
-    errors = {}
+    errors, future = {}, {}
     with suppress(BlockingIOError), checks.locked(_lock_file(event), blocking=False):
         # A node that is out of service may have an old schedule, and would delete too much.
         if not store.is_current(event):
             return
-        document = store.read(event)
+        document, now = store.read(event), _cluster_time(event)
         # Snapshots belong to a directory, which several shares may serve.
         by_path: dict[str, list[Share]] = {}
         for share in document.values(Share):
@@ -66,11 +70,12 @@ def run(event: ScriptEvent) -> None:
             if scheduled and all(document.entries[key_of(each)].is_settled for each in shares):
                 try:
                     schedule = snapshot_schedule.merge([each.snapshots for each in scheduled])
-                    snapshots.follow_schedule(path, schedule, datetime.now(UTC))
+                    for name in snapshots.follow_schedule(path, schedule, now)[:1]:
+                        future[scheduled[0].name] = f"{path}/{snapshots.DIRECTORY}/{name}"
                 except CtdbpyError as error:
                     errors[scheduled[0].name] = str(error)
         before = state.read_dict(_result_file(event)).get("errors", {})
-        state.write(_result_file(event), {"at_s": time.monotonic(), "errors": errors})
+        state.write(_result_file(event), {"at_s": time.monotonic(), "errors": errors, "future": future})
         if errors != before:
             supervisor.request_check(event)
 
@@ -82,13 +87,23 @@ def take(event: ScriptEvent, *, share: str) -> str:
     from ctdbpy.services.nas.entries import Share
     from ctdbpy.services.storage import snapshot_schedule, snapshots
 
-    document, now = store.read(event), datetime.now(UTC)
+    document, now = store.read(event), _cluster_time(event)
     found = document.find(Share(share, ""))
     if found is None or not found.snapshots:
         raise ServiceError(f"cannot take a snapshot of {share!r}: give it a schedule first, with --snapshots")
     schedules = [each.snapshots for each in document.values(Share) if each.path == found.path]
     snapshots.take(found.path, snapshot_schedule.merge(schedules), now)
     return now.strftime("%Y-%m-%d %H:%M:%S UTC")
+
+
+def _cluster_time(event: ScriptEvent) -> datetime:
+    """The median of the nodes' clocks; of two, the earlier. A node that is ahead would delete too much."""
+    from ctdbpy.services.nas import store
+
+    with store.connect(event) as connection:
+        answers = connection.ask_each(Control.UPTIME, nodes=connected(Cluster(connection).nodes()))
+    clocks_s = sorted(each.now.time_s for each in answers.values()) or [time.time()]
+    return datetime.fromtimestamp(clocks_s[(len(clocks_s) - 1) // 2], UTC)
 
 
 def _wanted_file(event: ScriptEvent) -> Path:

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Collection, Mapping
-from datetime import datetime
+from datetime import datetime, timedelta
 from typing import Final
 
 from ctdbpy.errors import InvalidArgument
@@ -20,6 +20,8 @@ NAME_FORMAT: Final = "ctdbpy-%Y.%m.%d-%H.%M.%S"
 #: CephFS allows 100 snapshots of a directory. The rest is for those that are taken by command.
 SCHEDULED_MAX: Final = 90
 EXTRA_MAX: Final = 9
+#: Another node may have taken a snapshot since this one has read the clock.
+_CLOCK_SKEW: Final = timedelta(minutes=30)
 
 #: The shortest first. Each function returns the same for all times of one period.
 _PERIODS: Final[Mapping[str, Callable[[datetime], object]]] = {
@@ -58,6 +60,11 @@ def merge(schedules: Collection[str]) -> str:
     counts = [parse(each) for each in schedules]
     most = {period: max((each.get(period, 0) for each in counts), default=0) for period in _PERIODS}
     return normalize(",".join(f"{period}={count}" for period, count in most.items() if count))
+
+
+def in_future(taken: Collection[datetime], now: datetime) -> set[datetime]:
+    """These must not count for a schedule: they would stay the newest, and all real ones would expire."""
+    return {at for at in taken if at > now + _CLOCK_SKEW}
 
 
 def is_due(schedule: str, taken: Collection[datetime], now: datetime) -> bool:

@@ -38,23 +38,24 @@ def require(path: str, scratch: str) -> None:
         os.rmdir("probe", dir_fd=directory)
 
 
-def follow_schedule(path: str, schedule: str, now: datetime) -> None:
-    """Take a snapshot if one is due, and delete those that have expired.
+def follow_schedule(path: str, schedule: str, now: datetime) -> list[str]:
+    """Take a snapshot if one is due, and delete those that have expired. Returns the names in the future.
 
     All nodes do this, so it does not depend on any one. Two that both find it due pick the same name.
     """
     with _opened(path) as directory:
-        if snapshot_schedule.is_due(schedule, _taken(directory), now):
-            _prune(directory, schedule)  # A schedule that was changed may leave no room.
+        if snapshot_schedule.is_due(schedule, _counted(directory, now), now):
+            _prune(directory, schedule, now)  # A schedule that was changed may leave no room.
             with suppress(FileExistsError):
                 os.mkdir(now.replace(second=0).strftime(NAME_FORMAT), dir_fd=directory)
-        _prune(directory, schedule)
+        _prune(directory, schedule, now)
+        return sorted(at.strftime(NAME_FORMAT) for at in snapshot_schedule.in_future(_taken(directory), now))
 
 
 def take(path: str, schedule: str, now: datetime) -> None:
     """Take a snapshot beside those of the schedule."""
     with _opened(path) as directory:
-        taken = _taken(directory)
+        taken = _counted(directory, now)
         if len(taken - snapshot_schedule.scheduled(schedule, taken)) >= EXTRA_MAX:
             raise ServiceError(
                 f"cannot take a snapshot: there are {EXTRA_MAX} beside those of the schedule; "
@@ -88,7 +89,12 @@ def _taken(directory: int) -> set[datetime]:
     return found
 
 
-def _prune(directory: int, schedule: str) -> None:
-    for at in snapshot_schedule.expired(schedule, _taken(directory)):
+def _counted(directory: int, now: datetime) -> set[datetime]:
+    taken = _taken(directory)
+    return taken - snapshot_schedule.in_future(taken, now)
+
+
+def _prune(directory: int, schedule: str, now: datetime) -> None:
+    for at in snapshot_schedule.expired(schedule, _counted(directory, now)):
         with suppress(FileNotFoundError):
             os.rmdir(at.strftime(NAME_FORMAT), dir_fd=directory)

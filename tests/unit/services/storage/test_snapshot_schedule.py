@@ -7,7 +7,9 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
+from ctdbpy.config.schema.storage import CEPHFS
 from ctdbpy.errors import InvalidArgument
+from ctdbpy.services.storage import locations, snapshots
 from ctdbpy.services.storage.snapshot_schedule import expired, is_due, merge, normalize
 
 START = datetime(2026, 12, 1, 14, 37, tzinfo=UTC)
@@ -39,6 +41,17 @@ def test_the_first_snapshot_of_each_period_is_kept():
 def test_a_clock_that_jumps_costs_at_most_one_snapshot(jump):
     before = follow("hourly=10", set(), *hours(20))
     assert len(before - follow("hourly=10", set(before), START + jump)) <= 1
+
+
+def test_names_in_the_future_are_reported_and_make_no_snapshot_expire(tmp_path, monkeypatch):
+    monkeypatch.setattr(locations, "kind_of", lambda _path: CEPHFS)
+    future = [f"ctdbpy-2099.01.0{day}-00.00.00" for day in (1, 2)]
+    for name in future:
+        (tmp_path / ".snap" / name).mkdir(parents=True)
+    for now in hours(3):
+        assert snapshots.follow_schedule(str(tmp_path), "hourly=2", now) == future
+    kept = sorted(each.name for each in (tmp_path / ".snap").iterdir())
+    assert kept == ["ctdbpy-2026.12.01-16.17.00", "ctdbpy-2026.12.01-17.17.00", *future]
 
 
 def test_a_snapshot_by_command_lives_as_long_as_its_hour():
