@@ -160,7 +160,7 @@ def make_plan(
         _stored_file_ids(cluster, reachable, replaces)
     changed, quorum = _dry_run(cluster, text, source, reachable)
     if quorum is Quorum.NONE and len(members) > 1:
-        _check_split_brain(new_file, changed, source)
+        _check_split_brain(new_file, changed, source, was_alone=len(known) == 1)
     new_nodes = tuple(pnn for pnn in members if pnn not in known)
     warnings = (
         *_quorum_warnings(new_file, quorum, reachable, new_nodes),
@@ -320,11 +320,11 @@ def _network_warnings(cluster: Cluster, new_file: ClusterFile, changed: _Changes
                 break
 
 
-def _check_split_brain(new_file: ClusterFile, changed: _Changes, source: Path) -> None:
-    """Raise ClientError if a cluster would lose its quorum as a side effect, as of deleting a node."""
+def _check_split_brain(new_file: ClusterFile, changed: _Changes, source: Path, *, was_alone: bool) -> None:
+    """Raise ClientError if adding or deleting a node would make a split brain possible."""
     is_new = any(name == facts.QUORUM for each in changed.values() for name, _before, _after in each)
     is_chosen = any(each.option == "quorum" and each.text.lower() == "none" for each in new_file.settings)
-    if is_new and not is_chosen:
+    if (is_new or was_alone) and not is_chosen:
         raise ClientError(
             f"cannot apply '{source}', nothing was changed: two nodes without a cluster lock cannot prevent "
             "a split brain; set 'cluster lock' first, add an arbiter, or accept that with 'quorum: none'"

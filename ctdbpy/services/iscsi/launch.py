@@ -67,7 +67,7 @@ def main() -> None:
 
 
 def why_unfit(path: str) -> str:
-    """What is wrong with this one file, or "". A fault of its file system is left to the caller's next step."""
+    """What is wrong with this one file, or "". A fault of its whole file system does not count."""
     try:
         # A mount point is on the root file system while nothing is mounted.
         if os.stat(os.path.dirname(path)).st_dev == os.stat("/").st_dev:

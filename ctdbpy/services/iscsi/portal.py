@@ -215,7 +215,7 @@ class Portal:
         self._enter(Phase.SERVING)
 
     async def _configure(self, targets: tuple[Target, ...], *, is_new: bool) -> None:
-        """Give the tgtd what it lacks of these targets. A LUN or a target that cannot be served is left out."""
+        """Give the tgtd what it lacks of these targets. What cannot be served is left out."""
         before, usable = self._configured, []
         # Meanwhile, `extend` must not accept less than the tgtd may get.
         self._configured = targets

@@ -17,8 +17,11 @@ from pathlib import Path
 
 import pytest
 
+from ctdbpy.admin.configuration import edits
 from ctdbpy.config.facts import parse_facts
 from ctdbpy.config.paths import Paths
+from ctdbpy.config.schema.cluster_file import ClusterNode
+from ctdbpy.config.yaml.reader import read_cluster
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.structures import (
     ConfigurationAction,
@@ -369,6 +372,15 @@ def test_a_file_that_one_node_cannot_use_changes_no_node(
     )
     assert (first.base / "cluster.yaml").read_text() == own
     assert (second.base / "cluster.yaml").read_text() == before
+
+
+def test_a_second_node_needs_a_tie_breaker(make: Cluster, config: Config, tmp_path: Path) -> None:
+    (first,) = daemons = make(1)
+    start_all(daemons)
+    own, wanted = (first.base / "cluster.yaml").read_text(), tmp_path / "wanted.yaml"
+    wanted.write_text(edits.with_node(read_cluster(own, "own"), ClusterNode(1, "127.0.0.99")))
+    done = config(first, "apply", "--yes", str(wanted))
+    assert (done.returncode, "cannot prevent a split brain" in done.stderr) == (1, True), done.stderr
 
 
 @pytest.mark.release
