@@ -26,6 +26,8 @@ from ctdbpy.config.schema.mounts import mount_of
 from ctdbpy.config.schema.settings import Settings
 from ctdbpy.config.yaml.reader import read_cluster_leniently
 from ctdbpy.errors import ConfigError, StoreError
+from ctdbpy.services.iscsi.events import MANAGED_FILE
+from ctdbpy.services.runtime.state import PERSISTENT_DIR
 from ctdbpy.store.tdb import Tdb
 
 SAMBA_CONF: Final = "/etc/samba/smb.conf"
@@ -36,6 +38,7 @@ _GANESHA: Final = "/etc/ganesha/ganesha.conf"
 #: The options of its unit, such as EPOCH_EXEC, on Debian and on RHEL.
 _GANESHA_OPTIONS: Final = ("/etc/ganesha/nfs-ganesha", "/etc/sysconfig/ganesha")
 _ISCSI: Final = "iscsi.yaml"
+_MANAGED_TARGETS: Final = Path("scripts", PERSISTENT_DIR, MANAGED_FILE)
 _NFS: Final = ("/etc/exports", "/etc/exports.d/*.exports", "/etc/nfs.conf", "/etc/nfs.conf.d/*.conf")
 _DOMAIN: Final = ("/etc/krb5.conf", "/etc/krb5.conf.d/*", "/etc/nsswitch.conf")
 
@@ -45,7 +48,7 @@ _SAMBA_KEYTAB: Final = "dedicated keytab file"
 _SAMBA_PRIVATE: Final = ("private dir", "private directory")
 _MACRO: Final = re.compile(r"%.")
 _GANESHA_INCLUDE: Final = re.compile(r"^[ \t]*%(include|dir)[ \t]+\"?([^\s\";]+)", re.MULTILINE)
-_PASSWORD_FILE: Final = re.compile(r"password file[\"']?[ \t]*:[ \t]*[\"']?([^\"'\s,}#]+)")
+_PASSWORD_FILE: Final = re.compile(r"password file[\"']?[ \t]*:[ \t]*(\"[^\"\n]+\"|'[^'\n]+'|[^\"'\s,}#]+)")
 #: Options of fence agents that name a file with a key or a password.
 _AGENT_SECRETS: Final = frozenset(
     {"identity_file", "passwd_script", "password_script", "snmp_priv_passwd_script"}
@@ -81,9 +84,12 @@ def collect_files(
     collector = _Collector(root, secrets)
     settings = list(_options(paths, root, collector.missing))
     options = dict(settings)
-    targets = [options.get("CTDB_ISCSI_TARGETS") or str(paths.etc / _ISCSI)]
+    targets = [
+        options.get("CTDB_ISCSI_TARGETS") or str(paths.etc / _ISCSI),
+        str(paths.var / _MANAGED_TARGETS),
+    ]
     for path in (text for each in targets for text in _PASSWORD_FILE.findall(collector.read_text(each))):
-        collector.add_file(path, is_secret=True)
+        collector.add_file(path.strip("\"'"), is_secret=True)
     for pattern in (f"{paths.cluster_key}*", f"{paths.cluster_key.with_name('.cluster.key')}*"):
         # Temporary files and editors' backup copies have the same secrets.
         collector.add_glob(pattern, is_secret=True)

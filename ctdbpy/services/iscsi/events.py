@@ -22,6 +22,7 @@ from ctdbpy.services.runtime.event import ScriptEvent
 if TYPE_CHECKING:
     from ctdbpy.config.services.iscsi_targets import IscsiConfig, Target
 
+MANAGED_FILE: Final = "iscsi-targets.yaml"
 _UPSTREAM_OPTION: Final = "CTDB_START_ISCSI_SCRIPTS"
 #: Timeout for the request `load`, which may stop the tgtds of changed addresses one by one.
 LOAD_TIMEOUT_S: Final = 20.0
@@ -254,7 +255,7 @@ def _check_lock(address: str, file: str, pid: int) -> None:
 
 def managed_file(event: ScriptEvent) -> Path:
     """The targets of the desired state, in the format of iscsi.yaml. The node's reconciler writes it."""
-    return state.persistent_path(event, "iscsi-targets.yaml")
+    return state.persistent_path(event, MANAGED_FILE)
 
 
 def load_managed(event: ScriptEvent) -> IscsiConfig | None:

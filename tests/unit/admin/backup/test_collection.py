@@ -11,6 +11,7 @@ import pytest
 
 from ctdbpy.admin.backup.collection import HostFile, collect_files
 from ctdbpy.config.paths import Paths
+from ctdbpy.services.nas.entries import Target, declare
 from ctdbpy.store.tdb import Tdb
 
 PATHS = Paths.from_environment({})
@@ -92,6 +93,14 @@ nodes:
     host(tmp_path, plain | dict.fromkeys(secret, "hush"))
     (tmp_path / "etc/ctdbpy/link").symlink_to("ipmi")
     assert found(tmp_path).keys() == plain.keys()
+    assert {path for path, each in found(tmp_path, secrets=True).items() if each.is_secret} == secret
+
+
+def test_the_passwords_of_managed_targets_are_secret(tmp_path: Path) -> None:
+    secret = {"/etc/ctdb/chap", "/root/mail chap"}
+    targets = declare([Target("iqn", "10.0.0.1", [], [], "user", each) for each in secret])
+    host(tmp_path, {"/var/lib/ctdb/scripts/lasting/iscsi-targets.yaml": targets} | dict.fromkeys(secret, "p"))
+    assert not found(tmp_path)
     assert {path for path, each in found(tmp_path, secrets=True).items() if each.is_secret} == secret
 
 
