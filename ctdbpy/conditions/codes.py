@@ -1274,6 +1274,33 @@ SHARE_LOCKS_UNSHARED: Final = _code(
     subject="share",
     cause=Cause.STORAGE,
 )
+FILE_IDS_DIFFER: Final = _code(
+    "file_ids_differ",
+    _ERROR,
+    "smbd would not see the locks of node {peer}: '{mount_point}' has the {algorithm} {here!r} here, "
+    "but {there!r} there",
+    "The VFS module fileid identifies files by that. The node that has had its value for the longest time "
+    "goes on serving, and a node that differs from it is unhealthy.",
+    "mount it from the same source on all nodes",
+    subject="mount_point",
+    cause=Cause.STORAGE,
+)
+SHARES_DIFFER: Final = _code(
+    "shares_differ",
+    _WARNING,
+    "the share {share!r} of smb.conf {how}",
+    "What a client gets depends on the address that it uses, and changes in a failover.",
+    "make smb.conf the same on all nodes",
+    subject="share",
+)
+USERS_DIFFER: Final = _code(
+    "users_differ",
+    _WARNING,
+    "the SMB user {user!r} has {here} here, but {there} on node {peer}",
+    "At some addresses this user is refused, or has other rights.",
+    "give the account the same uid and groups on all nodes",
+    subject="user",
+)
 HOST_NAME_HANGS: Final = _code(
     "host_name_hangs",
     _WARNING,

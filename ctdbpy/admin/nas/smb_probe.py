@@ -91,6 +91,18 @@ class _Client:
         )
         cleanup.callback(self._close)
 
+    def opens_exclusively(self, name: str) -> bool:
+        """Whether a file can be opened without sharing it. It is closed at once."""
+        options = (smb2.FILE_NON_DIRECTORY_FILE, smb2.FILE_OPEN, smb2.FILE_ATTRIBUTE_NORMAL)
+        try:
+            file = self._server.create(self._tree, name, _READ_AND_WRITE, 0, *options)
+        except smb3.SessionError as error:
+            if error.error != nt_errors.STATUS_SHARING_VIOLATION:
+                raise
+            return False
+        self._server.close(self._tree, file)
+        return True
+
     def write(self, number: int) -> None:
         self._server.write(self._tree, self._file, self.block, number * _BLOCK_BYTES, _BLOCK_BYTES)
         self._server.flush(self._tree, self._file)
@@ -133,6 +145,11 @@ def run(
         name, is_created = f"ctdbctl-test-{secrets.token_hex(6)}", False
         for client in finish("login"):
             with client.step("write"):
+                # The file system also enforces byte-range locks, but only the cluster enforces this.
+                if is_created and client.opens_exclusively(name):
+                    raise _Wrong(
+                        "it grants an exclusive open of a file that is in use; data can be destroyed"
+                    )
                 client.open(cleanup, name, creates=not is_created)
                 is_created = True
                 client.write(everyone.index(client))

@@ -75,12 +75,13 @@ def domain_admins() -> Account:
 
 def groups() -> list[str]:
     """The names of the groups of people: this node's own, and the domain's."""
-    local = [
-        each.gr_name
-        for each in grp.getgrall()
-        if each.gr_name in ("users", "staff") or (each.gr_gid >= _FIRST_PERSONAL_ID and each.gr_gid != 65534)
-    ]
+    local = [each.gr_name for each in grp.getgrall() if is_for_people(each.gr_name, each.gr_gid)]
     return sorted({*local, *_wbinfo("--domain-groups").splitlines()})
+
+
+def is_for_people(group: str, gid: int) -> bool:
+    """False for a group of the system."""
+    return group in ("users", "staff") or (gid >= _FIRST_PERSONAL_ID and gid != 65534)
 
 
 def _wbinfo(option: str) -> str:

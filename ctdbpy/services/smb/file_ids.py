@@ -7,13 +7,14 @@ network or FUSE file system at each mount. The VFS module `fileid` replaces it b
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator
 
 from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition
 from ctdbpy.config.schema import mounts
 from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.smb.smb_conf import SambaConfiguration
+from ctdbpy.services.smb.smb_conf import FILEID, MODULES, SambaConfiguration, split_list
 from ctdbpy.services.storage import space
 
 
@@ -27,6 +28,31 @@ def find_unshared_locks(event: ScriptEvent, configuration: SambaConfiguration) -
         if devices and devices != {space.read_space(path)["device"]}:
             more = f"(and {len(shares) - 1} more)" if len(shares) > 1 else ""
             yield codes.SHARE_LOCKS_UNSHARED(share=shares[0][0], more=more)
+
+
+def computed(configuration: SambaConfiguration) -> dict[str, str]:
+    """By algorithm and mount point, what `fileid` puts in place of the device number. It may hang.
+
+    Source: Samba's source3/modules/vfs_fileid.c.
+    """
+    # A branch cache has locks of its own.
+    table = {at: each for at, each in mounts.read_mounts().items() if each.kind != "fuse.ctdbpy-cache"}
+    used = set()
+    for name in configuration.sections:
+        if FILEID in split_list(configuration.text(name, MODULES)) and (
+            share := configuration.directory_of(name)
+        ):
+            mount = mounts.containing_mount(share.directory, table)
+            if mount is not None and not mount.is_local:
+                chosen = (configuration.value(name, f"{FILEID}:{each}") for each in ("algorithm", "mapping"))
+                used.add((next(filter(None, chosen), "fsname").partition("_")[0], mount))
+    found = {}
+    for algorithm, mount in used:
+        if algorithm == "fsname":
+            found[f"fsname {mount.mount_point}"] = mount.source
+        elif algorithm == "fsid":
+            found[f"fsid {mount.mount_point}"] = f"{os.statvfs(mount.mount_point).f_fsid:x}"
+    return found
 
 
 def warnings(configuration: SambaConfiguration) -> Iterator[str]:

@@ -27,7 +27,7 @@ from ctdbpy.services.runtime import (
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.service_control import Daemon
 from ctdbpy.services.runtime.supervisor import SupervisedService
-from ctdbpy.services.smb import defaults, file_ids, probe
+from ctdbpy.services.smb import agreement, defaults, file_ids, probe
 from ctdbpy.services.smb.smb_conf import PERSISTENT, ConfigurationCache, SambaConfiguration
 from ctdbpy.services.storage import shares
 from ctdbpy.services.storage.shares import FileServer
@@ -228,6 +228,7 @@ def _check(event: ScriptEvent, smbd: Daemon, configuration: SambaConfiguration |
         with checks.tolerate_check_errors(event):
             if shares.check(event, file_server, watch, after_s=after_s):
                 event.conditions.extend(file_ids.find_unshared_locks(event, configuration))
+                agreement.check(event, configuration)
     with checks.tolerate_check_errors(event):
         event.conditions.extend(_check_host_name())
     if ports:
