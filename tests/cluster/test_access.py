@@ -143,12 +143,15 @@ def test_the_status_names_what_is_spoiled_on_one_node(bed, seed):
 
 def test_a_node_that_mounts_another_source_gives_up_its_address(bed):
     def mount(host, source):
-        bed.lab.shell(
-            host,
-            f"umount -l /run/fs || mkdir -p /run/fs /cluster/fs;"
-            f"bindfs -o fsname={source} /cluster/fs /run/fs;"
-            f"sed -i '/run.fs/d' /etc/mtab; grep /run/fs /proc/mounts >>/etc/mtab",
-        )
+        script = f"""
+            umount -l /run/fs || true
+            mkdir -p /run/fs /cluster/fs /run/{source}
+            mount --bind /cluster/fs /run/{source}
+            bindfs /run/{source} /run/fs
+            sed -i '/run.fs/d' /etc/mtab
+            grep /run/fs /proc/mounts >>/etc/mtab
+        """
+        bed.lab.shell(host, script)
 
     bed.on_all_nodes(lambda host: mount(host, "one"))
     bed.ctl("share add fuse /run/fs/data --no-acls")

@@ -83,7 +83,10 @@ def published(record: list[Served], own: Served, members: Collection[int]) -> li
     A node that is away loses its place, so that it cannot displace those that have served meanwhile.
     """
     record = [each for each in record if each["pnn"] in members]
-    if any(each["pnn"] == own["pnn"] and each["file_ids"] == own["file_ids"] for each in record):
+    before = next((each["file_ids"] for each in record if each["pnn"] == own["pnn"]), None)
+    if before is not None and all(
+        before.get(place, value) == value for place, value in own["file_ids"].items()
+    ):
         return [own if each["pnn"] == own["pnn"] else each for each in record]
     return [*(each for each in record if each["pnn"] != own["pnn"]), own]
 

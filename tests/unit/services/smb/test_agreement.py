@@ -28,8 +28,10 @@ def test_a_node_that_was_away_does_not_displace_those_that_serve():
     assert excluded(published(record, node(0), NODES)) == {0}
 
 
-def test_a_node_keeps_its_place_when_only_its_accounts_change():
-    assert excluded(published([node(0), node(1, "b:/")], node(0, users={"a": "uid 1"}), NODES)) == {1}
+def test_a_node_keeps_its_place_when_it_gets_another_user_or_file_system():
+    own = node(0, users={"a": "uid 1"})
+    own["file_ids"]["fsid /other"] = "1"
+    assert excluded(published([node(0), node(1, "b:/")], own, NODES)) == {1}
 
 
 def test_the_differences_of_shares_and_users_are_named():
