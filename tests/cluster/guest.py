@@ -20,7 +20,6 @@ _ROOT: Final = Path(__file__).resolve().parents[2]
 KERNEL: Final = _ROOT / ".dev" / "guest"
 _BOOT_LIMIT_S: Final = 300.0
 _BUILD_LIMIT_S: Final = 300.0
-_SIDES: Final = {"priv0": "private", "pub0": "public"}
 #: Puts a tap device for the guest beside an interface of the lab host, which loses its address.
 _BRIDGE: Final = """
 ip link add br-{0} type bridge; ip link set br-{0} up; ip addr flush dev {0}; ip link set {0} master br-{0}
@@ -115,37 +114,8 @@ class Guest:
         return int(status), base64.b64decode(said).decode(errors="replace").rstrip("\n")
 
 
-class NodeGuest(Guest):
-    """A machine with systemd that takes the place of a lab's node, with its name and both addresses."""
-
-    def __init__(self, lab: Lab, host: str, image: Path) -> None:
-        """Boot from an image. At the first boot, the files of `files(lab, host)` are put on top of it."""
-        self._image = image
-        super().__init__(lab, host, lab.address(host), disk="/var/local/disk")
-        for number, (name, side) in enumerate(_SIDES.items()):
-            address = f"ip address add {lab.address(host, side)}/24 dev {name}"
-            self.run(f"ip link set eth{number} name {name} up && {address}", timeout_s=_BOOT_LIMIT_S)
-
-    @staticmethod
-    def files(lab: Lab, host: str) -> Path:
-        return lab.path(host, "/var/local/layer/upper")
-
-    def _prepare(self, lab: Lab, host: str) -> tuple[str, list[str]]:
-        lab.shell(host, f"test -e {self._disk} || mkfs.ext4 -q -d /var/local/layer {self._disk} 512M")
-        devices = [
-            "-m",
-            "1024",
-            *_share("host", self._image),
-            *_share("modules", KERNEL / "image/lib/modules"),
-        ]
-        devices += _share("log", "/var/log/ctdb", is_read_only=False)
-        for name, side in _SIDES.items():
-            devices += _card(lab, host, name, lab.address(host, side))
-        return f"rdinit=/node_init net.ifnames=0 systemd.hostname={host} systemd.show_status=no", devices
-
-
-def _share(tag: str, path: str | Path, *, is_read_only: bool = True) -> list[str]:
-    options = f"security_model=none,multidevs=remap,readonly={'on' if is_read_only else 'off'}"
+def _share(tag: str, path: str | Path) -> list[str]:
+    options = "security_model=none,multidevs=remap,readonly=on"
     return ["-virtfs", f"local,path={path},mount_tag={tag},{options}"]
 
 

@@ -38,7 +38,7 @@ version=$(ls image/lib/modules)
 rm -rf root
 mkdir -p root/{bin,proc,sys,dev,modules}
 cp "$(command -v busybox)" root/bin/busybox
-for name in init node_init agent; do install "$here/guest_$name" "root/$name"; done
+for name in init agent; do install "$here/guest_$name" "root/$name"; done
 
 # add_modules NAME...: copies them and what they need, and prints the files in the order for loading.
 add_modules() {
@@ -53,7 +53,6 @@ add_modules() {
 add_modules softdog ocfs2 ocfs2_stack_o2cb ocfs2_dlmfs nfsv3 nfsv4 cifs cmac hmac md5 md4 sha256_generic sha512_generic \
     aes_generic ghash-generic ccm gcm ctr ecb des_generic nls_utf8 \
     bonding 8021q veth bridge crc32c_generic nf_tables inet_diag tcp_diag >root/modules/list
-add_modules crc32c_generic ext4 >root/modules/node-list
 (cd root && find . | cpio -o -H newc --quiet | gzip -1) >initrd.new
 cp image/boot/vmlinuz-* vmlinuz
 mv initrd.new initrd

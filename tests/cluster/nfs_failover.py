@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import shutil
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 
 from ctdbpy.errors import LabError
 from ctdbpy.lab import Lab, wait_until
@@ -17,8 +17,8 @@ from ctdbpy.lab.lab import DAEMON_LOG
 from ctdbpy.lab.services import Cluster
 from ctdbpy.lab.stack import images
 from ctdbpy.lab.stack.storage import FILE_SYSTEMS, CephFs
+from ctdbpy.lab.uml.guest import NodeGuest
 from ctdbpy.services.nfs.servers.ganesha import WITHOUT_NFSACL
-from tests.cluster.guest import NodeGuest
 
 HOLDER_ADDRESS, RIVAL_ADDRESS = "10.78.0.200", "10.78.0.202"
 ADDRESSES = {"n0": HOLDER_ADDRESS, "n1": HOLDER_ADDRESS, "n2": RIVAL_ADDRESS}
@@ -51,7 +51,7 @@ KERNEL_FILES = {
     "resolv.conf": "",
     "ctdb/ctdb.conf": f"[logging]\nlocation = file:{DAEMON_LOG}\nlog level = NOTICE\n"
     f"[cluster]\nstorage driver = {CephFs.driver}\nfence timeout = 120\n",
-    # A guest without hardware support is some twenty times slower than its host.
+    # A guest's system calls are some twenty times slower than its host's.
     "ctdb/ctdb.tunables": "HeartbeatInterval=500\nHeartbeatLimit=20\nStallLimit=30000\nPauseTolerance=0\n"
     "MonitorInterval=600\nEventScriptTimeout=300\nTakeoverTimeout=300\n",
 }
@@ -193,7 +193,7 @@ class KernelNas(Nas):
         """The guests have no journal: systemd and the kernel report crashes in the kernel's log."""
         script = "systemctl status rpcbind rpc-statd nfs-server; rpcinfo -s; dmesg | tail -n 60"
         for host, guest in self._guests.items():
-            if guest.is_running:
+            with suppress(LabError):
                 print(f"--- {host}\n{guest.run(script, timeout_s=TIMEOUT_S, check=False)}")
 
     def close(self):

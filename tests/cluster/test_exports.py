@@ -13,7 +13,7 @@ import pytest
 from ctdbpy.lab import Lab, wait_until
 from ctdbpy.lab.lab import DAEMON_LOG
 from ctdbpy.lab.stack import images
-from tests.cluster.guest import NodeGuest
+from ctdbpy.lab.uml.guest import NodeGuest
 from tests.cluster.nfs_failover import KERNEL_FILES, PACKAGES
 from tests.cluster.nfs_stage import NfsClient, for_this_release
 from tests.cluster.test_shares import LIMIT_S, Nas

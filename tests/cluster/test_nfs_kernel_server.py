@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """The kernel's NFS server on one node that runs user-mode Linux.
 
-That kernel has no nftables, so failover needs the much slower guests of `test_nfs_failover`.
+Debian's build of it has no nftables, which the node has to do without. `test_nfs_failover` has a cluster.
 """
 
 from __future__ import annotations

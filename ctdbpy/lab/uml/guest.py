@@ -6,6 +6,8 @@ from __future__ import annotations
 import shlex
 import shutil
 import socket
+from collections.abc import Mapping
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
@@ -18,38 +20,46 @@ _BOOT_TIMEOUT_S: Final = 180.0
 _ANSWER_TIMEOUT_S: Final = 30.0
 _CONSOLE_TAIL_CHARS: Final = 4000
 
-#: Runs on the lab host, which keeps its address on a bridge. Standard input becomes the guest's serial line.
-_START: Final = """
-exec 3<&0 </dev/null 4>/run/br-pub0.lock
-flock 4
-if ! test -e /sys/class/net/br-pub0; then
-    ip link add br-pub0 address $(cat /sys/class/net/pub0/address) up type bridge
-    ip address flush dev pub0; ip link set pub0 master br-pub0; ip address add {host_address}/24 dev br-pub0
+#: Puts a tap device beside an interface of the lab host, whose address is removed.
+_BRIDGE: Final = """
+if ! test -e /sys/class/net/br-{0}; then
+    ip link add br-{0} address $(cat /sys/class/net/{0}/address) up type bridge
+    ip address flush dev {0}; ip link set {0} master br-{0}
 fi
-exec 4>&-
-ip tuntap add tap$$ mode tap; ip link set tap$$ master br-pub0 up
-cd {root}
-exec setarch -R env TMPDIR=/dev/shm LD_LIBRARY_PATH={libraries} {program} mem=512M seccomp=on \
-    con=null con0=null,fd:1 ssl=null ssl0=fd:3 rootfstype=hostfs init={init} printk.time=1 \
-    vec0:transport=tap,ifname=tap$$,gro=1,mac={mac}
+ip tuntap add {0}-$$ mode tap; ip link set {0}-$$ master br-{0} up
 """
-#: Process 1. The guest's root is that of the lab host, below a layer in memory. The serial line has
-#: small buffers, so it only carries each command's timeout and exit status. The rest passes through files.
+#: Runs on the lab host. Standard input becomes the guest's serial line.
+_START: Final = """
+exec 3<&0 </dev/null 4>/run/bridges.lock
+flock 4
+{on_host}
+exec 4>&-
+cd {root}
+exec setarch -R env TMPDIR=/dev/shm LD_LIBRARY_PATH={libraries} {program} mem={memory} seccomp=on \
+    con=null con0=null,fd:1 ssl=null ssl0=fd:3 rootfstype=hostfs init={init} printk.time=1 {cards}
+"""
+#: Process 1. The guest's root is a directory of the lab host, below a layer in memory.
 _INIT: Final = """#!/bin/bash -e
 export PATH=/usr/sbin:/usr/bin:/sbin:/bin LANG=C.UTF-8
 mount -t proc proc /proc; mount -t tmpfs tmpfs /run; cd /run; mkdir host writable upper work new
 insmod {root}/usr/lib/uml/modules/*/kernel/fs/overlayfs/overlay.ko*
 mount -t hostfs -o ro none host
-mount -t overlay -o lowerdir=host,upperdir=upper,workdir=work overlay new
-cd new; mkdir -p old lib/modules; ln -s {root}/usr/lib/uml/modules/* lib/modules
+mount -t overlay -o lowerdir=host{image},upperdir=upper,workdir=work overlay new
+cd new; mkdir -p old lib/modules
 mount -t hostfs none ../writable; mount --bind ../writable{logs} var/log
 mount -t proc proc proc; mount -t sysfs sys sys; mount -t devtmpfs dev dev
 mount -t tmpfs tmpfs run; mount -t tmpfs tmpfs mnt; mount -t tmpfs tmpfs var/lib/nfs
 mkdir run/rpcbind var/lib/nfs/sm var/lib/nfs/sm.bak
-pivot_root . old; cd /
+{mounts}
+pivot_root . old; cd /; ln -s /old{root}/usr/lib/uml/modules/* lib/modules
 : >/etc/resolv.conf
 echo {name} >/proc/sys/kernel/hostname
-ip link set lo up; ip link set vec0 name eth0; ip link set eth0 up; ip address add {address}/24 dev eth0
+ip link set lo up
+{finish}
+"""
+#: The serial line has small buffers, so it only carries each command's timeout and exit status. The rest
+#: passes through files.
+_AGENT: Final = """
 exec </dev/ttyS0 >/dev/ttyS0
 stty raw -echo
 set +e
@@ -61,6 +71,41 @@ while read -r seconds; do
     echo $status
 done
 """
+_CARD: Final = "ip link set vec{0} name {1}; ip link set {1} up; ip address add {2}/24 dev {1}\n"
+#: What a node keeps through a power loss.
+_DISK: Final = "/var/local/guest"
+_NODE_MOUNTS: Final = f"""
+disk=../writable{_DISK}
+cp -a $disk/etc .
+test -d $disk/nfs || cp -a ../host{{image}}/var/lib/nfs $disk
+mkdir -p $disk/ctdb var/lib/ctdb var/log/ctdb
+mount --bind $disk/nfs var/lib/nfs; mount --bind $disk/ctdb var/lib/ctdb
+mount --bind ../writable/var/log/ctdb var/log/ctdb
+"""
+_BOOT_SYSTEMD: Final = f"""
+# These would take most of the boot's time.
+rm -rf /lib/systemd/system/sysinit.target.wants /lib/systemd/system-generators /etc/hostname
+echo {shlex.quote(_AGENT)} >/agent
+printf '[Service]\\nExecStart=/bin/bash /agent\\n' >/etc/systemd/system/agent.service
+exec /lib/systemd/systemd --unit=agent.service --show-status=no
+"""
+
+
+@dataclass(frozen=True, slots=True)
+class _Machine:
+    """cards: by interface of the lab host, the guest's interface and its address.
+
+    on_host, mounts, finish: lines of shell for the lab host, for the guest's new root, and to run `_AGENT`.
+    """
+
+    name: str
+    kernel: Path
+    cards: Mapping[str, tuple[str, str]]
+    image: str = ""
+    memory: str = "512M"
+    on_host: str = ""
+    mounts: str = ""
+    finish: str = _AGENT
 
 
 class UmlGuest:
@@ -71,29 +116,34 @@ class UmlGuest:
 
     def __init__(self, lab: Lab, host: str, address: str) -> None:
         """Boot the guest, whose interface eth0 gets this IPv4 address. Raises `LabError`."""
-        root = shlex.quote(str(kernel.prepare()))
+        machine = self._describe(lab, host, address)
+        root = shlex.quote(str(machine.kernel))
         if lab.run(
             host, ["sh", "-c", f"test -d {root}"], timeout_s=_ANSWER_TIMEOUT_S, check=False
         ).returncode:
             root = "/var/tmp/uml"  # A host that runs an image does not see this machine's files.
             if not lab.path(host, root).exists():
-                shutil.copytree(kernel.prepare(), lab.path(host, root), symlinks=True)
+                shutil.copytree(machine.kernel, lab.path(host, root), symlinks=True)
         self.address = address
-        self.name = f"guest{address.rpartition('.')[2]}"
+        self.name = machine.name
         logs, init = f"/var/log/{self.name}", f"/tmp/{self.name}.init"
         self.logs: Path = lab.path(host, logs)
         self.logs.mkdir(exist_ok=True)
-        lab.path(host, init).write_text(
-            _INIT.format(root=root, logs=logs, name=self.name, address=address), "utf-8"
-        )
+        cards = "".join(_CARD.format(number, *each) for number, each in enumerate(machine.cards.values()))
+        parts = {"image": machine.image, "mounts": machine.mounts, "finish": cards + machine.finish}
+        lab.path(host, init).write_text(_INIT.format(root=root, logs=logs, name=self.name, **parts), "utf-8")
         lab.path(host, init).chmod(0o755)
         start = _START.format(
-            host_address=lab.address(host),
+            on_host="".join(map(_BRIDGE.format, machine.cards)) + machine.on_host,
             root=root,
             libraries=kernel.LIBRARIES,
             program=kernel.PROGRAM,
+            memory=machine.memory,
             init=init,
-            mac=f"52:54:{socket.inet_aton(address).hex(':')}",
+            cards=" ".join(
+                f"vec{number}:transport=tap,ifname={side}-$$,gro=1,mac=52:54:{socket.inet_aton(own).hex(':')}"
+                for number, (side, (_, own)) in enumerate(machine.cards.items())
+            ),
         )
         self._line, theirs = socket.socketpair()
         self._answers = self._line.makefile("rb")
@@ -138,6 +188,12 @@ class UmlGuest:
         self._answers.close()
         self._line.close()
 
+    def _describe(self, lab: Lab, host: str, address: str) -> _Machine:
+        name, cards = f"guest{address.rpartition('.')[2]}", {"pub0": ("eth0", address)}
+        return _Machine(
+            name, kernel.prepare(), cards, on_host=f"ip address replace {lab.address(host)}/24 dev br-pub0"
+        )
+
     def _read_status(self, timeout_s: float) -> int:
         self._line.settimeout(timeout_s)
         try:
@@ -147,3 +203,23 @@ class UmlGuest:
         if not line:
             raise LabError(f"cannot reach '{self.name}': it does not answer; its console:\n{self.console()}")
         return int(line)
+
+
+class NodeGuest(UmlGuest):
+    """A machine with systemd that takes the place of a lab's node, with its name and both addresses."""
+
+    def __init__(self, lab: Lab, host: str, image: Path) -> None:
+        """Boot from an image. The directory `etc` of `files(lab, host)` is put on top of it."""
+        self._image = shlex.quote(str(image))
+        super().__init__(lab, host, lab.address(host))
+
+    @staticmethod
+    def files(lab: Lab, host: str) -> Path:
+        return lab.path(host, _DISK)
+
+    def _describe(self, lab: Lab, host: str, address: str) -> _Machine:
+        cards = {"priv0": ("priv0", lab.address(host, "private")), "pub0": ("pub0", address)}
+        mounts = _NODE_MOUNTS.format(image=self._image)
+        return _Machine(
+            host, kernel.prepare_for_nodes(), cards, self._image, "1G", mounts=mounts, finish=_BOOT_SYSTEMD
+        )

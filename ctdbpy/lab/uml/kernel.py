@@ -1,12 +1,15 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Downloads Debian's user-mode-linux, and unpacks it below this tree. Nothing is installed on the machine."""
+"""Puts a user-mode Linux kernel from Debian below this tree. Nothing is installed on the machine."""
 
 from __future__ import annotations
 
 import fcntl
+import os
 import platform
 import shutil
 import sys
+import zlib
+from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
@@ -22,26 +25,68 @@ _HOME: Final = Path(__file__).resolve().parents[3] / ".dev/uml"
 _SUITE: Final = "forky"
 _KEYRING: Final = "/usr/share/keyrings/debian-archive-keyring.gpg"
 _LOADER: Final = "ld-linux-x86-64.so.2"
-_TIMEOUT_S: Final = 900.0
+_TIMEOUT_S: Final = 3600.0
+#: All that the kernel of a node has. The NFS server is a module, as it is in the distributions.
+_NODE_OPTIONS: Final = """
+    64BIT CC_OPTIMIZE_FOR_SIZE MODULES BINFMT_ELF BINFMT_SCRIPT HIGH_RES_TIMERS NO_HZ_IDLE SYSVIPC
+    HOSTFS SSL NULL_CHAN STDERR_CONSOLE UML_NET_VECTOR NETDEVICES
+    CGROUPS UTS_NS IPC_NS PID_NS NET_NS SECCOMP DEVTMPFS TMPFS TMPFS_XATTR TMPFS_POSIX_ACL INOTIFY_USER
+    OVERLAY_FS=m NETWORK_FILESYSTEMS CEPH_FS NFSD=m
+    NET UNIX PACKET INET IPV6 INET_DIAG INET_DIAG_DESTROY
+    IP_ADVANCED_ROUTER IP_MULTIPLE_TABLES IPV6_MULTIPLE_TABLES
+    NETFILTER NETFILTER_ADVANCED NF_CONNTRACK NF_CONNTRACK_MARK NF_CT_NETLINK NF_NAT
+    NF_TABLES NF_TABLES_INET NF_TABLES_ARP NFT_CT NFT_NAT NFT_REJECT
+"""
 
 
 def prepare() -> Path:
-    """Return a directory with the kernel, its modules and its C library. Raises `LabError`."""
+    """Return a directory with Debian's own build, its modules and its C library. Raises `LabError`."""
+    return _prepare(_SUITE, "downloading user-mode-linux", _unpack)
+
+
+def prepare_for_nodes() -> Path:
+    """The same with a build of Debian's source. Nodes need nftables for IP, which Debian's build lacks."""
+    digest = zlib.crc32(_NODE_OPTIONS.encode())
+    return _prepare(f"node-{digest:x}", "building user-mode Linux, in about ten minutes,", _build)
+
+
+def _prepare(name: str, what: str, make: Callable[[Path], None]) -> Path:
     if platform.machine() != "x86_64":
         raise LabError(f"cannot run user-mode-linux on {platform.machine()}: it needs x86_64")
-    root, staging = _HOME / _SUITE, _HOME / "draft"
+    root, staging = _HOME / name, _HOME / "draft"
     _HOME.mkdir(parents=True, exist_ok=True)
     with (_HOME / "lock").open("a") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         if not root.exists():
-            print(f"lab: downloading user-mode-linux to {root} (once)", file=sys.stderr, flush=True)
+            print(f"lab: {what} to {root} (once)", file=sys.stderr, flush=True)
             shutil.rmtree(staging, ignore_errors=True)
-            for package in _download(staging, "user-mode-linux", "libc6"):
-                _run("dpkg-deb", "--extract", str(package), str(staging / "root"))
-            _use_own_loader(staging / "root")
+            make(staging)
             (staging / "root").rename(root)
             shutil.rmtree(staging)
     return root
+
+
+def _unpack(staging: Path) -> None:
+    for package in _download(staging, "user-mode-linux", "libc6"):
+        _run("dpkg-deb", "--extract", str(package), str(staging / "root"))
+    _use_own_loader(staging / "root")
+
+
+def _build(staging: Path) -> None:
+    root, source = staging / "root", staging / "source"
+    package = max(_download(staging, "?name(^linux-source-[0-9])"))
+    _run("dpkg-deb", "--extract", str(package), str(source))
+    (archive,) = source.glob("usr/src/linux-source-*.tar.xz")
+    # Graphics drivers are half of the source.
+    _run("tar", "-xf", str(archive), "-C", str(source), "--strip-components=1", "--exclude=*/gpu/*.[ch]")
+    options = (f"CONFIG_{each}{'' if '=' in each else '=y'}\n" for each in _NODE_OPTIONS.split())
+    (source / "node.config").write_text("".join(options), "ascii")
+    make = ("make", "-s", "-C", str(source), f"-j{os.cpu_count()}", "ARCH=um")
+    _run(*make, "KCONFIG_ALLCONFIG=node.config", "allnoconfig")
+    _run(*make, "linux", "modules")
+    _run(*make, f"INSTALL_MOD_PATH={staging}", "modules_install")
+    os.renames(staging / "lib/modules", root / "usr/lib/uml/modules")
+    os.renames(source / "linux", root / PROGRAM)
 
 
 def _download(directory: Path, *packages: str) -> list[Path]:
