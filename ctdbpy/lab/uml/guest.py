@@ -77,9 +77,10 @@ _DISK: Final = "/var/local/guest"
 _NODE_MOUNTS: Final = f"""
 disk=../writable{_DISK}
 cp -a $disk/etc .
-test -d $disk/nfs || cp -a ../host{{image}}/var/lib/nfs $disk
+# On the disk all new files would belong to root, and rpc.statd could not open its own.
+cp -a ../host{{image}}/var/lib/nfs var/lib
 mkdir -p $disk/ctdb var/lib/ctdb var/log/ctdb
-mount --bind $disk/nfs var/lib/nfs; mount --bind $disk/ctdb var/lib/ctdb
+mount --bind $disk/ctdb var/lib/ctdb
 mount --bind ../writable/var/log/ctdb var/log/ctdb
 """
 _BOOT_SYSTEMD: Final = f"""
