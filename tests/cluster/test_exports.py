@@ -26,7 +26,7 @@ export { export_id = 1000; Path = /cluster/old; Pseudo = /old; Access_Type = RW;
 KERNEL_START = f"""set -e
 rm -f /etc/ctdb/events/legacy/0[1-5].* /etc/ctdb/events/legacy/9*
 mkdir -p /cluster /run/rpcbind; mount -t tmpfs none /cluster; mkdir -m 777 /cluster/old
-# An emulated guest cannot start the server within the timeout of a node action.
+# A guest on a busy machine cannot start the server within the timeout of a node action.
 ln -s /usr/share/ctdb/events/legacy/60.nfs.script /etc/ctdb/events/legacy/
 systemctl start --no-block ctdbpyd
 until grep -qs 'flags UNHEALTHY -> OK' {DAEMON_LOG}; do sleep 2; done

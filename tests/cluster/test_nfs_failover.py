@@ -74,7 +74,8 @@ def test_qualify_sees_the_locks_of_a_lost_node_become_free(release, fs):
             nas.lab, "/cluster", only=("locks.silent",), cut_off=2, nfs_export="/cluster"
         ).results
         print(result.text)
-        assert result.figures["free after s"] < result.figures["NFS lock free after s"], "a grace period"
+        # No client's state moves, so there is no grace period. The lock lasts until the node is released.
+        assert result.figures["NFS lock free after s"] > TUNABLES["PauseTolerance"]
         assert len(result.figures) == 4
 
 
