@@ -27,7 +27,8 @@ def require_valid(name: str, value: str | None) -> None:
     if value is None:
         return
     with tempfile.NamedTemporaryFile("w", encoding="utf-8") as file:
-        print(f"[share]\npath = /\n{name} = {value}", file=file, flush=True)
+        file.write(f"[share]\npath = /\n{name} = {value}\n")
+        file.flush()
         argv = ["testparm", "-s", "--skip-logic-checks", file.name]
         result = commands.run(argv, timeout_s=_TIMEOUT_S, check=False)
     if "found in service section" in result.errors:
