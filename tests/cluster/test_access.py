@@ -147,7 +147,7 @@ def test_a_node_that_mounts_another_source_gives_up_its_address(bed):
             umount -l /run/fs || true
             mkdir -p /run/fs /cluster/fs /run/{source}
             mount --bind /cluster/fs /run/{source}
-            bindfs /run/{source} /run/fs
+            bindfs -o attr_timeout=0 /run/{source} /run/fs
             sed -i '/run.fs/d' /etc/mtab
             grep /run/fs /proc/mounts >>/etc/mtab
         """
