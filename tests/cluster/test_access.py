@@ -99,6 +99,7 @@ def test_each_command_gives_the_rights_that_it_names_and_a_refusal_changes_none(
         ("net conf setparm plans 'invalid users' reader", "", "rw r - -"),
         (applying(f"shares: [{{{entry}, {lists}}}]") + "; ctdbctl dump", "invalid users: reader", "rw r - -"),
         (applying(f"shares: [{{{entry}}}]"), "would admit all", "rw r - -"),
+        (applying(f"shares: [{{{entry}, {lists}, options: {{}}}}]"), "would lose its option", "rw r - -"),
         (applying("# nothing", "--prune"), "all would be removed", "rw r - -"),
         ("ctdbctl share set plans --option 'guest ok=maybe'", "refuses that value", "rw r - -"),
         ("ctdbctl share set plans --option workgroup=x", "belongs in [global]", "rw r - -"),

@@ -141,7 +141,7 @@ def test_the_first_export_of_new_servers_gives_them_one_lock_manager() -> None:
         assert "nothing to change" in nas.ctl("apply /etc/nas.yaml --prune")
 
         lab.path("n0", "/etc/none.yaml").write_text("exports: []")
-        assert "disable the service 61.nlm-forward" in nas.ctl("apply /etc/none.yaml --prune")
+        assert "disable the service 61.nlm-forward" in nas.ctl("apply /etc/none.yaml --prune --force")
         assert "61.nlm-forward is enabled" in nas.ctl("apply /etc/nas.yaml")
         for host in lab.nodes:
             lab.wait_for(host, "nft list chain inet ctdb_nlm forward")

@@ -6,6 +6,7 @@ from __future__ import annotations
 import difflib
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
+from typing import Final
 
 from ctdbpy.admin.commands import domain as domain_commands
 from ctdbpy.admin.commands.answers import Answer
@@ -21,6 +22,8 @@ from ctdbpy.services.nas.document import Document, EntryError
 from ctdbpy.services.nas.entries import Continuous, Export, LocalOpenIds, Service, Share, Target, Value
 from ctdbpy.services.nas.registry_shares import inherit_options
 from ctdbpy.services.nfs import managed_exports
+
+_RESTRICTIONS: Final = frozenset({"hosts allow", "hosts deny", "invalid users", "read list"})
 
 
 @dataclass(frozen=True, slots=True)
@@ -230,8 +233,11 @@ def _refuse_if_incomplete(file: NasFile, document: Document, changes: change.Cha
     kinds = {each.KIND for each in file.values.values()}
     for key, new in sorted(changes.items()):
         old = document.value(key)
-        if isinstance(new, Share) and isinstance(old, Share) and old.valid_users and not new.valid_users:
-            raise EntryError(key, f"{old} would admit all users; {advice}")
+        if isinstance(new, Share) and isinstance(old, Share):
+            if old.valid_users and not new.valid_users:
+                raise EntryError(key, f"{old} would admit all users; {advice}")
+            if lost := _RESTRICTIONS.intersection(old.options or ()).difference(new.options or ()):
+                raise EntryError(key, f"{old} would lose its option {min(lost)!r}; {advice}")
         if isinstance(new, Target) and isinstance(old, Target) and old.user and not new.user:
             raise EntryError(key, f"{old} would need no password; {advice}")
         if isinstance(old, Share | Export | Target) and old.KIND not in kinds:

@@ -320,7 +320,7 @@ def set_(
         old = _find_managed(current, share)
         if unknown := removed.difference(old.options or ()):
             raise NotFound(f"cannot find the option {min(unknown)!r} of {old}; see 'ctdbctl dump'")
-        new = inherit_options(replace(old, **settings), old, sets_lists=bool(read or write))
+        new = inherit_options(replace(old, **settings), old, sets_readers=bool(read))
         if new.options is None:
             if added:
                 raise ClientError(

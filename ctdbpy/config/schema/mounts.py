@@ -137,6 +137,12 @@ def mounts_of_type(kind: str, mounts: Path = MOUNTS) -> list[Mount]:
     return [mount for mount in read_mounts(mounts).values() if mount.kind == kind]
 
 
+def may_be_shared(path: str) -> bool:
+    """False for a path on this host's own disk, such as one below a mount point with nothing mounted."""
+    mount = mount_of(path)
+    return mount is not None and not mount.is_local
+
+
 def read_mounts(mounts: Path = MOUNTS) -> dict[str, Mount]:
     """All visible mounts by directory; none if they are unknown."""
     try:

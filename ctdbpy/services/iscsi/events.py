@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from ctdbpy.conditions import codes
 from ctdbpy.config.paths import ISCSI_FILE
+from ctdbpy.config.schema import mounts
 from ctdbpy.errors import ConfigError, ServiceError
 from ctdbpy.services.iscsi import health, launch, supervisor_client
 from ctdbpy.services.iscsi.stgt import PORT
@@ -152,7 +153,9 @@ def _monitor(event: ScriptEvent) -> None:
     ):
         _check_directories(directory, files, timeout_s=None)
     # All nodes have such a fault, so moving addresses would not help.
-    unfit = {file: reason for file in files if (reason := launch.why_unfit(file))}
+    unfit = {
+        file: reason for file in files if (reason := launch.why_unfit(file)) and mounts.may_be_shared(file)
+    }
     event.conditions.extend(
         codes.LUN_NOT_SERVED(file=file, error=unfit[file]) for file in list(unfit)[:_REPORTED_MAX]
     )

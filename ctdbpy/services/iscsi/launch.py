@@ -13,7 +13,7 @@ No process can give a lock to a tgtd that already runs. So for files that are ad
 pidfd) instead of note and argv. This process, a *locker*, then holds the locks until that tgtd has exited.
 
 Lines written to `report`: `waiting PATH`, then `locked`. Or `failed REASON`, and the process exits with
-status 1. If REQUEST has `skips`, a file that is missing or unfit gets `skipped [PATH, REASON]` instead.
+status 1. A file in REQUEST's `skips` that is missing or unfit gets `skipped [PATH, REASON]` instead.
 
 After a package upgrade the old supervisor runs the new file, so its path, REQUEST and reports are fixed.
 """
@@ -42,8 +42,8 @@ def main() -> None:
     request = json.loads(sys.argv[1])
     report_fd = request["report"]
     try:
-        if request.get("skips"):
-            request["files"] = [path for path in request["files"] if not _skip(path, report_fd)]
+        skipped = [path for path in request.get("skips", ()) if _skip(path, report_fd)]
+        request["files"] = [path for path in request["files"] if path not in skipped]
         if "tgtd" in request:
             _lock_all(request["files"], report_fd)
             # The supervisor's death sends SIGTERM, and the tgtd may still write after that.
@@ -69,13 +69,9 @@ def main() -> None:
 def why_unfit(path: str) -> str:
     """What is wrong with this one file, or "". A fault of its whole file system does not count."""
     try:
-        # A mount point is on the root file system while nothing is mounted.
-        if os.stat(os.path.dirname(path)).st_dev == os.stat("/").st_dev:
-            return ""
-        try:
-            check_backing_file(path, os.stat(path))
-        except FileNotFoundError:
-            return f"cannot serve '{path}': there is no such file"
+        check_backing_file(path, os.stat(path))
+    except FileNotFoundError:
+        return f"cannot serve '{path}': there is no such file" if os.path.isdir(os.path.dirname(path)) else ""
     except LaunchError as error:
         return str(error)
     except OSError:

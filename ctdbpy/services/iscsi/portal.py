@@ -16,6 +16,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final
 
+from ctdbpy.config.schema import mounts
 from ctdbpy.config.services.iscsi_targets import Target
 from ctdbpy.errors import HostError, ServiceError
 from ctdbpy.host.process.children import Child, Children
@@ -274,13 +275,14 @@ class Portal:
         self, children: Children, request: dict[str, Any], death_signal: signal.Signals, *fds: int
     ) -> tuple[Child, int]:
         """Start `launch`. Returns its process and the descriptor of its report."""
+        skips = list(filter(mounts.may_be_shared, request["files"]))
         read_fd, write_fd = os.pipe()
         argv = (
             sys.executable,
             "-I",
             "-S",
             launch.__file__,
-            json.dumps({**request, "report": write_fd, "skips": True}),
+            json.dumps({**request, "report": write_fd, "skips": skips}),
         )
         try:
             child = children.spawn(

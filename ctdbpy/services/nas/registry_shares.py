@@ -145,6 +145,8 @@ class RegistryShares:
         bare = replace(share, **fields, options={})
         options = {name: text for name, text in self._options(share).items() if name not in edits}
         options |= {name: text for name, text in self._edits(bare).items() if entries.is_option(name, text)}
+        if "write list" not in {*edits, *self._options(share)}:
+            options.pop("write list", None)  # As an option, it would outlast a later `read only`.
         return replace(bare, options=options)
 
     def plan(self, *, is_leader: bool) -> Plan:
@@ -297,15 +299,24 @@ def describe_drift(share: Share, names: list[str]) -> str:
     return f"changed in {', '.join(map(repr, names))}{kept}" if names else "removed"
 
 
-def inherit_options(new: Share, old: Share, *, sets_lists: bool = False) -> Share:
+def inherit_options(new: Share, old: Share, *, sets_readers: bool = False) -> Share:
     """`new` with the options of `old`, except those that would override what is changed."""
     before, after = _purpose_parameters(old), _purpose_parameters(new)
     changed = {name for name in before | after if before.get(name) != after.get(name)}
-    changed |= after.keys() & _LISTS if sets_lists else set()
+    changed |= {"read list"} if sets_readers else set()
     changed |= {_USERS} if new.valid_users else set()
     return replace(
         new, options=old.options and {n: text for n, text in old.options.items() if n not in changed}
     )
+
+
+def overriding_option(new: Share, old: Share | None) -> str:
+    """An option that would let users write whom this change makes readers, or ""."""
+    options, readers = new.options or {}, set(new.read).difference(old.read if old else ())
+    if old and "read list" in options and not readers <= set(split_list(options["read list"])):
+        return "read list"
+    writers = set(split_list(options.get("write list", ""))).difference(new.write)
+    return "write list" if old and readers & writers else ""
 
 
 def _normalized(name: str, text: str | None) -> object:

@@ -15,6 +15,7 @@ from ctdbpy.services.nas.entries import Continuous, LocalOpenIds, Share
 from ctdbpy.services.nas.planning import directories
 from ctdbpy.services.nas.planning.facts import DirectoryFacts
 from ctdbpy.services.nas.planning.plan import Plan, blaming
+from ctdbpy.services.nas.registry_shares import overriding_option
 from ctdbpy.services.nas.steps import Operation
 from ctdbpy.services.smb import open_ids
 from ctdbpy.services.smb.smb_conf import FILEID, MODULES, SambaConfiguration, split_list
@@ -96,6 +97,8 @@ def _require_possible(plan: Plan, share: Share, old: Share | None) -> None:
                 f"cannot use the module {module!r}: it is not installed on all nodes; "
                 "Debian 12 has most modules in samba-vfs-modules"
             )
+    if option := overriding_option(share, old):
+        raise InvalidArgument(f"cannot add readers to {share}: its option {option!r} would let them write")
     for name in sorted(share.grantees):
         if len({each["ids"].get(name) for each in plan.facts.nodes.values() if each["samba"]}) > 1:
             raise ServiceError(f"cannot use '{name}': it has different ids on the nodes")

@@ -78,6 +78,10 @@ class _Luns:
                 f"cannot create {lun.file!r}: initiators would take the empty disk for {other!r}; "
                 "restore the file, or leave out its identifier"
             )
+        if (old := plan.document.find(target)) and any(each.number == lun.number for each in old.luns):
+            raise ServiceError(
+                f"cannot put an empty disk in the place of LUN {lun.number}: remove that one first"
+            )
         if directory.is_read_only:
             raise ServiceError(f"cannot create {lun.file!r}: its file system is read-only")
         # CephFS cannot reserve space, so all its files are sparse.

@@ -94,6 +94,13 @@ def test_new_lists_replace_only_an_acl_that_no_client_has_changed():
         assert operations(plan(settled(old), replace(old, read=["bert"]), directory=directory)) == steps
 
 
+@pytest.mark.parametrize("options", [{"read list": "anna"}, {"write list": "bert"}])
+def test_a_reader_whom_an_option_would_let_write_is_refused(options):
+    old = replace(DOCS, acls=True, read=["anna"], options=options)
+    with pytest.raises(Refused, match="would let them write"):
+        plan(settled(old), replace(old, read=["anna", "bert"]), directory=existing())
+
+
 def test_servers_get_a_change_after_its_steps_and_a_refusal_restores_the_permissions():
     document, directory = Document(), existing(0o700)
     planned = plan(document, Export(PATH, ["*"], group="staff"), directory=directory)
@@ -133,6 +140,8 @@ def test_the_missing_file_of_a_lun_is_not_created_and_its_size_is_fixed():
     ]
     with pytest.raises(Refused, match="cannot change the size"):
         serve(document, replace(ONE, size=2 * MIB))
+    with pytest.raises(Refused, match="in the place of LUN 1"):
+        serve(document, replace(TWO, number=1), files={})
 
 
 @pytest.mark.parametrize("exists", [True, False])

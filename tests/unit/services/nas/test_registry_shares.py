@@ -196,13 +196,19 @@ def test_edits_by_hand_become_options_without_a_change_for_clients(is_upgrade):
     kept = shares.with_options()[KEY] if is_upgrade else shares.as_served(document.value(KEY))
     assert kept.options == {"invalid users": "bert", "guest ok": "yes", "read list": "(default)"}
     assert parameters(served(kept)[1]) == before
-    assert "read list" not in inherit_options(kept, kept, sets_lists=True).options
+    assert "read list" not in inherit_options(kept, kept, sets_readers=True).options
 
 
 def test_a_name_that_was_added_by_hand_does_not_take_the_writers_along():
     document, sections = served(TUNED)
     sections["docs"]["valid users"] += " guest"
     assert RegistryShares(document, sections, {}).as_served(TUNED) == replace(TUNED, allow=["@a b", "guest"])
+
+
+def test_a_computed_write_list_does_not_become_an_option():
+    document, sections = served(TUNED)
+    sections["docs"]["valid users"] = "@sales"
+    assert "write list" not in RegistryShares(document, sections, {}).as_served(TUNED).options
 
 
 def test_without_its_own_list_a_share_has_the_users_of_global_again():
