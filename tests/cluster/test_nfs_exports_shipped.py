@@ -25,7 +25,7 @@ pytestmark = pytest.mark.timeout(1800)
 
 USERS, SALES = 100, 3001
 SELLER, COLLEAGUE, OUTSIDER = Caller(2001, 2001, (USERS, SALES)), Caller(2002, USERS), Caller(2003, 2003)
-STACKS = [("4.17", "cephfs"), ("4.22", "cephfs"), ("4.25", "cephfs"), ("4.22", "gluster")]
+STACKS = [("4.17", "cephfs"), ("4.22", "cephfs"), ("4.25", "cephfs"), ("4.25", "gluster")]
 
 
 @pytest.fixture(
@@ -83,6 +83,13 @@ def qualify(bed):
     assert not bed.lab.shell("n0", "find /cluster -name '.ctdbpy-qualify-*'")
     (result,) = report["results"]
     return result
+
+
+@pytest.mark.long
+def test_the_release_that_crashes_on_glusterfs_is_named():
+    with Bed(StackSpec(3, "4.22", "gluster"), []) as bed:
+        assert "WARNING: NFS-Ganesha 5 and 6 crash" in bed.ctl(f"export add {EXPORT} {CLIENT_NETWORK}")
+        assert "crash on GlusterFS" in bed.ctl("config check", check=False)
 
 
 def test_clients_of_two_nodes_see_each_others_appends_and_names(bed, host):

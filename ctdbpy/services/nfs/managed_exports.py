@@ -49,6 +49,7 @@ class NfsState(TypedDict):
     has_glusterd: bool
     fsals: list[str]
     acl_faults: dict[str, str]
+    crashes_on_gluster: bool
     mounts_by_pseudo: bool
     is_forwarding: bool
     why_not_forward: str
@@ -78,6 +79,7 @@ def inspect(event: ScriptEvent, *, cached: bool = False) -> NfsState:
         has_glusterd=any(Path("/var/lib/glusterd/vols").glob("*")),
         fsals=sorted(ganesha.fsal_libraries) if ganesha else [],
         acl_faults=ganesha_acls.faults(ganesha) if ganesha else {},
+        crashes_on_gluster=bool(ganesha and ganesha.crashes_on_gluster),
         mounts_by_pseudo=is_new or bool(ganesha and ganesha.configuration().is_on("mount_path_pseudo")),
         is_forwarding=is_forwarding(event),
         why_not_forward=nlm_forwarding.why_not_on_host() if is_ours else _NOT_NEW,

@@ -18,6 +18,7 @@ from ctdbpy.services.nas.planning.plan import Plan, blaming
 from ctdbpy.services.nas.steps import Operation
 from ctdbpy.services.nfs.managed_exports import NfsState
 from ctdbpy.services.nfs.servers import ganesha_acls
+from ctdbpy.services.nfs.servers.ganesha import GLUSTER_CRASHES
 from ctdbpy.services.nfs.servers.ganesha_acls import AclFault
 from ctdbpy.services.storage import shared_directory
 
@@ -84,6 +85,8 @@ def _plan_export(
         plan.note(_fuse_warning(directory.kind))
     elif fsal and fsal["Name"] == _FSALS[GLUSTERFS]:
         plan.note("clients mount it by NFSv3, because NFSv4 locks are unsafe on GlusterFS")
+        if any(each.get("crashes_on_gluster") for each in states.values()):
+            plan.note(f"WARNING: {GLUSTER_CRASHES}")
         # That FSAL grants locks that GlusterFS denies, so one node has to grant all of them.
         _forward_locks(plan)
     if fsal and not all(each["mounts_by_pseudo"] for each in states.values()):

@@ -62,6 +62,10 @@ _LOCK_MANAGER: Final = RpcService("the lock manager", oncrpc.LOCK_MANAGER, 4)
 _PRIVATE: Final = b"\0" * 16
 #: The settings of ports that rpc.statd may have taken, with their defaults.
 _UDP_PORTS: Final = {"Rquota_Port": "875", "NLM_Port": "", "MNT_Port": ""}
+GLUSTER_CRASHES: Final = (
+    "NFS-Ganesha 5 and 6 crash on GlusterFS when files are renamed or deleted: "
+    "install release 15, which Debian 13 has in its backports"
+)
 
 
 class Ganesha(NfsServer):
@@ -222,9 +226,16 @@ class Ganesha(NfsServer):
         # Up to 7-dev.11 the argument is a part of a client's name. Some later release refuses names.
         return self.major_version >= 7
 
+    @property
+    def crashes_on_gluster(self) -> bool:
+        # The FSAL miscounts its open files, and aborts. Source: nfs-ganesha's issues 989, 1222 and 1331.
+        return "GLUSTER" in self.fsal_libraries and self.major_version in (5, 6)
+
     def configuration_warnings(self) -> list[str]:
         configuration = self.configuration()
         found = self.lock_risks()
+        if any(configuration.uses_fsal("GLUSTER", each) for each in (3, 4)) and self.crashes_on_gluster:
+            found.append(GLUSTER_CRASHES)
         if configuration.supports_takeover and not configuration.value("Grace_Period"):
             found.append(
                 "NFSv4 clients wait 90 s for new opens and locks after an address moves: "
