@@ -8,6 +8,7 @@ from contextlib import ExitStack, closing
 import pytest
 
 from ctdbpy.lab import wait_until
+from ctdbpy.lab.bed import Bed
 from ctdbpy.lab.clients import smb
 from ctdbpy.lab.services import PASSWORD, USER, Samba
 from ctdbpy.lab.stack import Stack, StackSpec
@@ -77,3 +78,22 @@ def test_a_node_that_is_added_later_serves_the_share_and_sees_its_locks(samba: s
         lab.shell("n1", "test ! -e /etc/ctdb/events/legacy/50.samba.script")
         ctl("share remove docs --yes")
         lab.shell("n0", "cd /cluster/docs; test -e plan")
+
+
+def test_permissions_and_snapshots_of_a_domain_member_on_cephfs() -> None:
+    with Bed(StackSpec(2, "4.25", "cephfs", domain=True), []) as bed:
+        lab = bed.lab
+        lab.shell(
+            "n0", "cd /cluster; mkdir -p tree/a old/a plans; mkdir plans/.snap/ctdbpy-2099.01.01-00.00.00"
+        )
+        bed.ctl("share add tree /cluster/tree")
+        bed.ctl("share add old /cluster/old --acls")
+        bed.ctl(f"share add plans /cluster/plans --write '{bed.user}' --snapshots daily=1")
+        admitted = [
+            "admins" in lab.shell("n1", f"getfacl /cluster/{each}") for each in ("tree", "old", "plans")
+        ]
+        assert admitted == [False, True, True]
+        test = f"echo {PASSWORD} | ctdbctl share test plans --user '{bed.user}' --password-file -"
+        assert "OK: " in lab.shell("n0", test)
+        lab.wait_for("n0", "ctdbctl status | grep 'date in the future'")
+        assert len(lab.shell("n0", "ls /cluster/plans/.snap").split()) == 2
