@@ -93,7 +93,8 @@ def test_permissions_and_snapshots_of_a_domain_member_on_cephfs() -> None:
             "admins" in lab.shell("n1", f"getfacl /cluster/{each}") for each in ("tree", "old", "plans")
         ]
         assert admitted == [False, True, True]
-        test = f"echo {PASSWORD} | ctdbctl share test plans --user '{bed.user}' --password-file -"
-        assert "OK: " in lab.shell("n0", test)
+        for address in bed.addresses:
+            login = f"-s /dev/null //{address}/plans -U '{bed.user}%{PASSWORD}'"
+            lab.shell("c0", f"smbclient {login} -c 'put /etc/passwd file'")
         lab.wait_for("n0", "ctdbctl status | grep 'date in the future'")
         assert len(lab.shell("n0", "ls /cluster/plans/.snap").split()) == 2
