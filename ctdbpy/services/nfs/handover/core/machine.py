@@ -62,6 +62,8 @@ class Handover:
         self._requests: dict[inputs.Requested, float] = {}
         #: None while that is unknown or changing.
         self._blocked: BlockPorts | None = None
+        #: Until the traits and the addresses are known, the rules of an earlier agent have to stay.
+        self._has_traits = self._has_addresses = False
         #: The servers that have ended, and are not evicted yet.
         self._ended: frozenset[str] = frozenset()
         self._in_use_s = now_s
@@ -106,6 +108,7 @@ class Handover:
                 )
                 state.nodes, state.is_recovering = event.nodes, event.is_recovering
                 self._hosted, state.configured = event.addresses, event.configured
+                self._has_addresses = True
                 if has_changed:
                     self._peers.drop_doubtful()
             case inputs.DaemonEnded():
@@ -113,7 +116,7 @@ class Handover:
                 self._announced.clear()
                 self._handle(inputs.ClusterChanged({}, frozenset(), state.configured, is_recovering=True))
             case inputs.ServerChanged():
-                state.traits = event.traits
+                state.traits, self._has_traits = event.traits, True
                 if event.server != state.server:
                     self._on_new_server(event.server)
             case inputs.ReportReceived():
@@ -214,7 +217,8 @@ class Handover:
             self._locks.reconcile(self._addresses)
             self._publish()
             has_changed = self.roles.advance(self._wanted())
-        if self._blocked != (ports := self._ports()) and state.start(ports):
+        may_block = self._has_traits and self._has_addresses
+        if may_block and self._blocked != (ports := self._ports()) and state.start(ports):
             self._blocked = None
         if self._ended and self._is_safe_to_free():
             state.start(effects.Evict(self._ended))

@@ -89,10 +89,25 @@ def test_the_model_notices_a_missing_rule(monkeypatch, owner, name, mutant):
 
     def run_all():
         for seed in range(100):
-            run_faults(seed)
+            try:
+                run_faults(seed)
+            except AssertionError as error:  # In other runs the mutant only keeps clients waiting.
+                if isinstance(error, LostLock):
+                    raise
 
     with pytest.raises(LostLock):
         run_all()
+
+
+def test_a_new_agent_does_not_open_the_port_of_a_lock_manager_that_is_not_ready():
+    world = busy(traits=KERNEL)
+    world.lose_power(world.lock_node, evicted_after_s=5)
+    world.run(1)
+    world.kill_agent(node := world.lock_node)
+    for _ in range(50):
+        world.run(0.01)
+        assert node.blocked.all_locks
+    world.settle()
 
 
 def test_an_unused_address_moves_without_a_grace_period():
