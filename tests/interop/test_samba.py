@@ -205,4 +205,6 @@ def _smbstatus(stand: Stand) -> str:
     said = stand.lab.run("n0", ["smbstatus"], timeout_s=LIMIT_S).stdout
     said = re.sub(r"(?m)^(0:)?\d+ +(?=\S)", "<id> ", said)
     said = re.sub(r"(?<=^share) +(0:)?\d+ +", " <id> ", said, flags=re.MULTILINE)
+    # Samba's default changes with updates of one release.
+    said = re.sub(r"AES-128-[CG]MAC", "<algorithm>", said)
     return re.sub(r":\d+\)", ":<port>)", masked(said))
