@@ -18,6 +18,8 @@ FIRST_RELEASE = "4e77a80ecfe08a02e0b6924a5ba271b64508e7ca"
 RELEASE_WITHOUT_TERMS = "2f96ca836264275a06cdae771e29f60b1dc5e2ef"
 #: Its commands for shares and exports change the nodes one by one.
 RELEASE_WITHOUT_DESIRED_STATE = "f8a0479a"
+#: Its shares have no options, and its nodes do not compare what they serve.
+RELEASE_0_3 = "6d0d283d"
 #: The promises are tested against this one.
 LAST_RELEASE = RELEASE_WITHOUT_DESIRED_STATE
 

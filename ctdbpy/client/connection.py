@@ -45,7 +45,7 @@ class Connection:
 
     def __init__(self, path: str | os.PathLike[str] = DEFAULT_SOCKET, *, timeout_s: float = 30.0) -> None:
         self.timeout_s = timeout_s
-        self._path = os.fspath(path)
+        self.path = os.fspath(path)
         self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
         self._protocol = Protocol()
         self.messages: deque[packets.ReqMessage] = deque()
@@ -53,19 +53,19 @@ class Connection:
             # Use the kernel's timeout here. With Python's, connecting would not wait but fail at once if the
             # daemon's queue of new connections is full.
             self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_SNDTIMEO, _timeval(timeout_s))
-            self._socket.connect(self._path)
+            self._socket.connect(self.path)
             self._socket.settimeout(timeout_s)
             self.pnn = self._protocol.pnn = self.control(Control.GET_PNN).status
         except BlockingIOError as error:
             self._socket.close()
             raise TimeUp(
-                f"cannot connect to the daemon at '{self._path}': it did not accept the connection within "
+                f"cannot connect to the daemon at '{self.path}': it did not accept the connection within "
                 f"{timeout_s:g} s; it hangs, or too many clients are waiting"
             ) from error
         except OSError as error:
             self._socket.close()
             raise NoDaemon(
-                f"cannot connect to the daemon at '{self._path}': {error.strerror}; is ctdbpyd running?"
+                f"cannot connect to the daemon at '{self.path}': {error.strerror}; is ctdbpyd running?"
             ) from error
         except ClientError:
             self._socket.close()
@@ -102,10 +102,10 @@ class Connection:
             self._socket.sendall(data)
         except TimeoutError:
             raise TimeUp(
-                f"cannot send to the daemon at '{self._path}': it does not read from the socket"
+                f"cannot send to the daemon at '{self.path}': it does not read from the socket"
             ) from None
         except OSError as error:
-            raise NoDaemon(f"cannot send to the daemon at '{self._path}': {error.strerror}") from error
+            raise NoDaemon(f"cannot send to the daemon at '{self.path}': {error.strerror}") from error
 
     def receive(self, timeout_s: float | None = None) -> packets.Packet:
         """Wait for the next packet of any kind. Raises NoDaemon, TimeUp."""
@@ -115,7 +115,7 @@ class Connection:
                 return packet
             left = deadline - time.monotonic()
             if left <= 0:
-                raise TimeUp(f"cannot get an answer from the daemon at '{self._path}': time is up")
+                raise TimeUp(f"cannot get an answer from the daemon at '{self.path}': time is up")
             self._socket.settimeout(left)
             try:
                 data = self._socket.recv(1 << 20)
@@ -125,7 +125,7 @@ class Connection:
                 data = b""
             if not data:
                 raise NoDaemon(
-                    f"cannot get an answer from the daemon at '{self._path}': it closed the connection"
+                    f"cannot get an answer from the daemon at '{self.path}': it closed the connection"
                 )
             self._protocol.feed(data)
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from ctdbpy.conditions.condition import Cause, Code, Level
+from ctdbpy.conditions.condition import Cause, Code, Level, Risk
 
 #: All codes by name, and by the title of their subject.
 CATALOGUE: Final[dict[str, Code]] = {}
@@ -31,9 +31,10 @@ def _code(
     *,
     subject: str = "",
     cause: Cause = Cause.TROUBLE,
+    risk: Risk | None = None,
 ) -> Code:
     assert name not in CATALOGUE, name
-    code = CATALOGUE[name] = Code(name, level, words, meaning, repair, subject, cause)
+    code = CATALOGUE[name] = Code(name, level, words, meaning, repair, subject, cause, risk)
     SECTIONS[next(reversed(SECTIONS))].append(code)
     return code
 
@@ -1182,9 +1183,11 @@ NFS_ACLS_IGNORED: Final = _code(
     "nfs_acls_ignored",
     _WARNING,
     "the export {path!r} can admit users whom an ACL excludes, and refuse others: this NFS-Ganesha ignores "
-    "ACLs, such as that of {example!r}; {fix}",
+    "ACLs, such as that of {example!r}",
     "The server goes by a file's mode alone, and gives the file's group all that the ACL's mask allows.",
+    "{fix}",
     subject="path",
+    risk=Risk.POSSIBLE,
 )
 NFS_ACL_MISREAD: Final = _code(
     "nfs_acl_misread",
@@ -1194,12 +1197,6 @@ NFS_ACL_MISREAD: Final = _code(
     "run 'setfacl --mask -m m::-,d:m::-' on each such directory, which changes nobody's permissions",
     subject="path",
 )
-NFS_SETTING_LOSES_LOCKS: Final = _code(
-    "nfs_setting_loses_locks",
-    _WARNING,
-    "{problem}",
-    "With a setting of this node, NFS clients can lose their locks. The words name what to change.",
-)
 NFS_CACHE_ON: Final = _code(
     "nfs_cache_on",
     _WARNING,
@@ -1207,6 +1204,7 @@ NFS_CACHE_ON: Final = _code(
     "answers from its own cache: it lacks {settings}",
     "An export or a setting that was made by hand leaves the server's cache of sizes or names on.",
     "set that in ganesha.conf; then drain each node in turn, restart its ctdbpyd, and resume it",
+    risk=Risk.PROVEN,
 )
 NFS_CACHE_NEEDS_RESTART: Final = _code(
     "nfs_cache_needs_restart",
@@ -1214,6 +1212,7 @@ NFS_CACHE_NEEDS_RESTART: Final = _code(
     "NFS clients can see old names and sizes, and lose writes, until NFS-Ganesha is restarted",
     "The server's own cache is off in its configuration, but was on when the server started.",
     "drain each such node in turn, restart its ctdbpyd, and resume it",
+    risk=Risk.PROVEN,
 )
 NFS_LOCKS_AT_RISK: Final = _code(
     "nfs_locks_at_risk",
@@ -1253,9 +1252,11 @@ SHARE_NOT_SYNCED: Final = _code(
     "share_not_synced",
     _WARNING,
     "the continuously available share {share!r} can lose acknowledged writes with a node, because smbd "
-    "does not sync them; run 'ctdbctl share continuous {share}'",
+    "does not sync them",
     "Persistent handles promise that acknowledged writes survive the loss of a node.",
+    "run 'ctdbctl share continuous {share}'",
     subject="share",
+    risk=Risk.PROVEN,
 )
 SHARE_OPEN_IDS_LOCAL: Final = _code(
     "share_open_ids_local",
@@ -1273,22 +1274,30 @@ SHARE_LOCKS_UNSHARED: Final = _code(
     "add fileid at the end of its 'vfs objects', and have its clients connect again",
     subject="share",
     cause=Cause.STORAGE,
+    risk=Risk.PROVEN,
 )
 FILE_IDS_DIFFER: Final = _code(
     "file_ids_differ",
     _ERROR,
-    "smbd would not see the locks of node {peer}: '{mount_point}' has the {algorithm} {here!r} here, "
+    "smbd would not see the locks of node {peer}: '{mount_point}' has the file id {here!r} here, "
     "but {there!r} there",
-    "The VFS module fileid identifies files by that. The node that has had its value for the longest time "
-    "goes on serving, and a node that differs from it is unhealthy.",
-    "mount it from the same source on all nodes",
+    "The VFS module fileid identifies files by that. The nodes that serve already go on, and a node that "
+    "differs from them stops its smbd.",
+    "mount it from the same source on all nodes, or see 'ctdbctl share file-ids --help'",
     subject="mount_point",
     cause=Cause.STORAGE,
+)
+FILE_IDS_CHANGED: Final = _code(
+    "file_ids_changed",
+    _WARNING,
+    "the file ids of '{mount_point}' have to be compared with those of the other nodes",
+    "They have changed with a mount or a setting. The next health check of an active node compares them.",
+    subject="mount_point",
 )
 SHARES_DIFFER: Final = _code(
     "shares_differ",
     _WARNING,
-    "the share {share!r} of smb.conf {how}",
+    "the section {share!r} of smb.conf {how}",
     "What a client gets depends on the address that it uses, and changes in a failover.",
     "make smb.conf the same on all nodes",
     subject="share",
@@ -1297,9 +1306,17 @@ USERS_DIFFER: Final = _code(
     "users_differ",
     _WARNING,
     "the SMB user {user!r} has {here} here, but {there} on node {peer}",
-    "At some addresses this user is refused, or has other rights.",
-    "give the account the same uid and groups on all nodes",
+    "At some addresses this user is refused, or has other rights. A node that lacks the account gets no "
+    "first address while a healthy node has it.",
+    "give the account the same uid and groups on all nodes, or disable the user with 'smbpasswd -d'",
     subject="user",
+)
+DOMAIN_USERS_DIFFER: Final = _code(
+    "domain_users_differ",
+    _WARNING,
+    "the group Domain Users has {here} here, but {there} on node {peer}",
+    "At some addresses the domain's users are refused, or have other rights.",
+    "on all nodes, install libnss-winbind, name winbind in nsswitch.conf, and use the same 'idmap config'",
 )
 HOST_NAME_HANGS: Final = _code(
     "host_name_hangs",
@@ -1542,6 +1559,7 @@ SCRIPT_NOT_EVERYWHERE: Final = _code(
     "A node can take an address without running the service that its clients use.",
     "run 'ctdbctl script enable {script}' there",
     subject="script",
+    risk=Risk.POSSIBLE,
 )
 CEPH_FUSE_PAGE_CACHE: Final = _code(
     "ceph_fuse_page_cache",
@@ -1551,9 +1569,16 @@ CEPH_FUSE_PAGE_CACHE: Final = _code(
     "on all nodes, add 'ceph.fuse_disable_pagecache=true' to the mount's options in /etc/fstab, and mount "
     "it again",
     subject="mount_point",
+    risk=Risk.PROVEN,
 )
 O2CB_INVALID: Final = _code(
-    "o2cb_invalid", _ERROR, "{problem}", "With these files of o2cb, the host cannot mount OCFS2."
+    "o2cb_invalid",
+    _ERROR,
+    "{problem}",
+    "With these files of o2cb, the host cannot mount OCFS2.",
+    "see 'ctdbctl o2cb --help'",
+    subject="problem",
+    risk=Risk.POSSIBLE,
 )
 O2CB_DOUBTFUL: Final = _code(
     "o2cb_doubtful",
@@ -1566,6 +1591,9 @@ FENCING_OWNER_UNCLEAR: Final = _code(
     _ERROR,
     "fence: {problem}",
     "Either ctdbpyd or Pacemaker has to decide which nodes are fenced, and not both.",
+    "leave fencing to one of the two",
+    subject="problem",
+    risk=Risk.POSSIBLE,
 )
 CLOCK_SKEW: Final = _code(
     "clock_skew",
@@ -1629,6 +1657,7 @@ SETTINGS_DIFFER: Final = _code(
     "This setting has to be the same on all nodes.",
     "make it the same on all nodes",
     subject="setting",
+    risk=Risk.POSSIBLE,
 )
 ADDRESS_PREFIXES_DIFFER: Final = _code(
     "address_prefixes_differ",
@@ -1649,4 +1678,190 @@ ADDRESS_WITHOUT_FAILOVER: Final = _code(
     _WARNING,
     "only one node may host {addresses}: no other node can take over when it fails",
     "Clients of these addresses depend on one node.",
+)
+
+_section("Standing risks")
+
+SPLIT_BRAIN_POSSIBLE: Final = _code(
+    "split_brain_possible",
+    _WARNING,
+    "nothing prevents split brain",
+    "If the nodes lose each other, all go on serving, and hold the same addresses.",
+    "set '[cluster] cluster lock', or from three nodes up '[cluster] quorum = majority'",
+    risk=Risk.POSSIBLE,
+)
+SECRET_READABLE: Final = _code(
+    "secret_readable",
+    _WARNING,
+    "every user of this host can read '{path}', which may contain a password",
+    "The cluster file has a fence command with arguments, or an option that is named like a secret.",
+    "run chmod 640 on it",
+    subject="path",
+    risk=Risk.POSSIBLE,
+)
+FENCE_SECRET_UNREADABLE: Final = _code(
+    "fence_secret_unreadable",
+    _WARNING,
+    "{error}",
+    "If this node leads, it cannot fence a lost one, and the cluster waits.",
+    "copy that file from another node",
+    subject="path",
+    risk=Risk.POSSIBLE,
+)
+MOUNT_OPTION_UNSAFE: Final = _code(
+    "mount_option_unsafe",
+    _WARNING,
+    "'{mount_point}' is mounted {how}, so {effect}",
+    "The manual demands other options for this kind of file system.",
+    "change that in /etc/fstab, and mount it again on one drained node at a time",
+    subject="mount_point",
+    risk=Risk.PROVEN,
+)
+VOLUME_OPTION_UNSAFE: Final = _code(
+    "volume_option_unsafe",
+    _WARNING,
+    "the GlusterFS volume {volume!r} caches, so clients can read old data under a lock, and lose writes",
+    "The volume lacks options that the manual demands.",
+    "run 'gluster volume set {volume} {options}'",
+    subject="volume",
+    risk=Risk.PROVEN,
+)
+LOCATION_DIFFERS: Final = _code(
+    "location_differs",
+    _WARNING,
+    "'{path}' is on {here} here, but on {there} on node {peer}",
+    "The directory of a share, an export or a LUN has another file system, another path in it, or another "
+    "kind of client. What a client writes may be missing at other addresses.",
+    "mount the same on all nodes",
+    subject="path",
+    risk=Risk.PROVEN,
+)
+SNAPSHOTS_UNPROTECTED: Final = _code(
+    "snapshots_unprotected",
+    _WARNING,
+    "each user who can write to a share on '{mount_point}' can delete its snapshots, by NFS or on a node",
+    "Whatever damages that user's files can also remove their Previous Versions.",
+    "on a Ceph host, run 'ceph config set mds mds_snap_max_uid 0'",
+    subject="mount_point",
+    risk=Risk.PROVEN,
+)
+FILE_ID_MISSING: Final = _code(
+    "file_id_missing",
+    _WARNING,
+    "the share {share!r} lacks 'fileid' in 'vfs objects': the nodes see each other's locks only while "
+    "'{mount_point}' happens to have the same device number on all",
+    "The kernel picks that number at each mount.",
+    "add fileid at the end of its 'vfs objects', and have its clients connect again",
+    subject="mount_point",
+    risk=Risk.POSSIBLE,
+)
+FILE_ID_UNSTABLE: Final = _code(
+    "file_id_unstable",
+    _WARNING,
+    "the file ids of '{mount_point}' depend on the mount's source, which can change at the next mount",
+    "A node that mounts it from another list of servers, or by another device name, stops its smbd.",
+    "run 'ctdbctl share file-ids {mount_point}'; in shares by hand, set 'fileid:algorithm = fsid'; "
+    "both restart smbd",
+    subject="mount_point",
+    risk=Risk.POSSIBLE,
+)
+FILE_IDS_COLLIDE: Final = _code(
+    "file_ids_collide",
+    _WARNING,
+    "'{mount_point}' and '{other}' have the same file ids, so an open file in one can block a file in the "
+    "other",
+    "All mounts of ceph-fuse have the same source, and all FUSE mounts have the same fsid.",
+    "run 'ctdbctl share file-ids {mount_point} --algorithm {algorithm}'",
+    subject="mount_point",
+    risk=Risk.POSSIBLE,
+)
+SHARE_LOCKS_HIDDEN: Final = _code(
+    "share_locks_hidden",
+    _WARNING,
+    "the NFS export '{path}' has files of the share {share!r}: with 'posix locking = no', NFS and SMB "
+    "clients can lock the same range",
+    "smbd does not pass the share's locks on to the file system.",
+    "set 'posix locking = yes', or serve these files by one protocol only",
+    subject="share",
+    risk=Risk.PROVEN,
+)
+SHARE_NOT_CONTINUOUS: Final = _code(
+    "share_not_continuous",
+    _WARNING,
+    "the continuously available share {share!r} needs {settings}",
+    "Its clients can lose their open files in a failover.",
+    "'ctdbctl share continuous' sets that up",
+    subject="share",
+    risk=Risk.POSSIBLE,
+)
+SHARE_HAS_INCLUDE: Final = _code(
+    "share_has_include",
+    _WARNING,
+    "the share {share!r} includes '{path}', which can override its settings",
+    "That file is no part of the desired state, so 'dump' lacks it, and it can differ between nodes.",
+    "give its parameters with 'ctdbctl share set --option', and run 'net conf delincludes'",
+    subject="share",
+    risk=Risk.POSSIBLE,
+)
+SHARE_PROGRAM_MISSING: Final = _code(
+    "share_program_missing",
+    _WARNING,
+    "Samba's configuration names the program '{path}', which this host lacks",
+    "Clients may be refused, or miss what that program prepares.",
+    "copy it from another node",
+    subject="path",
+    risk=Risk.POSSIBLE,
+)
+NFS_SETTING_LOSES_LOCKS: Final = _code(
+    "nfs_setting_loses_locks",
+    _WARNING,
+    "{problem}",
+    "With a setting of this node, NFS clients lose their locks in a failover, or two get the same lock.",
+    "{fix}",
+    subject="setting",
+    risk=Risk.PROVEN,
+)
+NFS_SERVER_FAULTY: Final = _code(
+    "nfs_server_faulty",
+    _WARNING,
+    "{problem}",
+    "This release of NFS-Ganesha has a known fault that affects the exports.",
+    "{fix}",
+    subject="fault",
+    risk=Risk.POSSIBLE,
+)
+BRANCH_CACHE_STALE: Final = _code(
+    "branch_cache_stale",
+    _WARNING,
+    "branch caches can show old data for an hour, because NFS-Ganesha answers from its own cache",
+    "This host reports changes to branch caches, but its NFS server may not have seen them yet.",
+    "set {setting}",
+    subject="setting",
+    risk=Risk.POSSIBLE,
+)
+GRANT_EXPIRING: Final = _code(
+    "grant_expiring",
+    _WARNING,
+    "the API grant {name!r} ends on {date}",
+    "Its holder is refused from then on.",
+    "grant the role again with 'ctdbctl api grant', and replace the holder's file",
+    subject="name",
+    risk=Risk.POSSIBLE,
+)
+CERTIFICATE_EXPIRING: Final = _code(
+    "certificate_expiring",
+    _WARNING,
+    "the certificate of {name} ends on {date}",
+    "Browsers or API clients refuse it from then on.",
+    "{fix}",
+    subject="name",
+    risk=Risk.POSSIBLE,
+)
+RISKS_NOT_CHECKED: Final = _code(
+    "risks_not_checked",
+    _WARNING,
+    "cannot check for all risks: {error}",
+    "The risks that this node has found earlier stay. It retries after a minute, and then less often.",
+    "run 'ctdbctl config check' on that node",
+    risk=Risk.POSSIBLE,
 )

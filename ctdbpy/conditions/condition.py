@@ -43,6 +43,15 @@ class Cause(StrEnum):
     MAINTENANCE = "maintenance"
 
 
+class Risk(StrEnum):
+    """A standing risk is a setting that endangers data, locks or access. It can be muted."""
+
+    #: The status shows it, and stays OK.
+    POSSIBLE = "possible"
+    #: It is proven to lose data or locks, so it counts in the verdict.
+    PROVEN = "proven"
+
+
 @dataclass(frozen=True, slots=True)
 class Code:
     """An entry of the catalogue. Call it with facts to get a condition. Only its name identifies it.
@@ -60,6 +69,7 @@ class Code:
     repair: str = field(default="", compare=False, repr=False)
     subject: str = field(default="", compare=False, repr=False)
     cause: Cause = field(default=Cause.TROUBLE, compare=False, repr=False)
+    risk: Risk | None = field(default=None, compare=False, repr=False)
 
     def __call__(self, *, because: Condition | None = None, **facts: object) -> Condition:
         return Condition(self, self.level, _as_facts(facts), because)

@@ -21,8 +21,8 @@ facts stay the same in later releases; the words may change. So scripts and aler
 A condition can have a cause, which is a condition, too. CAUSE stands for its words, and other words in
 capitals stand for facts. The verdict has the level of the outermost condition, and the repair of the
 innermost one that has a repair. For example, `node_unhealthy` is a WARNING whatever its cause, because the
-other nodes
-serve.
+other nodes serve. A [standing risk](../how-to/monitoring.md#standing-risks) that is only possible has its
+level in `config check`, but leaves the verdict OK.
 """
 
 
@@ -44,7 +44,8 @@ def markdown() -> str:
         lines += [f"## {title}", "", "| code | level | words | meaning | repair |", "|---|---|---|---|---|"]
         for code in codes:
             words, repair = (with_placeholders(code, each) for each in (code.words, code.repair))
-            lines.append(f"| `{code.name}` | {code.level.name} | {words} | {code.meaning} | {repair} |")
+            level = code.level.name + (f", {code.risk} risk" if code.risk else "")
+            lines.append(f"| `{code.name}` | {level} | {words} | {code.meaning} | {repair} |")
         lines.append("")
     return "\n".join(lines)
 

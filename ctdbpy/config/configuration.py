@@ -8,6 +8,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from ctdbpy.conditions import codes
 from ctdbpy.config.cluster_settings import own_node, public_addresses_for, settings_for, tunables_for
 from ctdbpy.config.fences import (
     cluster_fence_problem,
@@ -18,6 +19,7 @@ from ctdbpy.config.fences import (
 )
 from ctdbpy.config.legacy.upstream_files import UpstreamFiles
 from ctdbpy.config.parsing.files import read_text
+from ctdbpy.config.parsing.notes import Risky
 from ctdbpy.config.parsing.values import QuorumSetting
 from ctdbpy.config.paths import Paths
 from ctdbpy.config.schema.cluster_file import ClusterFile, ClusterNode, ScriptOption
@@ -286,9 +288,4 @@ def _site_warnings(file: ClusterFile, quorum: QuorumSetting, *, has_arbiter: boo
 def _split_brain_warnings(nodes: tuple[ConfiguredNode, ...], quorum: QuorumSetting) -> list[str]:
     if quorum is not QuorumSetting.NONE or sum(not node.deleted for node in nodes) < 2:
         return []
-    return [
-        (
-            "nothing prevents split brain: set '[cluster] cluster lock', or from "
-            "three nodes up '[cluster] quorum = majority'"
-        )
-    ]
+    return [Risky.of(codes.SPLIT_BRAIN_POSSIBLE())]

@@ -18,7 +18,7 @@ from ctdbpy.lab.services import Cluster
 from ctdbpy.lab.stack import images
 from ctdbpy.lab.stack.storage import FILE_SYSTEMS, CephFs
 from ctdbpy.lab.uml.guest import NodeGuest
-from ctdbpy.services.nfs.servers.ganesha import WITHOUT_NFSACL
+from ctdbpy.services.nfs.servers.ganesha_risks import WITHOUT_NFSACL
 
 HOLDER_ADDRESS, RIVAL_ADDRESS = "10.78.0.200", "10.78.0.202"
 ADDRESSES = {"n0": HOLDER_ADDRESS, "n1": HOLDER_ADDRESS, "n2": RIVAL_ADDRESS}

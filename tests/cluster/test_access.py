@@ -9,65 +9,35 @@ from __future__ import annotations
 import json
 import random
 import shlex
-from contextlib import closing, suppress
-from itertools import product
+from contextlib import ExitStack, closing, suppress
+from functools import partial
 
 import pytest
 
-from ctdbpy.admin.nas import smb_probe
 from ctdbpy.lab import wait_until
-from ctdbpy.lab.bed import CLIENT_NETWORK, Bed
+from ctdbpy.lab.bed import CLIENT_NETWORK, LUN_FILE, Bed
 from ctdbpy.lab.clients import smb
-from ctdbpy.lab.clients.nfs import MOUNTS, Caller, NfsError, NfsHost
 from ctdbpy.lab.services import PASSWORD
+from ctdbpy.lab.stack import StackSpec
 from ctdbpy.services.nas.share_storage import read_permissions
+from ctdbpy.services.smb.smb_conf import SambaConfiguration
+from tests.cluster.people import USERS, add_people, nfs_rights, rights, risks, wait_for_status
 from tests.cluster.test_iscsi_service import INITIATOR, Initiator, target_of
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]
 
-USERS, SALES, AUDIT = 100, 3001, 3002
-#: All have one primary group, as in a domain.
-PEOPLE = {
-    "owner": Caller(2001, USERS, (SALES,)),
-    "colleague": Caller(2002, USERS, (SALES,)),
-    "reader": Caller(2003, USERS, (AUDIT,)),
-    "outsider": Caller(2004, USERS),
-}
-READ_DATA = 1
+#: Two health checks, and the time that they take.
+TWO_CHECKS_S = 2 * 15 + 10
 #: `net conf` would refuse this value.
 BREAK_CONFIGURATION = r"net registry setvalue 'HKLM\SOFTWARE\Samba\smbconf\plans' 'guest ok' sz maybe"
 
 
 @pytest.fixture(scope="module")
 def bed():
-    with Bed(2, ["smb"]) as bed:
-        script = f"groupadd -g {SALES} sales; groupadd -g {AUDIT} audit"
-        for name, each in PEOPLE.items():
-            script += f"; useradd -M -u {each.uid} -g {USERS} -G '{','.join(map(str, each.groups))}' {name}"
-        bed.on_all_nodes(lambda host: bed.lab.shell(host, script))
-        for name in PEOPLE:
-            bed.lab.shell("n0", f"printf '%s\\n' {PASSWORD} {PASSWORD} | smbpasswd -sa {name}")
+    with Bed(StackSpec(2, "4.25"), packages=["bindfs"]) as bed:
+        add_people(bed)
+        bed.wait_no_grace()
         yield bed
-
-
-def by_smb(bed, address, share, user, name):
-    allowed = ""
-    with (
-        suppress(smb.SmbError),
-        bed.lab.network("c0"),
-        closing(smb.SmbConnection(address, share, user, PASSWORD)) as client,
-    ):
-        disposition = smb.OPEN_IF if user == "owner" else smb.OPEN
-        for letter, access in (("r", READ_DATA), ("w", smb.READ_AND_WRITE)):
-            client.call(smb.close(client.call(smb.create(name, access, disposition)).handle))
-            allowed += letter
-    return allowed or "-"
-
-
-def rights(bed, share, name="file"):
-    """What each of PEOPLE may do with a file that the owner creates. All addresses have to agree."""
-    (found,) = {" ".join(by_smb(bed, at, share, user, name) for user in PEOPLE) for at in bed.addresses}
-    return found
 
 
 def apply(bed, text, options=""):
@@ -75,74 +45,169 @@ def apply(bed, text, options=""):
     return bed.ctl(f"apply /tmp/nas.yaml {options}", check=False)
 
 
-def wait_for_status(bed, text):
-    def is_shown():
-        bed.on_all_nodes(lambda host: bed.ctl("script run monitor", host, check=False))
-        print(status := bed.ctl("status --check", check=False))
-        return status.startswith("OK") if text == "OK" else text in status
-
-    wait_until(f"the status has {text}", is_shown, timeout_s=90, pause_s=1)
+def applying(text, options=""):
+    return f"echo {shlex.quote(text)} | ctdbctl apply - {options}"
 
 
-def test_each_command_gives_the_rights_that_it_names_and_a_refusal_changes_none(bed):
-    entry = "name: plans, path: /cluster/plans"
-    lists = "write: [owner], read: [colleague, '@audit']"
+def existing_tree(mode, all_rights):
+    name, read_only = f"tree{mode}", all_rights.replace("rw", "r")
+    path = f"/cluster/{name}"
+    return [
+        (f"install -d -g sales -m {mode} {path} {path}/old", "", NOBODY, NOBODY),
+        (f"ctdbctl share add {name} {path} --group audit", "it has files", NOBODY, NOBODY),
+        (f"ctdbctl share add {name} {path}", "keeps its permissions", all_rights, NOBODY),
+        (f"ctdbctl export add {path} {CLIENT_NETWORK}", "keeps its permissions", all_rights, all_rights),
+        (f"ctdbctl export set {path} --read-only", "is changed", all_rights, read_only),
+        (f"ctdbctl export set {path} yes --no-read-only", "keeps its", all_rights, read_only),
+        (applying(f"exports: [{{path: {path}, clients: []}}]"), "cannot", all_rights, read_only),
+        (f"ctdbctl share set {name} --read-only", "is changed", read_only, read_only),
+        (f"ctdbctl export remove {path} --yes", "no longer", read_only, NOBODY),
+    ]
 
-    def applying(text, options=""):
-        return f"echo {shlex.quote(text)} | ctdbctl apply - {options}"
 
-    for line, answer, expected in [
-        ("ctdbctl share add plans /cluster/plans --write @sales --read @audit", "is shared", "rw rw r -"),
-        ("ctdbctl share set plans --write owner --read colleague --read @audit", "is changed", "rw r r -"),
-        ("net conf delparm plans 'read list'; ctdbctl dump", "changed by hand", "rw rw r -"),
-        ("ctdbctl share set plans --read colleague --read @audit", "is changed", "rw r r -"),
-        ("net conf setparm plans 'invalid users' reader", "", "rw r - -"),
-        (applying(f"shares: [{{{entry}, {lists}}}]") + "; ctdbctl dump", "invalid users: reader", "rw r - -"),
-        (applying(f"shares: [{{{entry}}}]"), "would admit all", "rw r - -"),
-        (applying(f"shares: [{{{entry}, {lists}, options: {{}}}}]"), "would lose its option", "rw r - -"),
-        (applying("# nothing", "--prune"), "all would be removed", "rw r - -"),
-        ("ctdbctl share set plans --option 'guest ok=maybe'", "refuses that value", "rw r - -"),
-        ("ctdbctl share set plans --option workgroup=x", "belongs in [global]", "rw r - -"),
-        ("ctdbctl share set plans --option writeable=yes", "testparm -v", "rw r - -"),
-        ("ctdbctl share set plans --option 'Invalid Users = colleague'", "is changed", "rw - r -"),
-        ("ctdbctl share set plans --remove-option 'invalid users'", "is changed", "rw r r -"),
-        ("ctdbctl dump | ctdbctl apply -", "nothing to change", "rw r r -"),
-        (
-            f"{BREAK_CONFIGURATION}; testparm -s || ctdbctl share remove plans --yes",
-            "is removed",
-            "- - - -",
-        ),
-    ]:
+PLANS = "name: plans, path: /cluster/plans"
+LISTS = "write: [owner], read: [colleague, '@audit']"
+NOBODY, TEAM = "- - - -", "rw rw r -"
+#: By share: a command, its answer, and then the rights by SMB and by NFS. A share's lists do not bind NFS.
+COMMANDS = {
+    "plans": [
+        ("ctdbctl share add plans /cluster/plans --write nobody2", "no such user", NOBODY, NOBODY),
+        ("ctdbctl share add plans /cluster/plans --write @sales --read @audit", "is shared", TEAM, NOBODY),
+        (f"ctdbctl export add /cluster/plans {CLIENT_NETWORK}", "is exported", TEAM, TEAM),
+        ("ctdbctl share set plans --write owner --read colleague --read @audit", "changed", "rw r r -", TEAM),
+        ("net conf delparm plans 'read list'; ctdbctl dump", "changed by hand", TEAM, TEAM),
+        ("ctdbctl share set plans --read colleague --read @audit", "is changed", "rw r r -", TEAM),
+        ("net conf setparm plans 'invalid users' reader", "", "rw r - -", TEAM),
+        (applying(f"shares: [{{{PLANS}, {LISTS}, options: {{}}}}]", "--dry-run"), "lose", "rw r - -", TEAM),
+        (applying(f"shares: [{{{PLANS}, {LISTS}}}]") + "; ctdbctl dump", "users: reader", "rw r - -", TEAM),
+        (applying(f"shares: [{{{PLANS}}}]"), "would admit all", "rw r - -", TEAM),
+        (applying(f"shares: [{{{PLANS}, {LISTS}, options: {{}}}}]"), "lose its option", "rw r - -", TEAM),
+        (applying("# nothing", "--prune"), "all would be removed", "rw r - -", TEAM),
+        ("ctdbctl share set plans --option 'guest ok=maybe'", "refuses that value", "rw r - -", TEAM),
+        ("ctdbctl share set plans --option workgroup=x", "belongs in [global]", "rw r - -", TEAM),
+        ("ctdbctl share set plans --option writeable=yes", "testparm -v", "rw r - -", TEAM),
+        ("ctdbctl share set plans --option 'Invalid Users = colleague'", "is changed", "rw - r -", TEAM),
+        ("ctdbctl share set plans --remove-option 'invalid users'", "is changed", "rw r r -", TEAM),
+        ("ctdbctl dump | ctdbctl apply -", "nothing to change", "rw r r -", TEAM),
+        (f"{BREAK_CONFIGURATION}; testparm -s || ctdbctl share remove plans --yes", "removed", NOBODY, TEAM),
+        ("ctdbctl export set /cluster/plans 192.0.2.1", "is changed", NOBODY, NOBODY),
+    ],
+    "tree2770": existing_tree(2770, "rw rw - -"),
+    "tree2775": existing_tree(2775, "rw rw r r"),
+}
+
+
+@pytest.mark.parametrize("share", COMMANDS)
+def test_each_command_gives_the_rights_that_it_names_and_a_refusal_changes_none(bed, share):
+    for line, answer, *expected in COMMANDS[share]:
         assert answer in bed.lab.shell("n0", f"({line}) 2>&1 || true", timeout_s=180), line
-        assert rights(bed, "plans") == expected, line
+        assert [rights(bed, share), nfs_rights(bed, f"/cluster/{share}")] == expected, line
     assert rights(bed, "share") == "rw rw rw rw"
 
 
+def call_ganesha(words):
+    name = "org.ganesha.nfsd"
+    return (
+        f"dbus-send --system --print-reply --dest={name} /org/ganesha/nfsd/ExportMgr {name}.exportmgr.{words}"
+    )
+
+
+@pytest.mark.timeout(1800)
 @pytest.mark.parametrize("seed", [1])
-def test_the_status_names_what_is_spoiled_on_one_node(bed, seed):
-    chance = random.Random(seed)
+def test_what_is_spoiled_on_one_node_is_repaired_or_named_within_two_health_checks(bed, seed):
+    chance, lab, name = random.Random(seed), bed.lab, f"spoiled{seed}"
+    bed.ctl(f"share add {name} /cluster/{name} --write @sales --read @audit --macos")
+    bed.ctl(f"export add /cluster/{name} {CLIENT_NETWORK} --read-only")
+    number = max(each["export_id"] for each in json.loads(bed.ctl("--json export list"))["exports"])
+    rendered = SambaConfiguration.parse(lab.shell("n0", "net conf list")).sections[name]
+    conf, exports = "/etc/samba/smb.conf", "/etc/ganesha/ctdbpy-exports.conf"
+
+    def update(file):
+        return call_ganesha(f"UpdateExport string:{file} 'string:EXPORT(Export_Id={number})'")
+
+    def is_served():
+        with suppress(ValueError, AssertionError):  # The addresses disagree.
+            return (rights(bed, name), nfs_rights(bed, f"/cluster/{name}")) == (TEAM, "r r r -")
+
+    # What spoils it, the words in the status, and the repair. Without words, the node repairs it.
     faults = [
         ("gpasswd -d colleague sales", "'colleague' has", "gpasswd -a colleague sales"),
         ("userdel outsider", "no account", f"useradd -M -u 2004 -g {USERS} outsider"),
         (
-            r"printf '[own]\npath = /cluster\n' >>/etc/samba/smb.conf",
-            "'own' of smb.conf is missing",
-            r"sed -i '/^\[own/,$d' /etc/samba/smb.conf",
+            rf"printf '[own]\npath = /cluster\n' >>{conf}",
+            "'own' of smb.conf",
+            rf"sed -i '/^\[own/,$d' {conf}",
         ),
-        (
-            "net conf setparm share 'guest ok' yes",
-            "changed in 'guest ok'",
-            "net conf setparm share 'guest ok' no",
-        ),
+        (f"echo 'invalid users = reader' >>{conf}", "'invalid users'", f"sed -i '$d' {conf}"),
+        (f"mv {LUN_FILE} {LUN_FILE}.aside", "a LUN is left out", f"mv {LUN_FILE}.aside {LUN_FILE}"),
+        (f"mount -t tmpfs none /cluster/{name}", f"/cluster/{name}", f"umount -l /cluster/{name}"),
+        (call_ganesha(f"RemoveExport uint16:{number}"), "", ""),
+        (f"sed 's/= RO/= RW/' {exports} >/tmp/other; {update('/tmp/other')}", "", ""),
+        (f"sed -i 's/= None/= RW/; /= RO/d' {exports}; {update(exports)}", "", ""),
     ]
+    for each in chance.sample(sorted(each for each in rendered if not each.startswith("ctdbpy:")), 4):
+        wrong = {"yes": "no", "no": "yes"}.get(rendered[each], "/cluster")
+        spoil, repair = (
+            shlex.join(["net", "conf", "setparm", name, each, e]) for e in (wrong, rendered[each])
+        )
+        faults.append((spoil, repr(each), repair))
+    assert is_served()
     for spoil, words, repair in chance.sample(faults, len(faults)):
-        bed.lab.shell(host := chance.choice(bed.lab.nodes), spoil)
-        wait_for_status(bed, words)
-        bed.lab.shell(host, repair)
+        lab.shell(host := chance.choice(lab.nodes), spoil)
+        is_named = partial(lambda words: words in bed.ctl("status --check", check=False), words)
+        try:
+            wait_until(
+                f"{host} notices {spoil}", is_named if words else is_served, timeout_s=TWO_CHECKS_S, pause_s=2
+            )
+        finally:
+            lab.shell(host, repair)
         wait_for_status(bed, "OK")
+    assert is_served()
 
 
-def test_a_node_that_mounts_another_source_gives_up_its_address(bed):
+def test_a_node_that_lacks_an_account_gets_no_address_while_another_has_it(bed):
+    bed.lab.shell("n1", "userdel outsider")
+    bed.restart_daemon("n1")
+    bed.lab.wait_for("n0", "ctdbctl status | grep 'unhealthy.*outsider'")
+    assert not bed.holders()["n1"] and rights(bed, "share") == "rw rw rw rw"
+    bed.lab.shell("n1", f"useradd -M -u 2004 -g {USERS} outsider")
+    bed.wait_balanced()
+
+
+def test_a_risk_stays_in_the_status_until_it_is_repaired_or_muted(bed):
+    def status():
+        (found,) = {bed.lab.shell(host, "ctdbctl status --check || echo exit $?") for host in bed.lab.nodes}
+        return found
+
+    def hide_locks(name):
+        bed.ctl(f"share add {name} /cluster/export/{name} --option 'posix locking=no'")
+        for host in bed.lab.nodes:
+            bed.lab.wait_for(host, f"ctdbctl status | grep \"WARNING: nodes.*'{name}'.*share_locks_hidden\"")
+
+    wait_for_status(bed, "OK")
+    bed.ctl("share add run /cluster/run --option 'root preexec=/usr/local/bin/none %u'")
+    assert risks(bed) == {"share_program_missing"}
+    assert "RISK: nodes" in status() and "exit" not in status()
+    hide_locks("one")
+    assert "exit 1" in status()
+    bed.ctl("node ok-to-stop 1")
+    assert "--reason" in bed.ctl("risk mute share_locks_hidden", check=False)
+    bed.ctl("risk mute share_locks_hidden --reason 'nobody locks there'")
+    assert "MUTED: share_locks_hidden one: nobody locks there" in status() and "exit" not in status()
+    hide_locks("two")
+    bed.ctl("share remove two --yes")
+    bed.ctl("risk unmute share_locks_hidden one", "n1")
+    assert "share_locks_hidden" in risks(bed) and "exit 1" in status()
+    for name in ("one", "run"):
+        bed.ctl(f"share remove {name} --yes")
+    bed.lab.wait_for("n1", "ctdbctl risk list | grep 'no risks'")
+
+
+def test_a_share_with_the_name_of_a_user_gets_a_warning(bed):
+    assert "gets their home" in json.loads(bed.ctl("--json share add reader /cluster/reader"))["warning"]
+
+
+def test_a_node_that_mounts_another_source_never_serves_beside_the_others(bed):
     def mount(host, source):
         script = f"""
             umount -l /run/fs || true
@@ -154,25 +219,40 @@ def test_a_node_that_mounts_another_source_gives_up_its_address(bed):
         """
         bed.lab.shell(host, script)
 
+    def wait_for_only(host):
+        wait_until(f"{host} has all addresses", lambda: bed.holders()[host] == bed.addresses, timeout_s=60)
+        assert [each for each in bed.lab.nodes if bed.lab.shell(each, "ss -Hlt sport 445")] == [host]
+
+    def open_exclusively(address):
+        with bed.lab.network("c0"), ExitStack() as stack:
+            client = stack.enter_context(closing(smb.SmbConnection(address, "fuse", "owner", PASSWORD)))
+            client.call(smb.create("file", smb.READ_AND_WRITE, smb.OPEN_IF, sharing=0))
+            stack.pop_all()
+        return client
+
     bed.on_all_nodes(lambda host: mount(host, "one"))
     bed.ctl("share add fuse /run/fs/data --no-acls")
+    bed.ctl("share file-ids /run/fs --algorithm fsname --yes")
     wait_for_status(bed, "OK")
     mount("n0", "other")
+    wait_for_only("n1")
     wait_for_status(bed, "would not see the locks of node 1")
-    wait_until("it has no address", lambda: not bed.holders()["n0"], timeout_s=60)
-    with bed.lab.network("c0"):
-        _, second = smb_probe.run(list(map(bed.lab.address, bed.lab.nodes)), "fuse", "owner", PASSWORD, 30)
-    assert "exclusive open" in second.error
-    mount("n1", "other")
+    bed.ctl("node disable 1 --yes")
+    wait_for_only("n0")
+    bed.ctl("node enable 1")
+    with closing(open_exclusively(bed.addresses[0])) as client:
+        bed.ctl("share file-ids --yes")
+        with pytest.raises((OSError, smb.SmbError)):
+            client.call(smb.create("other", smb.READ_AND_WRITE, smb.OPEN_IF))
+    mount("n1", "third")
     wait_for_status(bed, "OK")
     bed.wait_balanced()
-    assert "OK: " in bed.lab.shell(
-        "n0", f"echo {PASSWORD} | ctdbctl share test fuse --user owner --password-file -"
-    )
+    with closing(open_exclusively(bed.addresses[0])), pytest.raises(smb.SmbError, match="SHARING_VIOLATION"):
+        open_exclusively(bed.addresses[1])
 
 
 def test_one_bad_lun_neither_stops_its_neighbours_nor_comes_back_empty(bed):
-    address = bed.addresses[0]
+    address = bed.addresses[1]
     add = f"--size 1M --address {address} --initiator {INITIATOR}"
 
     def ask(*requests):
@@ -226,35 +306,7 @@ def test_a_change_that_is_refused_before_or_after_the_commit_leaves_all_permissi
     for options in ("--dry-run", ""):
         assert "nothing was changed: cannot create" in apply(bed, json.dumps(file), options)
     assert permissions() == before and not bed.lab.path("n0", "/cluster/huge").exists()
-    bed.add_export()
     # NFS-Ganesha refuses this name of a client.
     assert "cannot export" in bed.ctl("export add /cluster/inbox yes --group users", check=False)
     assert permissions() == before
     assert rights(bed, "inbox") == "rw - - -"
-
-
-def test_an_existing_tree_keeps_its_rights_also_for_new_files(bed):
-    folders = {"2770": "rw rw - -", "2775": "rw rw r r"}
-    bed.lab.shell("n0", "; ".join(f"install -d -g sales -m {each} /cluster/tree/{each}" for each in folders))
-    bed.ctl("share add tree /cluster/tree")
-    bed.ctl(f"export add /cluster/tree {CLIENT_NETWORK}")
-    bed.wait_no_grace()
-    with NfsHost(bed.lab, patience_s=120) as host:
-
-        def writes(address, version, folder, user):
-            with suppress(NfsError):
-                mount = MOUNTS[version](host, address, f"/cluster/tree/{folder}", caller=PEOPLE[user])
-                try:
-                    mount.write(mount.open("file", create=False), 0, b"x")
-                    return True
-                finally:
-                    mount.unmount()
-            return False
-
-        for folder, expected in folders.items():
-            assert rights(bed, "tree", f"{folder}\\file") == expected
-            for address, version in product(bed.addresses, bed.nfs_versions):
-                assert [user for user in PEOPLE if writes(address, version, folder, user)] == [
-                    "owner",
-                    "colleague",
-                ]

@@ -198,6 +198,11 @@ def test_the_kernels_server_follows_the_exports() -> None:
             node.run(KERNEL_START, timeout_s=900)
             assert "is exported" in export("add '/cluster/a ü' 10.78.0.0/24 --owner 4000")
             assert can_write("/cluster/a ü") and not can_write("/cluster/a ü", uid=0)
+            node.run(
+                "exportfs -io rw,no_root_squash,fsid=1001 '10.78.0.0/24:/cluster/a ü'", timeout_s=LIMIT_S
+            )
+            node.run("until ctdbctl script run monitor; do :; done", timeout_s=LIMIT_S)
+            assert not can_write("/cluster/a ü", uid=0)
             assert "is changed" in export("set '/cluster/a ü' --no-root-squash")
             assert can_write("/cluster/a ü", uid=0)
             assert "no longer exported" in export("remove '/cluster/a ü' --yes")

@@ -88,7 +88,9 @@ def qualify(bed):
 @pytest.mark.long
 def test_the_release_that_crashes_on_glusterfs_is_named():
     with Bed(StackSpec(3, "4.22", "gluster"), []) as bed:
-        assert "WARNING: NFS-Ganesha 5 and 6 crash" in bed.ctl(f"export add {EXPORT} {CLIENT_NETWORK}")
+        assert "WARNING: NFS-Ganesha 5 and 6 crash" in bed.ctl(
+            f"export add {EXPORT} {CLIENT_NETWORK}", check=False
+        )
         assert "crash on GlusterFS" in bed.ctl("config check", check=False)
 
 

@@ -21,7 +21,11 @@ from ctdbpy.client.nodes import Cluster
 from ctdbpy.config.parsing.addresses import is_local_address
 from ctdbpy.config.paths import Paths
 from ctdbpy.errors import ClientError
+from ctdbpy.services.nas import declarations, store
+from ctdbpy.services.storage import share_database
+from ctdbpy.store.tdb import Tdb
 from ctdbpy.wire.constants import DbFlag
+from ctdbpy.wire.records import RecordHeader, db_id_of
 
 
 @contextmanager
@@ -39,12 +43,27 @@ def unpack(file: Path, paths: Paths, key: bytes) -> Iterator[tuple[UnpackedBacku
 def remap(
     unpacked: UnpackedBackup, addresses: Sequence[str], replacements: Sequence[str], paths: Paths
 ) -> tuple[remapping.Remapping, list[NodePart]]:
-    """Adapt each node's files to new node addresses and to OLD=NEW replacements. Raises ClientError."""
+    """Adapt the files and the desired state to new node addresses and to OLD=NEW. Raises ClientError."""
     mapping = remapping.plan_remapping(unpacked.parts, addresses, remapping.parse_replacements(replacements))
     parts = [remapping.remap_part(unpacked.parts, number, mapping, paths) for number in sorted(mapping.nodes)]
     if unused := sorted(remapping.parse_replacements(replacements).keys() - mapping.words.used):
         raise ClientError(f"cannot replace '{unused[0]}': it is nowhere in the configuration of the backup")
+    for entry, file in unpacked.databases:
+        if entry.name == share_database.DATABASE and replacements:
+            _remap_desired_state(file, mapping.words.new)
     return mapping, parts
+
+
+def _remap_desired_state(file: Path, new: Mapping[str, str]) -> None:
+    backup = backups.read_backup(str(file))
+    stored = {each.key: each.data for buffer in backups.read_buffers(backup) for each in buffer.records}
+    document = store.decode(lambda key: stored.get(key, b"")[RecordHeader.SIZE :])
+    if declarations.replace_addresses(document, new):
+        values = store.encode(document)
+        with Tdb.open(file.with_suffix(".remapped")) as tdb:
+            for key, data in stored.items():
+                tdb.store(key, data[: RecordHeader.SIZE] + values[key] if key in values else data)
+            backups.write_backup(str(file), backup.name, backup.flags, db_id_of(backup.name), tdb)
 
 
 def select_nodes(parts: Sequence[NodePart], this_node: int | None) -> list[NodePart]:

@@ -15,10 +15,10 @@ from pathlib import Path
 from typing import Final
 
 from ctdbpy.admin.backup.collection import collect_files
-from ctdbpy.admin.bootstrap import host_steps, setup
+from ctdbpy.admin.bootstrap import host_steps, nas_needs, setup
 from ctdbpy.admin.bootstrap.host_steps import CopiedFile
 from ctdbpy.admin.bootstrap.plan import HostReport, NewNode, missing_mounts
-from ctdbpy.admin.configuration import edits
+from ctdbpy.admin.configuration import arbiter, edits
 from ctdbpy.admin.configuration.rollout import RolloutPlan
 from ctdbpy.admin.maintenance import drain, records
 from ctdbpy.admin.nas import change
@@ -27,6 +27,7 @@ from ctdbpy.client.nodes import Cluster, connected
 from ctdbpy.config.key_file import read_keys
 from ctdbpy.config.paths import Paths
 from ctdbpy.config.schema.cluster_file import ClusterFile, ClusterNode
+from ctdbpy.config.yaml.reader import read_cluster
 from ctdbpy.errors import ClientError, InvalidArgument, NotFound
 from ctdbpy.services.nas.entries import LOCK_FORWARDING, Service
 from ctdbpy.services.nfs.locking import nlm_forwarding
@@ -47,11 +48,14 @@ class Enrolment:
     node: ClusterNode
     text: str
     plan: RolloutPlan | None = None
+    new_arbiter: str = ""
     files: list[CopiedFile] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
 
 
-def prepare_new(cluster: Cluster, paths: Paths, new: NewNode, site: str, *, copies: bool) -> Enrolment:
+def prepare_new(
+    cluster: Cluster, paths: Paths, new: NewNode, site: str, *, copies: bool, new_arbiter: str = ""
+) -> Enrolment:
     """Check a host for a further node. Raises ClientError and ConfigError; nothing is changed."""
     file = edits.read_file(cluster)
     node = next((each for each in file.nodes if each.address == new.address and not each.deleted), None)
@@ -69,7 +73,11 @@ def prepare_new(cluster: Cluster, paths: Paths, new: NewNode, site: str, *, copi
     number = max(each.number for each in file.nodes) + 1
     node = ClusterNode(number, new.address, name, site=site or file.effective_main_site)
     text = edits.with_node(file, node)
-    enrolment = Enrolment(node, text, edits.plan(cluster, file, text, skip_unreachable=False))
+    if new_arbiter:
+        grown = read_cluster(text, file.source)
+        arbiter.check_host(new_arbiter, grown)
+        text = arbiter.with_arbiter(grown, new_arbiter)
+    enrolment = Enrolment(node, text, edits.plan(cluster, file, text, skip_unreachable=False), new_arbiter)
     if any(each.fences for each in file.nodes):
         enrolment.warnings.append(f"{node.title} has no fence device: add one to cluster.yaml")
     if file.addresses and all(each.nodes is not None and each.site != node.site for each in file.addresses):
@@ -99,6 +107,10 @@ def run(cluster: Cluster, paths: Paths, enrolment: Enrolment) -> None:
     setup.request_all(
         [node], prefix, host_steps.store, text=enrolment.text, keys=keys, files=enrolment.files, joins=True
     )
+    file = read_cluster(enrolment.text, str(paths.cluster))
+    if enrolment.new_arbiter:
+        cluster.progress("the arbiter answers")
+        arbiter.install(paths, enrolment.new_arbiter, file)
     if enrolment.plan:
         edits.roll_out(cluster, enrolment.plan)
     elif node.number not in connected(cluster.nodes()):
@@ -114,6 +126,8 @@ def run(cluster: Cluster, paths: Paths, enrolment: Enrolment) -> None:
     except (TimeUp, drain.NotHealthy) as error:
         raise ClientError(f"{prefix}{error}") from None
     setup.request_all([node], prefix, host_steps.finish)
+    if enrolment.new_arbiter and len(file.at_site(file.effective_main_site)) == 2:
+        arbiter.wait_ready(cluster, enrolment.new_arbiter)
 
 
 def _prefix(address: str) -> str:
@@ -140,8 +154,8 @@ def _look(cluster: Cluster, file: ClusterFile, new: NewNode) -> HostReport:
 
 
 def _checked(cluster: Cluster, paths: Paths, enrolment: Enrolment, lock: str, *, copies: bool) -> Enrolment:
-    services = change.read(cluster).document.values(Service)
-    wanted = [each.script for each in services if each.is_on]
+    document = change.read(cluster).document
+    wanted = [each.script for each in document.values(Service) if each.is_on]
     enrolment.files = list(_files(paths, wanted, enrolment.warnings, copies=copies))
     enrolment.warnings += enrolment.plan.warnings if enrolment.plan else ()
     prefix = _prefix(enrolment.node.address)
@@ -163,6 +177,12 @@ def _checked(cluster: Cluster, paths: Paths, enrolment: Enrolment, lock: str, *,
                 *(Path(each["path"]).stem for each in enrolment.files if each["path"].endswith(".script")),
             ],
         )
+    # A node at another site has the files through a cache, which may start later.
+    file = edits.read_file(cluster)
+    own = file.node(cluster.connection.pnn) or enrolment.node
+    is_near = len({each.site or file.effective_main_site for each in (own, enrolment.node)}) == 1
+    with nas_needs.offered(document, enrolment.warnings, with_directories=is_near) as offer:
+        setup.request_all([enrolment.node], prefix, host_steps.check_nas, offer=offer)
     return enrolment
 
 

@@ -20,7 +20,7 @@ from typing import Any, Final, TypedDict
 
 from ctdbpy.admin.backup.collection import HostFile
 from ctdbpy.admin.backup.installation import write_files
-from ctdbpy.admin.bootstrap import host_facts
+from ctdbpy.admin.bootstrap import host_facts, nas_needs
 from ctdbpy.admin.bootstrap.plan import SOURCE
 from ctdbpy.admin.checks.programs import output_of
 from ctdbpy.admin.configuration.storage_driver import probe_driver
@@ -101,6 +101,12 @@ def check(
     problems = host_facts.problems(_paths(event), host_facts.PlannedFiles(text, tuple(key_ids), probe, joins))
     packages = sorted(set(filter(None, map(missing_package, scripts))))
     return {"problems": [*problems, *(f"install {each} there" for each in packages)]}
+
+
+@action("bootstrap.check_nas", script="00.ctdb")
+def check_nas(_event: ScriptEvent, *, offer: nas_needs.Offer) -> dict[str, Any]:
+    """List what the host would serve differently from the other nodes."""
+    return {"problems": list(nas_needs.find_problems(offer))}
 
 
 @action("bootstrap.store", script="00.ctdb")

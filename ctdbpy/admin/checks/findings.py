@@ -12,7 +12,7 @@ from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Cause as Cause
 from ctdbpy.conditions.condition import Condition
 from ctdbpy.conditions.condition import Level as Level
-from ctdbpy.config.parsing.notes import Ignored
+from ctdbpy.config.parsing.notes import Ignored, Risky
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,6 +35,8 @@ class Finding:
     #: The cluster still serves, but not for all clients or all their work.
     is_partial: bool = False
     condition: Condition = field(default_factory=lambda: codes.NOTE(text=""))
+    #: The reason with which an administrator has muted this risk.
+    muted: str = ""
 
     def __str__(self) -> str:
         return f"{self.text}; {self.repair}" if self.repair else self.text
@@ -63,6 +65,8 @@ def invalid(problem: str) -> Finding:
 
 def doubtful(problem: str) -> Finding:
     """One of their warnings. A line that the daemon ignores is an error for a check."""
+    if isinstance(problem, Risky):
+        return finding(problem.condition)
     code = codes.SETTING_IGNORED if isinstance(problem, Ignored) else codes.SETTING_DOUBTFUL
     return finding(code(problem=problem))
 

@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.admin.checks.ceph_fuse import check_page_cache
+from ctdbpy.admin.checks import mount_options
 from ctdbpy.admin.checks.findings import Finding, Level, doubtful, finding, invalid, note
 from ctdbpy.admin.checks.network import firewall_problems, interface_of
 from ctdbpy.admin.checks.o2cb import check_ocfs2
@@ -44,6 +44,7 @@ from ctdbpy.config.yaml.reader import read_cluster_leniently
 from ctdbpy.errors import ConfigError, ProgramError
 from ctdbpy.host.interface_script import skipped_code_warnings
 from ctdbpy.programs import run_program
+from ctdbpy.wire.script_reports import CONDITIONS_VARIABLE, TROUBLE_PREFIX, parse_output
 
 _SCRIPT_TIMEOUT_S: Final = 20.0
 
@@ -220,7 +221,7 @@ def _check_fence_secrets(host: Host) -> Iterator[Finding]:
             if secret != secret.strip():
                 yield finding(codes.SECRET_HAS_SPACES(secret=name, path=path))
         except ConfigError as failure:
-            yield doubtful(str(failure))
+            yield finding(codes.FENCE_SECRET_UNREADABLE(path=path, error=failure))
 
 
 @check(Host, Scope.CONFIG_IN_USE)
@@ -281,30 +282,36 @@ def _check_ocfs2(host: Host) -> Iterator[Finding]:
 
 
 @check(Host, Scope.CONFIG_IN_USE)
-def _check_ceph_fuse(_host: Host) -> Iterator[Finding]:
-    return check_page_cache()
+def _check_mounts(_host: Host) -> Iterator[Finding]:
+    return map(finding, mount_options.find_risks())
 
 
 @check(Host, Scope.CONFIG_IN_USE)
 def _check_smb_and_nfs(host: Host) -> Iterator[Finding]:
     for name in ("50.samba", "60.nfs"):
-        for line in _run_script_check(host.configuration.paths, name):
-            proposal = line.removeprefix(f"{name}: note: ")
-            yield doubtful(line) if proposal == line else note(proposal)
+        yield from _run_script_check(host.configuration.paths, name)
 
 
-def _run_script_check(paths: Paths, name: str) -> list[str]:
+def _run_script_check(paths: Paths, name: str) -> Iterator[Finding]:
     """Ask an event script to check its configuration. Older scripts do not know `check`."""
     script = paths.event_scripts / f"{name}.script"
     if not os.access(script, os.X_OK):
-        return []
+        return
+    environ = {"CTDB_BASE": str(paths.etc), CONDITIONS_VARIABLE: "1"}
     try:
-        result = run_program(
-            [script, "check"], timeout_s=_SCRIPT_TIMEOUT_S, environ={"CTDB_BASE": str(paths.etc)}
+        printed = parse_output(
+            run_program([script, "check"], timeout_s=_SCRIPT_TIMEOUT_S, environ=environ).stdout
         )
     except ProgramError as failure:
-        return [f"cannot ask event script '{script}' about its configuration: {failure.reason}"]
-    return [f"{name}: {line}" for line in result.output.splitlines()]
+        text = f"cannot ask event script '{script}' about its configuration: {failure.reason}"
+        yield finding(codes.CHECK_FAILED(error=text))
+        return
+    yield from (finding(replace(each, origin=name)) for each in printed.reports)
+    for line in printed.text.decode(errors="replace").splitlines():
+        if line.startswith("note: "):
+            yield note(line.removeprefix("note: "))
+        elif not line.startswith(TROUBLE_PREFIX):
+            yield doubtful(f"{name}: {line}")
 
 
 @check(ConfigFiles, Scope.CONFIG)

@@ -30,7 +30,7 @@ class Done(Answer):
     """The result of a change. `done` describes it in a sentence; the other fields identify its target.
 
     Attributes:
-        warning: Set if the change ends a service, or loses the majority.
+        warning: Set if the change ends a service, loses the majority, or puts clients at risk.
     """
 
     done: str

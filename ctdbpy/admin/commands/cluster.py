@@ -43,6 +43,8 @@ class Finding(Answer):
         subject: The path, interface or other object that it is about.
         facts: The values in its words and in those of its causes, by name.
         reason: The words of its direct cause, or its own words without the nodes that report it.
+        risk: For a standing risk, `possible` or `proven`. A possible or muted one has the level `OK`.
+        muted: The reason with which it was muted.
     """
 
     level: str
@@ -59,6 +61,8 @@ class Finding(Answer):
     subject: str | None = None
     facts: Mapping[str, str] | None = None
     reason: str | None = None
+    risk: str | None = None
+    muted: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -216,6 +220,8 @@ def _to_answer(found: findings.Finding) -> Finding:
         subject=condition.subject or None,
         facts=dict(fact for each in reversed([*condition.chain()]) for fact in each.facts),
         reason=(condition if found.reporters else condition.because or condition).text,
+        risk=condition.code.risk.value if condition.code.risk else None,
+        muted=found.muted or None,
     )
 
 

@@ -17,7 +17,7 @@ from ctdbpy.admin.nas.file import Domain, NasFile, format_file, format_value, pa
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.errors import ClientError, InvalidArgument
 from ctdbpy.services.domain import steps
-from ctdbpy.services.nas import entries, inspection
+from ctdbpy.services.nas import declarations, entries, inspection
 from ctdbpy.services.nas.document import Document, EntryError
 from ctdbpy.services.nas.entries import Continuous, Export, LocalOpenIds, Service, Share, Target, Value
 from ctdbpy.services.nas.registry_shares import inherit_options
@@ -46,7 +46,7 @@ class NasApplied(Answer):
         changes: One line for each entry that changes. It is empty if the cluster is as the file says.
         diff: The same, field by field.
         failed: The entries that a server has refused. They have their earlier values again.
-        warning: Set if the change is committed, but not all nodes have applied it yet.
+        warning: What the change puts at risk, or that not all nodes have applied it yet.
     """
 
     done: str
@@ -85,6 +85,9 @@ def dump(cluster: Cluster) -> NasText:
         each.name for key in current.changed_by_hand if isinstance(each := document.value(key), Share)
     ]:
         warnings.append(f"what was changed by hand in these shares is left out: {_enumerate(changed)}")
+    needs = declarations.collect(document)
+    if files := [*needs.files, *needs.secrets]:
+        warnings.append(f"each node also needs these files: {_enumerate(files)}")
     return NasText(format_file(document, _domain_of(cluster)), tuple(warnings))
 
 
@@ -289,15 +292,12 @@ def _report(file: NasFile, outcome: Outcome, joined: list[str], *, is_dry_run: b
         for key, error in outcome.failures.items()
     ]
     count = len(changes) - len(failed)
-    warnings = [each for each in outcome.directory_notes if "WARNING" in each][:5]
     if not changes:
         done = "nothing to change: the cluster is as the file says"
     elif is_dry_run:
         done = f"{count} change{'s' * (count != 1)} would be made"
     else:
-        done = "; ".join(
-            [f"{count} change{' is' if count == 1 else 's are'} made", *warnings, *outcome.notes]
-        )
+        done = "; ".join([f"{count} change{' is' if count == 1 else 's are'} made", *outcome.notes])
     text = "".join(f"{line}\n" for line in diff)
     return NasApplied(done, count > 0, tuple(changes), text, tuple(failed), outcome.warning)
 

@@ -6,6 +6,7 @@ from __future__ import annotations
 from collections.abc import Collection
 from contextlib import suppress
 from dataclasses import dataclass, replace
+from pathlib import PurePosixPath
 from typing import Any
 
 from ctdbpy.admin.commands.answers import Answer, Done
@@ -36,6 +37,7 @@ from ctdbpy.services.nas.registry_shares import inherit_options
 from ctdbpy.services.runtime.node_actions import require_all, run_on_node, run_on_nodes
 from ctdbpy.services.smb import setup as samba
 from ctdbpy.services.smb import share_list
+from ctdbpy.services.smb.file_ids import ALGORITHMS, PARAMETER
 from ctdbpy.services.storage import snapshot_schedule
 from ctdbpy.services.storage import snapshots as snapshot_files
 from ctdbpy.services.storage.shared_directory import normalize
@@ -423,6 +425,41 @@ def local_open_ids(cluster: Cluster, *, off: bool = False) -> Done:
     outcome = change(cluster, lambda _current: put(LocalOpenIds(is_on=not off)), scripts=[SAMBA])
     outcome.require_success("cannot change the open ids")
     return Done(f"open ids are {'shared' if off else 'local'} on all nodes", warning=outcome.warning)
+
+
+@command("Shares", Role.ADMINISTER, confirm="smbd restarts on all nodes, which ends all SMB connections")
+def file_ids(cluster: Cluster, *, path: str = "/", algorithm: str = "fsid") -> Done:
+    """Change how smbd identifies the files of shares, on all nodes together.
+
+    The shares are closed until every node has restarted its smbd. Their durable and persistent handles end.
+
+    Args:
+        path: Only the shares below this mount point.
+        algorithm: 'fsid' survives a change of the mount's source. 'fsname' tells FUSE mounts apart.
+    """
+    if algorithm not in ALGORITHMS:
+        raise InvalidArgument(f"cannot use the algorithm {algorithm!r}: give {' or '.join(ALGORITHMS)}")
+
+    def edit(current: Current) -> Changes:
+        below = [
+            each for each in current.document.values(Share) if PurePosixPath(each.path).is_relative_to(path)
+        ]
+        if not below:
+            raise NotFound(f"cannot find a managed share below {path!r}; see 'ctdbctl share list'")
+        due = [each for each in below if each.fileid is not None and each.fileid.get(PARAMETER) != algorithm]
+        for each in due:
+            if key_of(each) in current.changed_by_hand or PARAMETER in (each.options or ()):
+                raise ClientError(f"cannot change the file ids of {each}: it was changed by hand")
+        return put(*(replace(each, fileid=(each.fileid or {}) | {PARAMETER: algorithm}) for each in due))
+
+    outcome = change(cluster, edit, with_shares=True)
+    outcome.require_success("cannot change the file ids")
+    count = len(outcome.changes)
+    return Done(
+        f"changed {count} share{'s' * (count != 1)} to the algorithm {algorithm}; "
+        "shares by hand, and those without fileid, stay as they are",
+        warning=outcome.warning,
+    )
 
 
 @command("Shares", Role.ADMINISTER)

@@ -99,9 +99,7 @@ def add(cluster: Cluster, paths: Paths, endpoint: str) -> None:
             f"cannot add an arbiter: node {format_pnns(older)} runs an older release; upgrade it"
         )
     check_host(endpoint, file)
-    text = with_value(file.text, ("arbiter",), endpoint, file.source)
-    if _setting(file, "quorum").lower() in ("lock", "none"):
-        text = without_key(text, "quorum", file.source)
+    text = with_arbiter(file, endpoint)
     is_new = file.arbiter != endpoint
     plan = edits.plan(cluster, file, text, skip_unreachable=False) if is_new else None
     cluster.progress("the arbiter answers")
@@ -110,6 +108,16 @@ def add(cluster: Cluster, paths: Paths, endpoint: str) -> None:
         edits.roll_out(cluster, plan)
     if len(_voters(file)) == 2:
         wait_ready(cluster, endpoint)
+
+
+def with_arbiter(file: ClusterFile, endpoint: str) -> str:
+    """The text of a cluster file that uses this arbiter."""
+    text = with_value(file.text, ("arbiter",), endpoint, file.source)
+    return (
+        without_key(text, "quorum", file.source)
+        if _setting(file, "quorum").lower() in ("lock", "none")
+        else text
+    )
 
 
 def wait_ready(cluster: Cluster, endpoint: str) -> None:

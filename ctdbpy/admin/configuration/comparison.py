@@ -121,7 +121,7 @@ def reported_warnings(connection: Connection) -> Iterator[Finding]:
         if each.kind == TROUBLE:
             # The fault is not the configuration's, so it is no error here.
             condition = replace(older_releases.condition_of(each), level=Level.WARNING)
-            yield finding(condition, text=f"node {each.pnn}: {condition}")
+            yield finding(condition, text=f"node {each.pnn}: {condition}", reporters=(each.pnn,))
 
 
 def request_reports(

@@ -327,7 +327,8 @@ def _check_split_brain(new_file: ClusterFile, changed: _Changes, source: Path, *
     if (is_new or was_alone) and not is_chosen:
         raise ClientError(
             f"cannot apply '{source}', nothing was changed: two nodes without a cluster lock cannot prevent "
-            "a split brain; set 'cluster lock' first, add an arbiter, or accept that with 'quorum: none'"
+            "a split brain; set 'cluster lock' first, add an arbiter ('node add' has --arbiter), "
+            "or accept that with 'quorum: none'"
         )
 
 

@@ -16,6 +16,7 @@ from ctdbpy.client.connection import Connection
 from ctdbpy.client.maintenance import maintenance_of
 from ctdbpy.client.nodes import active, connected
 from ctdbpy.client.quorum import profiles_of
+from ctdbpy.client.risks import RiskFiles
 from ctdbpy.conditions import codes
 from ctdbpy.errors import HostError
 from ctdbpy.host.ip import netlink
@@ -31,6 +32,7 @@ from ctdbpy.wire.extensions import (
     ReasonReport,
 )
 from ctdbpy.wire.nodes import NodeEntry, NodeMap
+from ctdbpy.wire.profiles import PLANNED_CHANGES
 from ctdbpy.wire.srvids import SRVID_IPREALLOCATED, SRVID_RECONFIGURE
 
 #: How long to wait for answers of other nodes.
@@ -75,6 +77,7 @@ def _collect_once(connection: Connection, peer_timeout_s: float) -> Snapshot:
         each.kind == SUSPENDED for each in report.standing.entries
     )
     is_recovering, recovering_s = _recovery(connection, nodes, leader, report)
+    profiles, risks = profiles_of(connection), RiskFiles(connection)
     return Snapshot(
         pnn=connection.pnn,
         nodes=nodes,
@@ -92,7 +95,10 @@ def _collect_once(connection: Connection, peer_timeout_s: float) -> Snapshot:
         damaged=_damaged_databases(connection),
         links=_links(connection, nodes, peer_timeout_s) if peer_timeout_s and not all_serve else {},
         maintenance=maintenance_of(connection, nodes),
-        files={pnn: each.get("file") for pnn, each in profiles_of(connection).items() if each.get("file")},
+        files={pnn: each.get("file") for pnn, each in profiles.items() if each.get("file")},
+        # A node that has gone back to an older release no longer updates its risks.
+        risks={pnn: risks.risks(pnn) for pnn, each in profiles.items() if PLANNED_CHANGES in each.features},
+        mutes={(each["code"], each["subject"]): each["reason"] for each in risks.mutes()},
         dead_interface="" if all_serve else _dead_interface(nodes, connection.pnn),
     )
 

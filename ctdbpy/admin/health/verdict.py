@@ -15,7 +15,7 @@ from ctdbpy.admin.checks.findings import Cause, Finding, Level, finding, format_
 from ctdbpy.admin.checks.registry import Scope, check, checks_of, run_checks
 from ctdbpy.admin.health.older_releases import condition_of
 from ctdbpy.conditions import codes
-from ctdbpy.conditions.condition import Code, Condition
+from ctdbpy.conditions.condition import Code, Condition, Risk
 from ctdbpy.wire.addresses import Iface
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.extensions import FLAGS, SUSPENDED, TROUBLE, Reason
@@ -72,6 +72,7 @@ class Snapshot:
     recovering_s: For how long the cluster has been recovering; None if the node does not say.
     moving: Addresses without a node that the leader has just given to a healthy one.
     files: By pnn, for the nodes that say so: the digest of their cluster.yaml.
+    risks: By pnn, what its last survey has found. mutes: By code and subject, the reason.
     """
 
     pnn: int
@@ -89,6 +90,8 @@ class Snapshot:
     recovering_s: float | None = None
     moving: Collection[str] = ()
     files: Mapping[int, str] = field(default_factory=dict)
+    risks: Mapping[int, Collection[Condition]] = field(default_factory=dict)
+    mutes: Mapping[tuple[str, str], str] = field(default_factory=dict)
 
     def flags(self, pnn: int) -> NodeFlag:
         return next((NodeFlag(node.flags) for node in self.nodes if node.pnn == pnn), NodeFlag(0))
@@ -163,9 +166,10 @@ def evaluate(sight: Snapshot, *, is_strict: bool = False) -> HealthVerdict:
     if is_strict:
         sight = replace(sight, recovering_s=None, moving=())
     findings = sorted(
-        run_checks(sight, Scope.STATUS),
+        (_with_risk_level(sight, each) for each in run_checks(sight, Scope.STATUS)),
         key=lambda each: (
             -each.level,
+            each.condition.code.risk is not None,
             each.level is Level.ERROR or each.condition.code not in _CAUSES_OF_FLAGS,
         ),
     )
@@ -176,6 +180,15 @@ def evaluate(sight: Snapshot, *, is_strict: bool = False) -> HealthVerdict:
         is_cut_off,
         {node.pnn: _service(sight, node, findings, is_cut_off) for node in sight.nodes},
     )
+
+
+def _with_risk_level(snapshot: Snapshot, found: Finding) -> Finding:
+    """A standing risk counts only if it is proven, and not muted."""
+    code = found.condition.code
+    if code.risk is None:
+        return found
+    muted = snapshot.mutes.get((code.name, found.condition.subject), "")
+    return replace(found, level=Level.OK, muted=muted) if muted or code.risk is Risk.POSSIBLE else found
 
 
 def _service(snapshot: Snapshot, node: NodeEntry, findings: list[Finding], is_cut_off: bool) -> str:
@@ -466,6 +479,18 @@ def _check_node_warnings(snapshot: Snapshot) -> Iterator[Finding]:
         has_clients = any(not snapshot.flags(pnn) or pnn in snapshot.addresses.values() for pnn in pnns)
         is_error = found.level is Level.ERROR and has_clients
         yield found if is_error else replace(found, level=Level.WARNING, cause=Cause.TROUBLE)
+
+
+@check(Snapshot, Scope.STATUS)
+def _check_risks(snapshot: Snapshot) -> Iterator[Finding]:
+    """What the surveys of the active nodes have found."""
+    by_condition: dict[Condition, list[int]] = {}
+    for pnn in snapshot.active:
+        for each in snapshot.risks.get(pnn, ()):
+            by_condition.setdefault(each, []).append(pnn)
+    for condition, pnns in by_condition.items():
+        text, node = f"{format_nodes(pnns)}: {condition}", pnns[0] if len(pnns) == 1 else None
+        yield finding(condition, text=text, node=node, reporters=tuple(pnns), is_partial=True)
 
 
 def _is_relevant(snapshot: Snapshot, pnn: int, condition: Condition) -> bool:

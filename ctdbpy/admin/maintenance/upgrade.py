@@ -307,7 +307,10 @@ def _doubt(cluster: Cluster, ignored: int | None = None) -> str:
     if ignored is not None:
         return ""
     verdict = evaluate(snapshot.collect(cluster.connection, patience_s=2.0, settle_s=10.0), is_strict=True)
-    return verdict.text if verdict.level is Level.ERROR else ""
+    # Standing risks come last among the errors.
+    return (
+        verdict.text if verdict.level is Level.ERROR and not verdict.findings[0].condition.code.risk else ""
+    )
 
 
 def _served_addresses(cluster: Cluster) -> set[str]:

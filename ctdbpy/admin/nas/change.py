@@ -32,6 +32,7 @@ Changes = Mapping[str, Value | None]
 
 #: A large change may take this much longer for each entry.
 _ENTRY_S: Final = 0.2
+_WARNINGS_MAX: Final = 5
 
 
 class EntryRefused(ClientError):
@@ -58,7 +59,7 @@ class Current:
 class Outcome:
     """A change that was committed, or that would be.
 
-    failures: by key, why an entry is back at its last good value. warning: the change has not settled yet.
+    failures: by key, why an entry is back at its last good value.
     """
 
     before: Document
@@ -67,7 +68,13 @@ class Outcome:
     directory_notes: list[str] = field(default_factory=list)
     handles: str = ""
     failures: dict[str, str] = field(default_factory=dict)
-    warning: str | None = None
+    warnings: list[str] = field(default_factory=list)
+
+    @property
+    def warning(self) -> str | None:
+        """The first warnings as one text."""
+        more = len(self.warnings) - _WARNINGS_MAX
+        return "; ".join(self.warnings[:_WARNINGS_MAX] + [f"and {more} more"] * (more > 0)) or None
 
     def require_success(self, what: str) -> None:
         """Raise ClientError with the first failure."""
@@ -95,12 +102,19 @@ def read(
     with_shares: bool = False,
     keep: Collection[str] = (),
     keep_further: Collection[str] = (),
+    is_dry_run: bool = False,
 ) -> Current:
     """The document as this node has it. For the keys, see `inspection.read_shares`. Raises ClientError."""
     if not with_shares:
         data = run_here(cluster, commit.read)
         return Current(Document.from_data(data))
-    found = run_here(cluster, inspection.read_shares, keep=list(keep), keep_further=list(keep_further))
+    found = run_here(
+        cluster,
+        inspection.read_shares,
+        keep=list(keep),
+        keep_further=list(keep_further),
+        is_dry_run=is_dry_run,
+    )
     return Current(Document.from_data(found["document"]), found["sections"], found["changed_by_hand"])
 
 
@@ -130,7 +144,7 @@ def change(
         require_ready(cluster)
         while revision is None:
             current = read(
-                cluster, with_shares=with_shares, keep=keep, keep_further=() if is_dry_run else keep_further
+                cluster, with_shares=with_shares, keep=keep, keep_further=keep_further, is_dry_run=is_dry_run
             )
             document, changes = current.document, edit(current)
             involved = {*basis, *(key for key, value in changes.items() if value)}
@@ -192,7 +206,7 @@ def _plan(
     _raise_refusal(result.get("refusal"))
     outcome.changes = commit.decode_changes(result["changes"])
     outcome.notes, outcome.directory_notes = result["notes"], result["directory_notes"]
-    outcome.handles = result["handles"]
+    outcome.handles, outcome.warnings = result["handles"], result["warnings"]
     return result
 
 
@@ -237,7 +251,7 @@ def _watch(cluster: Cluster, revision: int, outcome: Outcome) -> None:
         why = f"node {format_pnns(found['waits_for'])} has not applied it yet"
         for _key, pnn, error_text in found["failures"][:1]:
             why = f"node {pnn} has refused it ({error_text}), and the nodes have not yet returned from it"
-    outcome.warning = f"the change is committed, but {why}; see 'ctdbctl status' and 'ctdbctl dump'"
+    outcome.warnings.insert(0, f"the change is committed, but {why}; see 'ctdbctl status' and 'ctdbctl dump'")
 
 
 def _wait_for_other(cluster: Cluster, revision: int, deadline_s: float) -> None:

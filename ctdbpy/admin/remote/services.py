@@ -21,6 +21,7 @@ from ctdbpy.admin.commands import membership as _membership
 from ctdbpy.admin.commands import nas as _nas
 from ctdbpy.admin.commands import nodes as _nodes
 from ctdbpy.admin.commands import reasons as _reasons
+from ctdbpy.admin.commands import risks as _risks
 from ctdbpy.admin.commands import scripts as _scripts
 from ctdbpy.admin.commands import shares as _shares
 from ctdbpy.admin.remote.stubs import C, Method, Service
@@ -177,6 +178,15 @@ class NasService(Service[C]):
     apply = Method(_nas.apply)
 
 
+class RisksService(Service[C]):
+    """Standing risks: settings that endanger data, locks or access, until they are repaired or muted."""
+
+    list = Method(_risks.list_)
+    check = Method(_risks.check)
+    mute = Method(_risks.mute)
+    unmute = Method(_risks.unmute)
+
+
 class ScriptsService(Service[C]):
     """The event scripts of this node: run them, and show their results and output."""
 
@@ -196,6 +206,7 @@ class SharesService(Service[C]):
     groups = Method(_shares.groups)
     continuous = Method(_shares.continuous)
     local_open_ids = Method(_shares.local_open_ids)
+    file_ids = Method(_shares.file_ids)
     setup = Method(_shares.setup)
     undo_setup = Method(_shares.undo_setup)
 
@@ -215,5 +226,6 @@ class Services(Generic[C]):
         self.fences: FencesService[C] = FencesService(client)
         self.luns: LunsService[C] = LunsService(client)
         self.nas: NasService[C] = NasService(client)
+        self.risks: RisksService[C] = RisksService(client)
         self.scripts: ScriptsService[C] = ScriptsService(client)
         self.shares: SharesService[C] = SharesService(client)

@@ -47,12 +47,14 @@ def _describe(code: Code) -> Answer:
         "meaning": code.meaning,
         "repair": with_placeholders(code, code.repair) or None,
         "facts": fact_names(code),
+        "risk": code.risk,
     }
 
 
 def _format_entry(entry: Answer) -> str:
     lines = [f"{entry['code']} ({entry['level']}): {entry['meaning']}", f"    words: {entry['words']}"]
     lines += [f"    repair: {entry['repair']}"] if entry["repair"] else []
+    lines += [f"    risk: {entry['risk']}; see 'ctdbctl risk --help'"] if entry["risk"] else []
     lines += [f"    facts: {', '.join(entry['facts'])}"] if entry["facts"] else []
     return "".join(f"{line}\n" for line in lines)
 

@@ -30,6 +30,7 @@ _COMMANDS: Final = {
     "status": ("status", "Show the cluster at a glance."),
     "why": ("why", "Explain the state of a node, an address, a file or a client."),
     "explain": ("explain", "Explain the code of a problem."),
+    "risk": ("risk", "Settings that endanger data, locks or access."),
     "clients": ("clients", "Show who is connected to which node."),
     "files": ("clients", "Show the files that SMB clients have open or locked."),
     "close": ("clients", "Close an open file by force."),
@@ -64,7 +65,7 @@ _COMMANDS: Final = {
     "version": ("about", "Show the version of this program."),
 }
 _SECTIONS: Final = {
-    "See what is going on": ("status", "why", "explain", "clients", "files", "events", "top", "page"),
+    "See what is going on": ("status", "why", "explain", "risk", "clients", "files", "events", "top", "page"),
     "Run the file service": ("share", "export", "lun", "domain", "apply", "dump", "close", "node", "ip"),
     "Set up and maintain": (
         "cluster",

@@ -82,6 +82,7 @@ derive(share, shares.snapshot)
 derive(share, shares.directories, positional=["prefix"], show=_show_choices)
 derive(share, shares.groups, positional=["part"], show=_show_choices)
 derive(share, shares.local_open_ids)
+derive(share, shares.file_ids, positional=["path"])
 derive(share, shares.setup)
 derive(share, shares.undo_setup)
 

@@ -7,7 +7,9 @@ import re
 from pathlib import Path
 from typing import Final
 
+from ctdbpy.conditions import codes
 from ctdbpy.config.configuration import Configuration
+from ctdbpy.config.parsing.notes import Risky
 from ctdbpy.config.schema.cluster_file import ClusterFile
 
 _WORLD_BITS: Final = 0o007
@@ -39,4 +41,4 @@ def world_readable_warning(configuration: Configuration, path: Path) -> str:
         return ""
     if not (is_world_accessible and configuration.cluster is not None and has_secrets(configuration.cluster)):
         return ""
-    return f"every user of this host can read '{path}', which may contain a password: run chmod 640 on it"
+    return Risky.of(codes.SECRET_READABLE(path=path))

@@ -33,7 +33,9 @@ class ScriptReports:
             self._set_hang(self._hang or result.failure)
             return
         self._set_hang(None)
-        reports = sorted(result.conditions if result.is_good else (), key=lambda each: -each.level)
+        reports = sorted(
+            result.conditions if result.is_good else (), key=lambda each: (-each.level, bool(each.code.risk))
+        )
         if len(reports) > REPORTS_MAX:
             reports[REPORTS_MAX - 1 :] = [codes.SCRIPT_REPORTS_OMITTED()]
         for each in (*reports, *self._reports):

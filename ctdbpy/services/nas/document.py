@@ -5,7 +5,8 @@
     PROPOSED -- a node refuses it --> FINAL, with its last good value -- all have applied that --> SETTLED
 
 A removal begins as FINAL: no node can refuse it. While a change has steps to do in the file system, the
-servers keep the values from before it.
+servers keep the values from before it. A share that gets other file ids is closed while it is PROPOSED, and
+then becomes FINAL, in which the nodes open it again.
 """
 
 from __future__ import annotations
@@ -182,6 +183,11 @@ class Document:
         found = self.value(entries.key_of(like))
         return isinstance(found, Switch) and found.is_on
 
+    def is_changing_file_ids(self, share: Share) -> bool:
+        """Whether some node may still have clients of this share with its earlier file ids."""
+        entry = self.entries.get(key := entries.key_of(share))
+        return entry is not None and share.has_other_file_ids(entries.decode(key, entry.good))
+
     def revision_of(self, key: str) -> int | None:
         """None if there is no such entry."""
         return self.entries[key].revision if key in self.entries else None
@@ -295,6 +301,10 @@ class Document:
         """End the changes that all of these nodes have applied."""
         for key, each in list(self.entries.items()):
             if not each.is_settled and set(active) <= set(each.applied_by):
+                if isinstance(share := self.value(key), Share) and self.is_changing_file_ids(share):
+                    self.revision += 1
+                    self.entries[key] = Entry(each.revision, each.wanted, Phase.FINAL)
+                    continue
                 self.entries[key] = Entry(each.revision, each.wanted)
                 if each.wanted is None:
                     del self.entries[key]

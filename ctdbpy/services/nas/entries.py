@@ -148,6 +148,10 @@ class Share:
     def __str__(self) -> str:
         return f"the share {self.name!r}"
 
+    def has_other_file_ids(self, old: Value | None) -> bool:
+        """Whether clients of the two would not see each other's locks on the same files."""
+        return isinstance(old, Share) and old.path == self.path and old.fileid != self.fileid
+
     def new_options(self, old: Share | None) -> dict[str, str]:
         return dict(sorted((self.options or {}).items() - ((old and old.options) or {}).items()))
 
@@ -175,6 +179,10 @@ class Share:
             reject_control_characters(f"{name} = {value}", "set")
             if not re.fullmatch(r"\w[\w :.*/-]*", name, re.ASCII) or value.endswith("\\"):
                 raise InvalidArgument(f"cannot set {name!r} to {value!r}: Samba would misread that line")
+            if old and name in ("fileid:algorithm", "fileid:mapping"):
+                raise InvalidArgument(
+                    f"cannot set {name!r} as an option: see 'ctdbctl share file-ids --help'"
+                )
             if not is_option(name, value):
                 use = (
                     f"; use its field {FIELD_PARAMETERS[name].replace('_', ' ')!r}"

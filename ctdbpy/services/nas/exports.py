@@ -1,21 +1,50 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Makes this node's NFS server serve the document's exports."""
+"""Exports: what they need, and how this node's NFS server gets them. 60.nfs reads them from a file."""
 
 from __future__ import annotations
 
 from ctdbpy.errors import CheckError
-from ctdbpy.services.nas import entries
+from ctdbpy.services.nas import entries, store
+from ctdbpy.services.nas.document import Document
 from ctdbpy.services.nas.entries import NFS, Export
+from ctdbpy.services.nas.needs import Needs
 from ctdbpy.services.nas.run import Run
-from ctdbpy.services.nfs import managed_exports
+from ctdbpy.services.nfs import export_table, managed_exports
+from ctdbpy.services.runtime.actions import action
+from ctdbpy.services.runtime.event import ScriptEvent
 
 
-def follow(run: Run) -> None:
-    """Update the running server. Its script does the same at each start and health check."""
+def needs(export: Export) -> Needs:
+    return Needs(directories=[export.path])
+
+
+def render(export: Export) -> export_table.Export:
+    """What 60.nfs needs to know of an export."""
+    row = export_table.Export(
+        path=export.path,
+        export_id=export.id,
+        clients=export.clients,
+        read_only=export.read_only,
+        root_squash=export.root_squash,
+    )
+    if export.fsal:
+        row["fsal"] = export.fsal
+    if export.privileged_port is not None:
+        row["privileged_port"] = export.privileged_port
+    return row
+
+
+def write_file(run: Run) -> None:
+    """Hand the exports to 60.nfs, which may be about to start its server."""
+    hand_over(run.event, run.document)
+
+
+def load(run: Run) -> None:
+    """Update the running server, and read it back. Its script does the same at each health check."""
     due, gone = run.due(Export), run.gone(Export)
     refused = {}
     if (due or gone) and run.event.is_enabled(NFS) and run.has_started:
-        refused = managed_exports.apply.function(run.event)
+        refused = managed_exports.apply(run.event)
     for export in (*due, *gone):
         if export.path not in refused:
             run.record(export)
@@ -23,3 +52,18 @@ def follow(run: Run) -> None:
             run.refused[entries.key_of(export)] = refused[export.path]
         else:
             raise CheckError(f"cannot remove {export}: {refused[export.path]}")
+
+
+@action("exports.apply", script=NFS, needs_trust=False)
+def apply(event: ScriptEvent) -> dict[str, str]:
+    """For the commands of release 0.2. Returns why the server refuses exports, by path."""
+    hand_over(event, store.read(event).prepared())
+    return managed_exports.apply(event)
+
+
+def hand_over(event: ScriptEvent, document: Document) -> None:
+    """The server's files stay untouched in a cluster that has never had an export."""
+    if document.next_export_id > export_table.IDS.start:
+        managed_exports.set_wanted(
+            event, [render(each) for each in sorted(document.values(Export), key=lambda e: e.id)]
+        )

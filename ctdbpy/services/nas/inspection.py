@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import os
 import shutil
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, nullcontext
 from itertools import islice
 from pathlib import Path
@@ -17,7 +17,7 @@ from typing import Any, Final, TypedDict
 from ctdbpy.config.schema import mounts
 from ctdbpy.errors import CtdbpyError, InvalidArgument, ServiceError
 from ctdbpy.services.iscsi import events as iscsi
-from ctdbpy.services.nas import samba, services, store, targets
+from ctdbpy.services.nas import services, shares, store, targets
 from ctdbpy.services.nas.commit import Refusal, decode_changes
 from ctdbpy.services.nas.document import Document
 from ctdbpy.services.nas.entries import (
@@ -37,7 +37,7 @@ from ctdbpy.services.runtime import addresses
 from ctdbpy.services.runtime.actions import action, script_options
 from ctdbpy.services.runtime.directories import probe_in_child
 from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.smb import accounts, continuous, open_ids, setup, share_options
+from ctdbpy.services.smb import accounts, continuous, file_ids, open_ids, setup, share_options
 from ctdbpy.services.smb.setup import SambaState
 from ctdbpy.services.storage import shared_directory
 from ctdbpy.services.storage.shared_directory import DirectoryView
@@ -63,7 +63,7 @@ class NodeCheck(TypedDict):
     """samba, nfs: None if not asked for, or if the node need not run that server.
 
     enabled: by script that it has to run, whether it does. handles: the kind that its Samba can grant.
-    ids: by name, the uids and gids of those who get permissions.
+    ids: by name, the uids and gids of those who get permissions. file_ids: by path and algorithm.
     """
 
     samba: SambaState | None
@@ -74,6 +74,7 @@ class NodeCheck(TypedDict):
     addresses: list[str]
     handles: str
     ids: dict[str, int]
+    file_ids: dict[str, dict[str, str]]
     refusal: Refusal | None
 
 
@@ -98,16 +99,23 @@ class ListedLun(TypedDict):
 
 
 @action("inspection.shares", script=SAMBA)
-def read_shares(event: ScriptEvent, *, keep: list[str], keep_further: list[str] | None = None) -> SambaShares:
-    """This first takes over the shares of older releases, and what `samba.take_over` says of these keys."""
+def read_shares(
+    event: ScriptEvent, *, keep: list[str], keep_further: Sequence[str] = (), is_dry_run: bool = False
+) -> SambaShares:
+    """This first takes over the shares of older releases, and what `shares.take_over` says of these keys.
+
+    is_dry_run: `keep_further` shows in the result, but is not stored.
+    """
     document = store.read(event)
     if not shutil.which("smbd"):
         return SambaShares(document=document.to_data(), sections=[], changed_by_hand=[])
-    configuration, further = samba.last_configuration(event), keep_further or []
-    changed = samba.read_registry(document, configuration).drift() if document.keys(Share) else {}
-    if changed.keys() & {*keep, *further} or samba.has_older_shares(configuration, document):
-        samba.take_over(event, configuration, set(keep), set(further))
+    configuration, further = shares.last_configuration(event), () if is_dry_run else keep_further
+    changed = shares.read_registry(document, configuration).drift() if document.keys(Share) else {}
+    if changed.keys() & {*keep, *further} or shares.has_older_shares(configuration, document):
+        shares.take_over(event, configuration, set(keep), set(further))
         document = store.read(event)
+    if is_dry_run and changed.keys() & set(keep_further):
+        document.amend(shares.read_registry(document, configuration).with_options(set(keep_further)))
     return SambaShares(
         document=document.to_data(), sections=list(configuration.sections), changed_by_hand=sorted(changed)
     )
@@ -150,10 +158,12 @@ def check(
     others: dict[str, Fields | None],
     grantees: dict[str, list[str]] | None = None,
     options: dict[str, dict[str, str]] | None = None,
+    identified: Sequence[str] = (),
 ) -> NodeCheck:
     """servers: the scripts to describe. names: users and groups by key. others: targets and the like.
 
     grantees: by key, the users and groups that get permissions in the file system. options: those of shares.
+    identified: the directories whose file ids are to change.
     """
     result = NodeCheck(
         samba=None,
@@ -164,6 +174,7 @@ def check(
         addresses=[],
         handles="",
         ids={},
+        file_ids={},
         refusal=None,
     )
 
@@ -200,6 +211,10 @@ def check(
         with blaming(key):
             for name, text in parameters.items():
                 share_options.require_valid(name, None if text == DEFAULT else text)
+    for path in identified:
+        with blaming(""):
+            mount = shared_directory.mount_of(path)
+            result["file_ids"][path] = {each: file_ids.compute(mount, each) for each in file_ids.ALGORITHMS}
     for key, value in decode_changes(others).items():
         with blaming(key):
             if isinstance(value, Target) and ISCSI in result["enabled"]:

@@ -25,6 +25,7 @@ from ctdbpy.services.runtime import checks, commands, configured, state, supervi
 from ctdbpy.services.runtime.actions import script_options
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.smb.smb_conf import ConfigurationCache
+from ctdbpy.services.system import risks
 from ctdbpy.wire.constants import RunState
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.records import db_id_of
@@ -50,6 +51,11 @@ def run(event: ScriptEvent) -> None:
         previous_versions.run(event)
     elif event.name == "reconcile":
         signal.alarm(_RUN_TIMEOUT_S)
+        if checks.is_locked(_lock_file(event)):
+            from ctdbpy.services.nas import exports, store
+
+            with suppress(CtdbpyError):  # That run may hang, and must not keep an export open.
+                exports.hand_over(event, store.read(event).prepared())
         with ExitStack() as running:
             # One run may wait for the present one. It will see all that a third one would.
             try:
@@ -67,6 +73,7 @@ def _monitor(event: ScriptEvent) -> None:
     )
     event.warnings.extend(last.get("warnings", ()))
     previous_versions.monitor(event)
+    risks.run(event)  # 00.ctdb starts only one process.
     with suppress(CtdbpyError), _connect(event) as connection:
         if (
             not event.is_enabled("50.samba")
@@ -132,6 +139,7 @@ def _apply_and_report(
     preparation.run(event, has_started=has_started)
     this = Run(event, store.read(event).prepared(), has_started=has_started)
     document, unknown = this.document, set()
+    given_up: dict[str, str] = {}
     for script, step in _steps():
         try:
             if script not in unknown:
@@ -139,10 +147,15 @@ def _apply_and_report(
         except (CtdbpyError, OSError) as error:
             unknown.add(script)
             conditions.append(codes.RECONCILE_FAILED(error=error))
+            if script in ("", entries.SAMBA):
+                # These are closed on all nodes, so they cannot wait for a retry.
+                closed = filter(document.is_changing_file_ids, document.values(entries.Share))
+                given_up |= dict.fromkeys(map(entries.key_of, closed), str(error))
+    this.refused |= given_up
     tried = {
         key: entry.revision
         for key, entry in document.entries.items()
-        if not entry.is_settled and not unknown & {"", entries.script_of(key)}
+        if key in given_up or not (entry.is_settled or unknown & {"", entries.script_of(key)})
     }
     if any(not each.is_settled for each in document.entries.values()):
         with store.transaction(event) as latest:
@@ -169,7 +182,7 @@ def _apply_and_report(
 
 def _steps() -> list[tuple[str, Callable[[Run], None]]]:
     """The steps of a run, each with the script whose entries depend on it; "" for all."""
-    from ctdbpy.services.nas import exports, samba, services, targets
+    from ctdbpy.services.nas import declarations, exports, samba, services, targets
     from ctdbpy.services.nas.entries import ISCSI, NFS, SAMBA
 
     def with_options(script: str, step: Callable[[Run], None]) -> tuple[str, Callable[[Run], None]]:
@@ -181,11 +194,13 @@ def _steps() -> list[tuple[str, Callable[[Run], None]]]:
         return script, run_step
 
     return [
+        ("", declarations.write_file),
+        (NFS, exports.write_file),
         with_options(SAMBA, samba.configure),
         with_options(ISCSI, targets.write_file),
         with_options("", services.follow),
         with_options(SAMBA, samba.finish),
-        with_options(NFS, exports.follow),
+        with_options(NFS, exports.load),
         with_options(ISCSI, targets.load),
     ]
 

@@ -30,8 +30,10 @@ from ctdbpy.services.storage.snapshot_schedule import NAME_FORMAT
 #: The value that was last computed for MODULES. Any other one was set by hand.
 _COMPUTED: Final = "ctdbpy:vfs objects"
 #: Release 0.3 tells by these marks what was set by hand. This prefix and the name of a parameter of
-#: `_purpose_parameters` keep its computed value. The other marks an `oplocks = no` that is due to an export.
-_LAST, _EXPORTED = "ctdbpy:last ", "ctdbpy:exported"
+#: `_purpose_parameters` keep its computed value.
+_LAST: Final = "ctdbpy:last "
+#: The parameters of `_derived`, each with the mark that says that it was not set by hand.
+DERIVED: Final = {"oplocks": "ctdbpy:exported", "veto files": "ctdbpy:vetoed", "available": "ctdbpy:closed"}
 _BASE: Final = {"guest ok": "no", "inherit permissions": "yes", SEARCH_ASKS: "no"}
 _USERS: Final = "valid users"
 _LISTS: Final = ("read list", "write list")
@@ -94,12 +96,8 @@ class RegistryShares:
             **{_LAST + name: text for name, text in purposes.items()},
             **(share.fileid or {}),
             **self._modules(share),
-            **(
-                {"oplocks": "no", _EXPORTED: "yes"}
-                if "oplocks" not in options and self._is_exported(share)
-                else {}
-            ),
             **{name: None if text == DEFAULT else text for name, text in options.items()},
+            **self._derived(share, options),
             **({_USERS: _join(share.valid_users)} if share.valid_users else {}),
         }
         return {name: text for name, text in found.items() if text is not None}
@@ -150,9 +148,9 @@ class RegistryShares:
         return replace(bare, options=options)
 
     def plan(self, *, is_leader: bool) -> Plan:
-        """Write the entries that are not settled. Of the others, only `vfs objects` and `oplocks` change.
+        """Write the entries that are not settled. Of the others, only `vfs objects` and `_derived` change.
 
-        is_leader: [global] may differ between the nodes, so only one of them may pass on its modules.
+        is_leader: [global] may differ between the nodes, so only one of them may pass on its lists.
         """
         plan, document = Plan(), self._document
         for key in document.keys(Share):
@@ -163,7 +161,8 @@ class RegistryShares:
             elif document.entries[key].is_settled:
                 if section:
                     wanted = self._renewed_modules(share, section, is_leader=is_leader)
-                    wanted |= self._renewed_oplocks(share, section)
+                    renewed = self._renewed(share, section)
+                    wanted |= renewed if is_leader or "veto files" not in renewed else {}
             elif key in self._names and not section:
                 plan.refused[key] = "a share with this name was made by hand"
             else:
@@ -199,7 +198,7 @@ class RegistryShares:
             share.valid_users or section.get(_USERS) or self._defaults.get(_USERS) or share.identity == HOMES
         ):
             ours.add(_USERS)  # Release 0.3 leaves an empty list behind.
-        ours |= self._renewed_oplocks(share, section).keys()
+        ours |= self._renewed(share, section).keys()
         return {
             name: section.get(name, DEFAULT)
             for name in self._differences(share)
@@ -224,7 +223,7 @@ class RegistryShares:
             **_BASE,
             **last,
             **(share.fileid or {}),
-            **({"oplocks": "no"} if _EXPORTED in section else {}),
+            **_marked(section),
         }
         if section.get(_USERS) == "" and (share.identity == HOMES or not self._defaults.get(_USERS)):
             written[_USERS] = ""
@@ -243,14 +242,30 @@ class RegistryShares:
         exported = (f"{each.path}/" for each in self._exports if not (each.read_only and share.read_only))
         return any(shared.startswith(each) or each.startswith(shared) for each in exported)
 
-    def _renewed_oplocks(self, share: Share, section: Section) -> dict[str, str | None]:
-        """A value that was set by hand stays."""
-        if "oplocks" in (share.options or {}):
-            return {}
-        if "oplocks" not in section:
-            return {"oplocks": "no", _EXPORTED: "yes"} if self._is_exported(share) else {}
-        is_ours = _EXPORTED in section and section["oplocks"] == "no"
-        return {"oplocks": None, _EXPORTED: None} if is_ours and not self._is_exported(share) else {}
+    def _derived(self, share: Share, options: Collection[str]) -> dict[str, str]:
+        """The parameters that can change without the share's entry, and their marks."""
+        found: dict[str, str] = {}
+        if "oplocks" not in options and self._is_exported(share):
+            found |= {"oplocks": "no", DERIVED["oplocks"]: "yes"}
+        if "veto files" not in options and share.snapshots:
+            # Ceph lets each writer rename a snapshot.
+            text = f"{self._defaults.get('veto files', '').rstrip('/')}/{snapshots.DIRECTORY}/"
+            found |= {"veto files": text, DERIVED["veto files"]: text}
+        if self._document.is_changing_file_ids(share):
+            found |= {"available": "no", DERIVED["available"]: "yes"}
+        return found
+
+    def _renewed(self, share: Share, section: Section) -> dict[str, str | None]:
+        """The changes of `_derived`. A value that was set by hand stays."""
+        options, ours = share.options or {}, _marked(section)
+        wanted = self._derived(share, options)
+        found: dict[str, str | None] = {}
+        for name, mark in DERIVED.items():
+            is_ours = section[name] == ours.get(name) if name in section else name in wanted
+            if is_ours and section.get(name) != wanted.get(name):
+                own = options.get(name, DEFAULT)
+                found |= {name: wanted.get(name, None if own == DEFAULT else own), mark: wanted.get(mark)}
+        return found
 
     def _modules(self, share: Share) -> dict[str, str | None]:
         modules = [each for each in self._inherited if each not in share.all_modules] + share.all_modules
@@ -317,6 +332,15 @@ def overriding_option(new: Share, old: Share | None) -> str:
         return "read list"
     writers = set(split_list(options.get("write list", ""))).difference(new.write)
     return "write list" if old and readers & writers else ""
+
+
+def _marked(section: Section) -> dict[str, str]:
+    """The derived parameters as they were last written. A mark has the value, or "yes" for "no"."""
+    return {
+        name: "no" if section[mark] == "yes" else section[mark]
+        for name, mark in DERIVED.items()
+        if mark in section
+    }
 
 
 def _normalized(name: str, text: str | None) -> object:

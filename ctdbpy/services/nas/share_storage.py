@@ -36,6 +36,13 @@ class Probes:
     """Tries what shares need in a scratch directory, once for each file system."""
 
     _results: dict[tuple[str, int], str] = field(default_factory=dict)
+    _open_snapshots: dict[str, bool] = field(default_factory=dict)
+
+    def has_open_snapshots(self, path: str) -> bool:
+        """See `snapshots.are_open_to_users`."""
+        if (top := shared_directory.mount_of(path).mount_point) not in self._open_snapshots:
+            self._open_snapshots[top] = snapshots.are_open_to_users(path)
+        return self._open_snapshots[top]
 
     def why_unsupported(self, need: str, path: str) -> str:
         """Why the file system of a path lacks one of `Share.storage_needs`, or ""."""

@@ -8,6 +8,7 @@ if the command dies.
 from __future__ import annotations
 
 import os
+import pwd
 import secrets
 import shutil
 from collections.abc import Iterator, Mapping
@@ -43,7 +44,7 @@ from ctdbpy.services.nfs.servers import ganesha_acls
 from ctdbpy.services.runtime.actions import action, script_options
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.node_actions import require_all, run_on_nodes
-from ctdbpy.services.smb import accounts, setup
+from ctdbpy.services.smb import accounts, file_ids, setup
 from ctdbpy.services.storage import locations, shared_directory
 from ctdbpy.wire.constants import NodeFlag
 
@@ -59,6 +60,7 @@ class Planned(TypedDict, total=False):
     used_ids: list[int]
     notes: list[str]
     directory_notes: list[str]
+    warnings: list[str]
     handles: str
 
 
@@ -83,6 +85,7 @@ def plan(
         used_ids=found.used_ids,
         notes=found.notes,
         directory_notes=found.directory_notes,
+        warnings=found.warnings,
         handles=found.handles,
     )
 
@@ -118,6 +121,7 @@ def _ask_nodes(
                 if isinstance(each, Target | LocalOpenIds)
                 or (isinstance(each, Continuous) and each.identity not in new_shares)
             },
+            identified=_with_other_file_ids(document, changes),
             options={key: found for key, new, old in shares if (found := new.new_options(old))},
             grantees={
                 key: sorted(names) for key, new, old in shares if (names := new.grantees - old.grantees)
@@ -140,6 +144,12 @@ def _ask_nodes(
     return facts
 
 
+def _with_other_file_ids(document: Document, changes: _Changes) -> list[str]:
+    return [
+        e.path for e in changes.values() if isinstance(e, Share) and e.has_other_file_ids(document.find(e))
+    ]
+
+
 def _new_directories(document: Document, changes: _Changes, *, is_strict: bool) -> Iterator[Directory]:
     for key, value in changes.items():
         new = set(entries.paths_of(value)).difference(entries.paths_of(document.value(key)))
@@ -160,8 +170,13 @@ def _inspect_here(facts: Facts, document: Document, changes: _Changes) -> None:
     for key, path in facts.views:
         with blaming(key):
             _directory(facts, path)
-    if any(isinstance(changes[key], Share | Export) for key, _ in facts.views) and shutil.which("smbd"):
+    identified = [_directory(facts, path) for path in _with_other_file_ids(document, changes)]
+    has_new_paths = any(isinstance(changes[key], Share | Export) for key, _ in facts.views)
+    if (identified or has_new_paths) and shutil.which("smbd"):
         facts.configuration = setup.read_configuration()
+        facts.file_systems = file_ids.compare(
+            facts.configuration, map(shared_directory.mount_of, facts.directories)
+        )
     if any(each["is_member"] for each in facts.sambas):
         with suppress(ServiceError):
             facts.domain_admins = accounts.domain_admins().sid
@@ -196,6 +211,10 @@ def _directory(facts: Facts, path: str) -> DirectoryFacts:
 
 def _inspect_share(facts: Facts, share: Share, old: Share | None, probes: share_storage.Probes) -> None:
     """old: None if the directory is new to the share. Most changes work while the file system does not."""
+    if old is None:
+        with suppress(KeyError):
+            pwd.getpwnam(share.name.lower())
+            facts.user_names.add(share.name)
     if old is None and share.acls is None:
         share = replace(share, acls=True)  # The plan may choose that.
     needs = set(share.storage_needs).difference(old.storage_needs if old else ())
@@ -205,6 +224,8 @@ def _inspect_share(facts: Facts, share: Share, old: Share | None, probes: share_
     directory = _directory(facts, share.path)
     directory.unsupported |= {need: probes.why_unsupported(need, share.path) for need in needs}
     directory.has_windows_acls = bool(directory.permissions) and share_storage.has_windows_acls(share.path)
+    if "snapshots" in needs and not directory.unsupported["snapshots"]:
+        directory.has_open_snapshots = probes.has_open_snapshots(share.path)
     if is_new_for_backups:
         with script_options(NFS, plan.name) as event:
             exports = managed_exports.inspect.function(event)["by_hand"]

@@ -1,10 +1,11 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Makes this node serve the document's iSCSI targets. 70.iscsi reads them from a file on the node's disk."""
+"""iSCSI targets: what they need, and how this node serves them. 70.iscsi reads them from a file."""
 
 from __future__ import annotations
 
 import shutil
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
+from dataclasses import replace
 from typing import Final
 
 from ctdbpy.client import event_socket
@@ -13,12 +14,25 @@ from ctdbpy.host.files.atomic import replace_file
 from ctdbpy.services.iscsi import events
 from ctdbpy.services.nas import entries
 from ctdbpy.services.nas.entries import ISCSI, Target
+from ctdbpy.services.nas.needs import Needs
 from ctdbpy.services.nas.run import Run
 from ctdbpy.services.runtime import event_scripts
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.wire.events import RunRequest
 
 _TIMEOUT_S: Final = 60
+
+
+def needs(target: Target) -> Needs:
+    return Needs(
+        directories=[entries.directory_of(each.file) for each in target.luns],
+        secrets=[target.password_file] if target.password_file else [],
+        addresses=[target.address],
+    )
+
+
+def with_addresses(target: Target, new: Mapping[str, str]) -> Target:
+    return replace(target, address=new.get(target.address, target.address))
 
 
 def write_file(run: Run) -> None:

@@ -19,6 +19,7 @@ from ctdbpy.services.runtime.checks import tolerate_check_errors
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.storage import shares
 from ctdbpy.services.storage.shares import FileServer
+from ctdbpy.wire.script_reports import format_advice
 
 _PORT: Final = 2049
 
@@ -37,9 +38,10 @@ def _handle(event: ScriptEvent) -> None:
         case "check":
             # Sent by `ctdbctl config check`, not by a daemon.
             server = configured_server(event)
-            event.output.extend(_configuration_warnings(event, server))
+            event.output.extend(_option_warnings(event, server))
+            event.conditions.extend(server.configuration_warnings())
             if isinstance(server, Ganesha):
-                event.output.extend(server.configuration().stale_cache_warnings(_watched_directories()))
+                event.conditions.extend(server.configuration().stale_cache_warnings(_watched_directories()))
         case "startup":
             _start(event, configured_server(event))
         case "shutdown":
@@ -72,7 +74,8 @@ def _start(event: ScriptEvent, server: NfsServer) -> None:
 
     _remove_disabled_forwarding(event, server)
     rpc_checks.reset_counters(state_dir(event))
-    event.warnings.extend(_configuration_warnings(event, server))
+    event.warnings.extend(_option_warnings(event, server))
+    event.warnings.extend(map(format_advice, server.configuration_warnings()))
     managed_exports.write_file(event, server)
     shares.before_start(event, _file_server(server))
     server.stop()
@@ -87,8 +90,8 @@ def _remove_disabled_forwarding(event: ScriptEvent, server: NfsServer) -> None:
         nlm_forwarding.remove((server.lock_port, server.status_port))
 
 
-def _configuration_warnings(event: ScriptEvent, server: NfsServer) -> Iterator[str]:
-    """Warnings about options without effect, and about settings that make clients lose their locks."""
+def _option_warnings(event: ScriptEvent, server: NfsServer) -> Iterator[str]:
+    """Warnings about options without effect."""
     callout = custom_callout(event)
     if callout:
         yield (
@@ -97,7 +100,6 @@ def _configuration_warnings(event: ScriptEvent, server: NfsServer) -> Iterator[s
         )
     if not all(_can_check(server, check) for check in rpc_checks.load_checks(event)):
         yield "rquotad is not checked: rpc.rquotad is not installed, or NFS-Ganesha answers for quotas itself"
-    yield from server.configuration_warnings()
 
 
 def _watched_directories() -> list[str]:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The exports of `ctdbctl export`: their record in the database, and their text for each NFS server."""
+"""The exports of `ctdbctl export`: their record for older releases, and their text for each NFS server."""
 
 from __future__ import annotations
 
@@ -17,8 +17,6 @@ KEY: Final = b"exports"
 PORTS_KEY: Final = b"export-ports"
 #: Lower ids are left to exports that are made by hand. NFS-Ganesha's ids have 16 bits.
 IDS: Final = range(1000, 1 << 16)
-#: Raise this when an unchanged export gets another text, so that running servers are updated.
-FORMAT: Final = 1
 _HEADER: Final = (
     "# Written from the cluster's database. Use 'ctdbctl export': changes here are overwritten.\n"
 )
@@ -121,13 +119,14 @@ def format_for_ganesha(exports: Iterable[Export]) -> str:
             # With NFSv4, clients of two nodes could get the same lock.
             lines.append("Protocols = 3;")
             fsal["Volpath"] = inner_path
-        if (name != "VFS" or each.get("privileged_port")) and not each["read_only"]:
-            # For the sentinel lock and `qualify`. Of the node's own users, only root has such a port.
+        if admits_own_node(each):
+            # Of the node's own users, only root has such a port.
             rights = "Access_Type = RW; Squash = No_Root_Squash; PrivilegedPort = true;"
             lines.append(f"CLIENT {{ Clients = 127.0.0.1; {rights} }}")
         parameters = "".join(f' {key} = "{value}";' for key, value in fsal.items())
+        # The server tells only the options that a block CLIENT has itself.
         lines += [
-            f"CLIENT {{ Clients = {clients}; Access_Type = {access}; }}",
+            f"CLIENT {{ Clients = {clients}; Access_Type = {access}; Squash = {squash}; }}",
             f"FSAL {{ Name = {name};{parameters} }}",
         ]
         text += "EXPORT {\n" + "".join(f"    {line}\n" for line in lines) + "}\n"
@@ -139,10 +138,23 @@ def format_for_kernel(exports: Iterable[Export]) -> str:
     text = _HEADER
     for each in exports:
         path = re.sub(rb"[^\w/.-]", lambda found: b"\\%03o" % found[0][0], each["path"].encode()).decode()
-        squash = "root_squash" if each["root_squash"] else "no_root_squash"
-        options = (
-            f"{'ro' if each['read_only'] else 'rw'},sync,no_subtree_check,{squash},fsid={each['export_id']}"
-        )
-        options += "" if each.get("privileged_port", True) else ",insecure"
+        options = ",".join(e for e in kernel_options(each) if e != "secure")
         text += " ".join([path, *(f"{client}({options})" for client in each["clients"])]) + "\n"
     return text
+
+
+def admits_own_node(export: Export) -> bool:
+    """Whether NFS-Ganesha needs a rule for the sentinel lock and `qualify`."""
+    return bool(export.get("fsal") or export.get("privileged_port")) and not export["read_only"]
+
+
+def kernel_options(export: Export) -> list[str]:
+    """The options of each client, as exportfs spells them."""
+    return [
+        "ro" if export["read_only"] else "rw",
+        "sync",
+        "no_subtree_check",
+        "root_squash" if export["root_squash"] else "no_root_squash",
+        f"fsid={export['export_id']}",
+        "secure" if export.get("privileged_port", True) else "insecure",
+    ]

@@ -1,21 +1,22 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""How a node's NFS server follows the cluster's table of exports.
+"""How a node's NFS server follows the exports that the reconciler has handed over.
 
-Each node writes the table to a file that its server reads, and updates the running server: after a change,
-and at `startup` and `monitor`.
+The node writes them to a file that its server reads, updates the running server, and reads that back: after a
+change, and at `startup` and `monitor`.
 """
 
 from __future__ import annotations
 
 import shutil
+from collections.abc import Collection
 from contextlib import suppress
 from pathlib import Path
 from typing import Final, TypedDict
 
 from ctdbpy.conditions import codes
-from ctdbpy.errors import CheckError, ClientError, CtdbpyError, ServiceError, StoreError
-from ctdbpy.services.nfs import export_table, setup
-from ctdbpy.services.nfs.export_table import KEY, PORTS_KEY, Export
+from ctdbpy.errors import CtdbpyError, ServiceError
+from ctdbpy.services.nfs import setup
+from ctdbpy.services.nfs.export_table import Export
 from ctdbpy.services.nfs.local_state import is_forwarding, state_dir
 from ctdbpy.services.nfs.locking import nlm_forwarding
 from ctdbpy.services.nfs.servers import ganesha_acls, ganesha_cache
@@ -25,9 +26,9 @@ from ctdbpy.services.nfs.servers.selection import configured_server
 from ctdbpy.services.runtime import addresses, checks, script_setup, state, supervisor
 from ctdbpy.services.runtime.actions import action
 from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.storage import share_database
 
 SCRIPT: Final = "60.nfs"
+_READ_BACK_MAX: Final = 10
 #: Such a server may have clients with locks, or listen at ports that are not forwarded.
 _NOT_NEW: Final = "the NFS server is not a newly installed one"
 
@@ -60,11 +61,10 @@ class NfsState(TypedDict):
 
 @action("exports.inspect", script=SCRIPT, needs_trust=False)
 def inspect(event: ScriptEvent, *, cached: bool = False) -> NfsState:
-    """Describe this node's server. Changes nothing. cached: do not read the database."""
-    if cached:
+    """Describe this node's server. Changes nothing. cached: name the exports that its file has."""
+    managed = None if cached else _read_wanted(event)
+    if managed is None:
         managed = state.read(state_dir(event) / "exports.written") or []
-    else:
-        managed = _read_table(event) or []
     server = configured_server(event)
     is_installed = bool(shutil.which("ganesha.nfsd" if isinstance(server, Ganesha) else "exportfs"))
     ganesha, is_new = server if isinstance(server, Ganesha) and is_installed else None, setup.is_new(server)
@@ -89,9 +89,14 @@ def inspect(event: ScriptEvent, *, cached: bool = False) -> NfsState:
     )
 
 
-@action("exports.apply", script=SCRIPT, needs_trust=False)
+def set_wanted(event: ScriptEvent, exports: list[Export]) -> None:
+    """Hand over the exports. A new daemon starts without them, so none that is out of date is applied."""
+    if exports != _read_wanted(event):
+        state.write(state_dir(event) / "exports.wanted", exports)
+
+
 def apply(event: ScriptEvent) -> dict[str, str]:
-    """Bring this node's server in line with the table. Returns why it refuses exports, by path."""
+    """Bring this node's server in line with them. Returns why it refuses exports, by path."""
     script_setup.mark_set_up(event, SCRIPT)
     server = configured_server(event)
     if isinstance(server, Ganesha):
@@ -109,7 +114,7 @@ def write_file(event: ScriptEvent, server: NfsServer) -> None:
 
 
 def monitor(event: ScriptEvent, server: NfsServer) -> None:
-    """Apply the table, and report dangerous settings. Neither moves an address: the server still works."""
+    """Apply the exports, and report dangerous settings. Neither moves an address: the server still works."""
     try:
         for path, reason in _apply(event, server).items():
             event.conditions.append(codes.EXPORT_REFUSED(path=path, error=reason))
@@ -117,7 +122,6 @@ def monitor(event: ScriptEvent, server: NfsServer) -> None:
             event.conditions.extend(ganesha_cache.conditions(server))
             exports = state.read(state_dir(event) / "exports.written") or []
             event.conditions.extend(ganesha_acls.check(server, exports))
-        event.conditions.extend(codes.NFS_SETTING_LOSES_LOCKS(problem=each) for each in server.lock_risks())
     except (CtdbpyError, OSError) as error:
         event.conditions.append(codes.EXPORTS_NOT_APPLIED(error=error))
 
@@ -129,44 +133,55 @@ def _apply(event: ScriptEvent, server: NfsServer) -> dict[str, str]:
             return {}
         if not _is_running(server):
             return {each["path"]: "the NFS server does not run; see its log" for each in exports}
-        pending = state.read_dict(_pending_file(event))
-        refused = server.update_exports(exports, {int(number): path for number, path in pending.items()})
+        pending = {int(number): path for number, path in state.read_dict(_pending_file(event)).items()}
+        paths = {each["export_id"]: each["path"] for each in exports}
+        for number, how in server.read_back(_choose(event, exports, pending)).items():
+            event.warnings.append(f"the export {paths[number]!r} is applied again: {how}")
+            pending[number] = paths[number]
+        refused = server.update_exports(exports, pending)
+        changed = [each for each in exports if each["export_id"] in pending and each["path"] not in refused]
+        refused |= {paths[number]: how for number, how in server.read_back(changed).items()}
         if pending:
             state.write(_pending_file(event), {key: path for key, path in pending.items() if path in refused})
         state.write(state_dir(event) / "exports.refused", refused)
         return refused
 
 
+def _choose(event: ScriptEvent, exports: list[Export], pending: Collection[int]) -> list[Export]:
+    """The unchanged exports to read back now. Each may cost a process, so many take turns."""
+    exports = [each for each in exports if each["export_id"] not in pending]
+    if len(exports) <= _READ_BACK_MAX:
+        return exports
+    start = (state.read(file := state_dir(event) / "exports.turn") or 0) % len(exports)
+    state.write(file, start + _READ_BACK_MAX)
+    return (exports * 2)[start : start + _READ_BACK_MAX]
+
+
 def _write_file(event: ScriptEvent, server: NfsServer) -> list[Export] | None:
-    """Returns the exports, or None if the cluster has never had any."""
+    """Returns the exports, or None if none were handed over."""
     if isinstance(server, Ganesha):
         ganesha_cache.record(server)
-    try:
-        exports = _read_table(event)
-    except (ClientError, StoreError) as error:
-        raise CheckError(f"cannot read the exports in the cluster's database: {error}") from None
-    if exports is None:
+    if (exports := _read_wanted(event)) is None:
         return None
     written_file = state_dir(event) / "exports.written"
     written = state.read(written_file) or []
-    format_file = state_dir(event) / "exports.format"
-    is_upgraded = state.read(format_file) != export_table.FORMAT
-    if written != exports or is_upgraded:
+    # After an upgrade, or an edit by hand, the server may have loaded another text for any export.
+    is_edited = not server.has_written(written)
+    if written != exports or is_edited:
         changed = {
             str(each["export_id"]): each["path"]
             for each in written + exports
-            if is_upgraded or each not in written or each not in exports
+            if is_edited or each not in written or each not in exports
         }
         state.write(_pending_file(event), state.read_dict(_pending_file(event)) | changed)
         state.write(written_file, exports)
-        state.write(format_file, export_table.FORMAT)
     server.write_exports(exports)
     return exports
 
 
-def _read_table(event: ScriptEvent) -> list[Export] | None:
-    records = share_database.fetch(event, KEY, PORTS_KEY)
-    return export_table.decode(records[KEY], records[PORTS_KEY])["exports"] if records[KEY] else None
+def _read_wanted(event: ScriptEvent) -> list[Export] | None:
+    found: list[Export] | None = state.read(state_dir(event) / "exports.wanted")
+    return found
 
 
 def _pending_file(event: ScriptEvent) -> Path:

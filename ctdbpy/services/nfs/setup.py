@@ -12,7 +12,8 @@ from typing import Final
 
 from ctdbpy.host.files.atomic import replace_file, rewrite_file
 from ctdbpy.services.nfs.servers.base import NfsServer, read_optional, write_if_changed
-from ctdbpy.services.nfs.servers.ganesha import WITHOUT_NFSACL, Ganesha
+from ctdbpy.services.nfs.servers.ganesha import Ganesha
+from ctdbpy.services.nfs.servers.ganesha_risks import WITHOUT_NFSACL
 from ctdbpy.services.nfs.servers.kernel import KernelServer
 from ctdbpy.services.nfs.servers.selection import configured_server
 from ctdbpy.services.runtime import commands, service_control

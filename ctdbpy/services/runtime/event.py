@@ -35,6 +35,7 @@ SERVICES: Final[dict[str, str]] = {
     "nlm": "ctdbpy.services.nfs.locking.nlm",
     "policy_routing": "ctdbpy.services.network.policy_routing",
     "reclock": "ctdbpy.services.storage.reclock",
+    "risks": "ctdbpy.services.system.risks",
     "samba": "ctdbpy.services.smb.smbd",
     "statd": "ctdbpy.services.nfs.statd",
     "system": "ctdbpy.services.system.resources",

@@ -7,17 +7,22 @@ import grp
 import pwd
 import re
 import shutil
+from collections import defaultdict
+from collections.abc import Collection, Iterator
 from contextlib import suppress
 from functools import cache
+from pathlib import Path
 from typing import Final
 
 from ctdbpy.errors import ServiceError
 from ctdbpy.services.runtime import commands
+from ctdbpy.services.smb.smb_conf import SambaConfiguration
 from ctdbpy.services.storage.acls import Account
 
-_TIMEOUT_S: Final = 20
-#: The name of Domain Admins depends on the domain's language, but this number does not.
-_DOMAIN_ADMINS_RID: Final = 512
+NO_ACCOUNT: Final = "no account"
+_TIMEOUT_S, _CHECK_TIMEOUT_S = 20, 3
+#: The names of these groups depend on the domain's language, but their numbers do not.
+_DOMAIN_ADMINS_RID, _DOMAIN_USERS_RID = 512, 513
 #: Lower ids belong to the system.
 _FIRST_PERSONAL_ID: Final = 1000
 
@@ -66,10 +71,8 @@ def by_id(number: int, *, is_group: bool) -> Account:
 @cache
 def domain_admins() -> Account:
     """The group Domain Admins of the domain that this node is a member of."""
-    if found := re.search(r"S-1-5-21-[\d-]+", _wbinfo(f"--domain-info={_wbinfo('--own-domain')}")):
-        sid = f"{found[0]}-{_DOMAIN_ADMINS_RID}"
-        if gid := _wbinfo(f"--sid-to-gid={sid}"):
-            return Account(is_group=True, id=int(gid), sid=sid)
+    if found := _domain_group(_DOMAIN_ADMINS_RID, _TIMEOUT_S):
+        return found
     raise ServiceError("cannot find the group Domain Admins: see 'ctdbctl domain status'")
 
 
@@ -84,9 +87,60 @@ def is_for_people(group: str, gid: int) -> bool:
     return group in ("users", "staff") or (gid >= _FIRST_PERSONAL_ID and gid != 65534)
 
 
-def _wbinfo(option: str) -> str:
+def samba_users(configuration: SambaConfiguration) -> list[str]:
+    """The enabled users who have a password in the cluster's own database."""
+    if configuration.value("global", "passdb backend") != "tdbsam":
+        return []
+    listed = commands.run(["pdbedit", "--list", "--verbose"], timeout_s=_TIMEOUT_S / 2).output
+    found = re.findall(r"(?m)^Unix username: +(.+)\n.*\nAccount Flags: +\[(.*)\]", listed)
+    return [name for name, flags in found if "U" in flags and "D" not in flags]
+
+
+def describe_local(names: Collection[str]) -> dict[str, str]:
+    """The ids of these users here, as words. Of a directory service, only the primary group counts."""
+    gids = defaultdict(set)
+    for group, _, gid, members, *_ in _rows(Path("/etc/group").read_text("utf-8", "replace")):
+        if is_for_people(group, int(gid)):
+            for member in members.split(","):
+                gids[member].add(gid)
+    argv = ["getent", "passwd", "--", *names]
+    listed = commands.run(argv, timeout_s=_TIMEOUT_S / 2, check=False, title="getent").output if names else ""
+    ids = {
+        name: f"uid {uid} and the groups {', '.join([gid, *sorted(gids[name] - {gid})])}"
+        for name, _, uid, gid, *_ in _rows(listed)
+    }
+    return {name: ids.get(name, NO_ACCOUNT) for name in names}
+
+
+def describe_domain_users() -> str:
+    """The id with which programs find the group Domain Users, as words. "" if winbindd does not know."""
+    with suppress(ServiceError):
+        if group := _domain_group(_DOMAIN_USERS_RID, _CHECK_TIMEOUT_S):
+            argv = ["getent", "group", str(group.id)]
+            if not commands.run(argv, timeout_s=_CHECK_TIMEOUT_S, check=False).status:
+                return f"gid {group.id}"
+            if _wbinfo(f"--gid-info={group.id}", _CHECK_TIMEOUT_S):
+                return NO_ACCOUNT
+    return ""
+
+
+def _rows(text: str) -> Iterator[list[str]]:
+    rows = (line.split(":") for line in text.splitlines())
+    return (row for row in rows if len(row) > 3 and row[2].isdecimal())
+
+
+def _domain_group(rid: int, timeout_s: float) -> Account | None:
+    domain = _wbinfo(f"--domain-info={_wbinfo('--own-domain', timeout_s)}", timeout_s)
+    if found := re.search(r"S-1-5-21-[\d-]+", domain):
+        sid = f"{found[0]}-{rid}"
+        if gid := _wbinfo(f"--sid-to-gid={sid}", timeout_s):
+            return Account(is_group=True, id=int(gid), sid=sid)
+    return None
+
+
+def _wbinfo(option: str, timeout_s: float = _TIMEOUT_S) -> str:
     """winbindd's answer; "" if it has none, or does not run."""
     if not shutil.which("wbinfo"):
         return ""
-    result = commands.run(["wbinfo", option], timeout_s=_TIMEOUT_S, check=False)
+    result = commands.run(["wbinfo", option], timeout_s=timeout_s, check=False)
     return "" if result.status else result.output.strip()

@@ -3,7 +3,7 @@
 
 `ctdbctl` runs 50.samba with these events, and no daemon sends them. Only older releases use the last two.
 
-    check                     print what is wrong with such shares
+    check                     print what is wrong with Samba's configuration
     continuous try SHARE      print the kind of handles that the share can have, or fail with the reason
     continuous on|off SHARE   the same, and change the settings
 
@@ -15,18 +15,20 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Iterator, Mapping
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Final
 
+from ctdbpy.conditions import codes
+from ctdbpy.conditions.condition import Condition
 from ctdbpy.config.schema.storage import CEPHFS, GLUSTERFS
 from ctdbpy.errors import CheckError, ServiceError
 from ctdbpy.host.files.atomic import rewrite_file
 from ctdbpy.services.nfs import overlap
 from ctdbpy.services.nfs.servers.selection import configured_server
-from ctdbpy.services.runtime import commands
+from ctdbpy.services.runtime import checks, commands, configured
 from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.smb import dcerpcd, defaults, file_ids, open_ids, registry, smbd
+from ctdbpy.services.smb import dcerpcd, defaults, open_ids, registry, share_risks, smbd
 from ctdbpy.services.smb.smb_conf import (
     CONTINUOUS,
     CONTINUOUS_SHARE,
@@ -56,13 +58,7 @@ _Sections = Mapping[str, Mapping[str, str]]
 def run(event: ScriptEvent) -> None:
     """Handle an event. Raises ServiceError on failure."""
     if event.name == "check":
-        # Without the daemon, testparm cannot read the registry. `monitor` reports its other errors.
-        with suppress(CheckError):
-            configuration = _read(event)
-            event.output.extend(_configuration_warnings(event, configuration))
-            event.output.extend(file_ids.warnings(configuration))
-            event.output.extend(defaults.warnings(event, configuration))
-            event.output.extend(f"note: {each}" for each in open_ids.proposals(configuration))
+        _check_configuration(event)
         return
     action, name = event.arguments
     is_on = action != "off"
@@ -84,6 +80,12 @@ def change(event: ScriptEvent, name: str, *, is_on: bool) -> tuple[str, bool]:
         _apply(event, configuration, required)
     smbd.reconfigure(event, needs_persistent_handles="global" in required)
     return kind, is_missing
+
+
+def missing_settings(configuration: SambaConfiguration, share: str) -> list[str]:
+    """What a share lacks of the settings that `change` has given it."""
+    is_persistent = PERSISTENT in configuration.sections["global"]
+    return _missing_settings(configuration, {share: CONTINUOUS_SHARE if is_persistent else DURABLE_SHARE})
 
 
 def set_local_open_ids(event: ScriptEvent, *, is_on: bool) -> None:
@@ -132,11 +134,27 @@ def _find_share(configuration: SambaConfiguration, name: str) -> str:
 # -- checking ----------------------------------------------------------------------------------
 
 
-def _configuration_warnings(event: ScriptEvent, configuration: SambaConfiguration) -> Iterator[str]:
+def _check_configuration(event: ScriptEvent) -> None:
+    try:
+        configuration = _read(event)
+    except CheckError as error:
+        # Without the daemon, testparm cannot read the registry.
+        if configured.daemon_socket(event).exists():
+            event.conditions.append(codes.CHECK_FAILED(error=error))
+        return
+    with checks.tolerate_check_errors(event):
+        event.conditions.extend(_configuration_warnings(event, configuration))
+        event.conditions.extend(share_risks.find(configuration))
+    event.output.extend(defaults.warnings(event, configuration))
+    event.output.extend(f"note: {each}" for each in open_ids.proposals(configuration))
+
+
+def _configuration_warnings(event: ScriptEvent, configuration: SambaConfiguration) -> Iterator[Condition]:
     if PERSISTENT not in configuration.sections["global"]:
         output = commands.run(["testparm", "-s"], timeout_s=_TIMEOUT_S).errors
         if re.search("continuous *availability|persistent *handles", output, re.IGNORECASE):
-            yield "this Samba ignores the settings for persistent handles: they need Samba 4.25"
+            text = "this Samba ignores the settings for persistent handles: they need Samba 4.25"
+            yield codes.SETTING_DOUBTFUL(problem=text)
     for share in configuration.sections:
         if share == "global":
             continue
@@ -148,10 +166,7 @@ def _configuration_warnings(event: ScriptEvent, configuration: SambaConfiguratio
         if not event.is_enabled(dcerpcd.SCRIPT):
             needs.append(f"the event script {dcerpcd.SCRIPT} for the witness service")
         if needs:
-            yield (
-                f"the continuously available share {share!r} needs {', '.join(needs)}; "
-                "'ctdbctl share continuous' sets that up"
-            )
+            yield codes.SHARE_NOT_CONTINUOUS(share=share, settings=", ".join(needs))
 
 
 def _missing_settings(configuration: SambaConfiguration, required: _Sections) -> list[str]:
@@ -163,16 +178,12 @@ def _missing_settings(configuration: SambaConfiguration, required: _Sections) ->
     ]
 
 
-def _nfs_conflict(event: ScriptEvent, configuration: SambaConfiguration, share: str) -> str:
-    if not event.is_enabled("60.nfs") or not (place := _place_of(configuration, share)):
-        return ""
-    for export in configured_server(event).all_exports():
-        if overlap.common_directory(export, place):
-            return (
-                f"the NFS export '{export['path']}' has files of the share {share!r}: "
-                "with 'posix locking = no', NFS and SMB clients can lock the same range"
-            )
-    return ""
+def _nfs_conflict(event: ScriptEvent, configuration: SambaConfiguration, share: str) -> Condition | None:
+    if event.is_enabled("60.nfs") and (place := _place_of(configuration, share)):
+        for export in configured_server(event).all_exports():
+            if overlap.common_directory(export, place):
+                return codes.SHARE_LOCKS_HIDDEN(share=share, path=export["path"])
+    return None
 
 
 def _place_of(configuration: SambaConfiguration, share: str) -> str | Location:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 import re
 import time
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, Self
@@ -256,6 +256,16 @@ class ConfigurationCache:
 def split_list(text: str) -> list[str]:
     """The items of a parameter such as `valid users`."""
     return [each.replace('"', "") for each in re.findall(r'(?:"[^"]*"|[^ \t,"])+', text)]
+
+
+def programs_of(parameters: Iterable[tuple[str, str]]) -> list[str]:
+    """The programs that Samba runs for clients by these parameters, if they are given by full paths."""
+    found = (
+        re.match(r"[\"']?(/[\w./+-]+)(?:[\s\"';]|$)", text)
+        for name, text in parameters
+        if name.endswith(("exec", "dfree command", "quota command", "username map script"))
+    )
+    return sorted({each[1] for each in found if each})
 
 
 def is_remote_module(module: str) -> bool:

@@ -4,11 +4,14 @@
 from __future__ import annotations
 
 import socket
+import time
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
+from ctdbpy.client.connection import Connection
+from ctdbpy.client.nodes import Cluster, process_exists
 from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition
 from ctdbpy.config.parsing.addresses import parse_address
@@ -24,18 +27,23 @@ from ctdbpy.services.runtime import (
     state,
     supervisor,
 )
+from ctdbpy.services.runtime.actions import action
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.service_control import Daemon
 from ctdbpy.services.runtime.supervisor import SupervisedService
-from ctdbpy.services.smb import agreement, defaults, file_ids, probe
+from ctdbpy.services.smb import agreement, defaults, file_id_claims, file_ids, probe
 from ctdbpy.services.smb.smb_conf import PERSISTENT, ConfigurationCache, SambaConfiguration
 from ctdbpy.services.storage import shares
 from ctdbpy.services.storage.shares import FileServer
+from ctdbpy.wire.constants import NodeFlag
+from ctdbpy.wire.controls import Control
 
 _SMBD: Final = Daemon(("smbd", "smb"), ("smbd", "-D"), "smbd", Path("/run/samba/smbd.pid"), listens=True)
 _SKIP_OPTION: Final = "CTDB_SAMBA_SKIP_ADDRESSES"
 _CONTROL_TIMEOUT_S: Final = 20
 _RESOLVE_TIMEOUT_S: Final = 3
+#: A starting node keeps its claim to file ids for so long.
+_START_S: Final = 60
 _PORT_MAX: Final = 65535
 _NETBIOS_PORT: Final = 139
 
@@ -92,11 +100,25 @@ def reload_shares(event: ScriptEvent, *, removed: list[str]) -> None:
             commands.run(["smbcontrol", "--", "smbd", *message], timeout_s=_CONTROL_TIMEOUT_S)
 
 
+@action(file_id_claims.RELEASE_ACTION, script="50.samba", needs_trust=False)
+def release_file_ids(event: ScriptEvent, *, is_needed: bool) -> bool:
+    """Let nodes with other file ids serve, if this one does not. is_needed: no healthy node has its ids."""
+    with Connection(configured.daemon_socket(event), timeout_s=_CONTROL_TIMEOUT_S) as connection:
+        if not (event.is_enabled("50.samba") or is_running(event)):
+            file_id_claims.release(connection)
+            return True
+        (flags,) = (each.flags for each in Cluster(connection).nodes() if each.pnn == connection.pnn)
+        is_due = time.time() - connection.ask(Control.UPTIME).start.time_s > _START_S
+        has_failed = is_due and not is_running(event)
+        if is_needed and (has_failed or flags & NodeFlag.PERMANENTLY_DISABLED):
+            with shares.stopped(event, _file_server(event, _smbd(event))):
+                file_id_claims.release(connection)
+            return True
+    return False
+
+
 def is_standalone(event: ScriptEvent) -> bool:
     """Whether an smbd runs that is no client of the daemon. Raises CtdbpyError."""
-    from ctdbpy.client.connection import Connection
-    from ctdbpy.client.nodes import process_exists
-
     if not is_running(event):
         return False
     with Connection(configured.daemon_socket(event), timeout_s=_CONTROL_TIMEOUT_S) as connection:
@@ -180,6 +202,9 @@ def _file_server(event: ScriptEvent, smbd: Daemon) -> FileServer:
         restart=lambda: service_control.restart(event, smbd),
         kill=lambda: service_control.kill(event, smbd),
         refuses_missing=True,
+        find_conflict=lambda: file_id_claims.find_conflict(
+            event, is_stopped=event.name == "startup" or shares.is_stopped(event, "samba")
+        ),
     )
 
 
@@ -228,7 +253,10 @@ def _check(event: ScriptEvent, smbd: Daemon, configuration: SambaConfiguration |
         with checks.tolerate_check_errors(event):
             if shares.check(event, file_server, watch, after_s=after_s):
                 event.conditions.extend(file_ids.find_unshared_locks(event, configuration))
-                agreement.check(event, configuration)
+                if not file_id_claims.is_observed(event):
+                    shares.enforce_mounts(event, file_server)
+        with checks.tolerate_check_errors(event):
+            agreement.check(event)
     with checks.tolerate_check_errors(event):
         event.conditions.extend(_check_host_name())
     if ports:

@@ -58,11 +58,7 @@ def locate(path: str) -> Location:
 
 def from_command_line(kind: str, words: tuple[str, ...], below: str) -> Location:
     """The location of a path below the root of a FUSE mount, by its client's command line."""
-    options: dict[str, str] = {}
-    for word, following in zip(words, (*words[1:], ""), strict=True):
-        if word.startswith("-"):
-            name, has_value, value = word.lstrip("-").partition("=")
-            options.setdefault(name.replace("-", "_"), value if has_value else following)
+    options = _parse_options(words)
 
     def option(*names: str) -> str:
         return next((options[each] for each in names if each in options), "")
@@ -83,6 +79,20 @@ def from_kernel_mount(source: str, options: str, below: str) -> Location:
         return Location(CEPHFS, new[2], _join(new[3], below), user=new[1])
     path = _join(source.partition("/")[2], below)
     return Location(CEPHFS, values.get("mds_namespace", ""), path, user=values.get("name", "guest"))
+
+
+def fuse_options(mount: mounts.Mount) -> dict[str, str]:
+    """The options of the process that serves a FUSE mount, with "_" in their names. Raises ServiceError."""
+    return _parse_options(_fuse_command(mount))
+
+
+def _parse_options(words: tuple[str, ...]) -> dict[str, str]:
+    options: dict[str, str] = {}
+    for word, following in zip(words, (*words[1:], ""), strict=True):
+        if word.startswith("-"):
+            name, has_value, value = word.lstrip("-").partition("=")
+            options.setdefault(name.replace("-", "_"), value if has_value else following)
+    return options
 
 
 @cache

@@ -16,7 +16,7 @@ import select
 import socket
 import zlib
 from collections.abc import Callable, Collection, Iterator, Sized
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -60,6 +60,7 @@ class FileServer:
     skip_option: disables the checks. shares: reads the configuration, and raises CheckError.
     kill: ends it like a power loss, so that it cleans up nothing that other nodes have taken over.
     refuses_missing: it refuses a share while its directory is missing, and serves it again afterwards.
+    find_conflict: why it must not run beside the other nodes with the present mounts.
     """
 
     service: str
@@ -72,12 +73,13 @@ class FileServer:
     restart: Callable[[], None]
     kill: Callable[[], None]
     refuses_missing: bool = False
+    find_conflict: Callable[[], Condition | None] = lambda: None
 
 
 def before_start(event: ScriptEvent, file_server: FileServer) -> None:
     """Raise ServiceError, and stop the server, if it must not run because a file system is not mounted."""
     with checks.locked(_state_dir(event, file_server) / "mounts.lock"):
-        reason, must_stop = _find_unmounted(event, file_server)
+        reason, must_stop = _find_obstacle(event, file_server)
         if must_stop:
             _mark_stopped(event, file_server)
             file_server.stop()
@@ -88,7 +90,7 @@ def before_start(event: ScriptEvent, file_server: FileServer) -> None:
 def start_if_mounted(event: ScriptEvent, file_server: FileServer, start: Callable[[], None]) -> None:
     """Start a server that has crashed. Raises ServiceError instead if `enforce_mounts` would stop it."""
     with checks.locked(_state_dir(event, file_server) / "mounts.lock"):
-        reason, must_stop = _find_unmounted(event, file_server)
+        reason, must_stop = _find_obstacle(event, file_server)
         if must_stop or is_stopped(event, file_server.service):
             raise ServiceError(reason or "its file system is being mounted again")
         start()
@@ -97,10 +99,10 @@ def start_if_mounted(event: ScriptEvent, file_server: FileServer, start: Callabl
 def enforce_mounts(event: ScriptEvent, file_server: FileServer) -> None:
     """Stop the server while a share's file system is not mounted, and start it when the mount is back.
 
-    Raises ServiceError while it is not mounted. Does not touch a cluster file system, so it cannot hang.
+    The same holds for a conflict. Raises ServiceError while either lasts. It cannot hang in a file system.
     """
     with checks.locked(_state_dir(event, file_server) / "mounts.lock"):
-        reason, must_stop = _find_unmounted(event, file_server)
+        reason, must_stop = _find_obstacle(event, file_server)
         if must_stop:
             _mark_stopped(event, file_server)
             try:
@@ -122,6 +124,15 @@ def on_storage_lost(event: ScriptEvent, file_server: FileServer) -> None:
         _mark_stopped(event, file_server, LOST_EVENT)
         _mark_stopped(event, file_server)
         file_server.kill()
+
+
+@contextmanager
+def stopped(event: ScriptEvent, file_server: FileServer) -> Iterator[None]:
+    """Stop the server until an `enforce_mounts` after the block. Raises BlockingIOError if one is running."""
+    with checks.locked(_state_dir(event, file_server) / "mounts.lock", blocking=False):
+        _mark_stopped(event, file_server)
+        file_server.stop()
+        yield
 
 
 def is_stopped(event: ScriptEvent, service: str) -> bool:
@@ -343,6 +354,12 @@ def _probe(directory: str) -> tuple[str, str, Space, bool]:
 
 
 # -- mounts ------------------------------------------------------------------------------------
+
+
+def _find_obstacle(event: ScriptEvent, file_server: FileServer) -> tuple[Condition | None, bool]:
+    reason, must_stop = _find_unmounted(event, file_server)
+    conflict = None if _is_skipped(event, file_server) else file_server.find_conflict()
+    return reason or conflict, must_stop or conflict is not None
 
 
 def _find_unmounted(event: ScriptEvent, file_server: FileServer) -> tuple[Condition | None, bool]:

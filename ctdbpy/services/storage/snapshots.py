@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import errno
 import os
+import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
@@ -17,13 +18,15 @@ from typing import Final
 
 from ctdbpy.config.schema.storage import CEPHFS, GLUSTERFS
 from ctdbpy.errors import ServiceError
-from ctdbpy.services.storage import locations, quotas, snapshot_schedule
+from ctdbpy.services.storage import locations, quotas, shared_directory, snapshot_schedule
 from ctdbpy.services.storage.snapshot_schedule import EXTRA_MAX, NAME_FORMAT
 
 DIRECTORY: Final = ".snap"
+#: The first id of a person.
+_USER_ID: Final = 1000
 _REASONS: Final = {
     errno.EACCES: quotas.CEPH_RIGHTS,
-    errno.EPERM: "they are off; see 'ceph fs set NAME allow_new_snaps'",
+    errno.EPERM: "Ceph allows none below the top of a subvolume, or with allow_new_snaps off",
     errno.EMLINK: "the directory has as many as Ceph's mds_max_snaps_per_dir allows",
 }
 
@@ -36,6 +39,20 @@ def require(path: str, scratch: str) -> None:
     with _opened(scratch) as directory:
         os.mkdir("probe", dir_fd=directory)
         os.rmdir("probe", dir_fd=directory)
+
+
+def are_open_to_users(path: str) -> bool:
+    """Whether users other than root can take snapshots on a path's file system, and so delete them."""
+    top = shared_directory.mount_of(path).mount_point
+    # A directory that comes and goes in a share would change its time. But Ceph may allow none above.
+    for parent in (top, shared_directory.nearest_existing(path)):
+        with (
+            suppress(OSError),
+            tempfile.TemporaryDirectory(prefix=shared_directory.MARKER_PREFIX, dir=parent) as scratch,
+        ):
+            os.chown(scratch, _USER_ID, _USER_ID)
+            return _can_take_as_user(scratch)
+    return False
 
 
 def follow_schedule(path: str, schedule: str, now: datetime) -> list[str]:
@@ -78,6 +95,18 @@ def _opened(path: str) -> Iterator[int]:
         raise ServiceError(
             f"cannot take a snapshot: {_REASONS.get(error.errno or 0, error.strerror)}"
         ) from None
+
+
+def _can_take_as_user(scratch: str) -> bool:
+    with suppress(ServiceError), _opened(scratch) as directory:
+        os.seteuid(_USER_ID)
+        try:
+            os.mkdir("probe", dir_fd=directory)
+        finally:
+            os.seteuid(0)
+        os.rmdir("probe", dir_fd=directory)
+        return True
+    return False
 
 
 def _taken(directory: int) -> set[datetime]:

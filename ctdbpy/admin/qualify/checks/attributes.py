@@ -94,12 +94,13 @@ def device_advice(found: Mapping[int, Mapping[str, int]], facts: Mapping[int, Ma
     devices = {each["device"] for each in found.values()}
     if len(devices) == 1 and os.major(next(iter(devices))):
         return {}
-    sources = {facts.get(pnn, {}).get("mount", {}).get("source", "") for pnn in found}
-    if len(sources) == 1 and sources != {""}:
-        return {"vfs objects": "fileid", "fileid:algorithm": "fsname"}
+    # The fsid survives a change of the source. But all FUSE mounts have the fsid 0.
     fsids = {each["fsid"] for each in found.values()}
     if len(fsids) == 1 and fsids != {0}:
         return {"vfs objects": "fileid", "fileid:algorithm": "fsid"}
+    sources = {facts.get(pnn, {}).get("mount", {}).get("source", "") for pnn in found}
+    if len(sources) == 1 and sources != {""}:
+        return {"vfs objects": "fileid", "fileid:algorithm": "fsname"}
     raise CheckFailed(
         "device numbers differ between the nodes, and so do the names and the ids of the file system: "
         "Samba's nodes cannot agree on what a file is",

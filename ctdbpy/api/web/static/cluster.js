@@ -34,7 +34,8 @@ export function showVerdict(status) {
       h("article", { class: `finding ${finding.level}`, "data-key": `${finding.cause} ${finding.text}` },
         // The first problem is the headline.
         index || level === "OK" || !finding.repair ? h("p", {}, withNodeNames(finding.text)) : null,
-        finding.repair ? h("p", {}, h("b", {}, "Repair: "), withNodeNames(finding.repair)) : null,
+        finding.muted ? h("p", {}, h("b", {}, "Muted: "), finding.muted) : null,
+        finding.repair && !finding.muted ? h("p", {}, h("b", {}, "Repair: "), withNodeNames(finding.repair)) : null,
         age(finding.since_at),
         h("small", { title: "'ctdbctl explain CODE' says more" }, ` [${[finding.code, ...finding.because].join(", ")}]`),
         mayAct() && RESUME_ACTIONS[finding.cause] && nodes.get(finding.node)?.state.includes("DISCONNECTED") === false

@@ -28,7 +28,7 @@ export function stateOf(row, { verdict, nodes }) {
   const errors = verdict.findings.filter((each) => each.level === "ERROR");
   const hasAddress = nodes.some((node) => node.addresses.length);
   if (errors.some((each) => each.cause === "no_service" || (each.cause === "address_unserved" && !hasAddress))) return { level: "ERROR", words: "not served" };
-  const own = verdict.findings.find((each) => each.subject === row.path);
+  const own = verdict.findings.find((each) => each.subject === row.path && each.level !== "OK");
   const why = row.problem || withNodeNames(own?.text);
   if (own?.level === "ERROR" || row.problem) return { level: "ERROR", words: "failing", why };
   // The list shows each share that is full. But a check that hangs names only its first directory.

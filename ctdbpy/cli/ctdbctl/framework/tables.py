@@ -115,11 +115,16 @@ def format_duration(seconds: float) -> str:
 
 def format_findings(findings: Sequence[Mapping[str, Any]]) -> str:
     """Each finding (a problem of the cluster) with its age, and its repair below it."""
-    return "".join(
-        f"{each['level']}: {each['text']}{_format_age(each.get('since_at'))}{_format_code(each)}\n"
-        + (f"    repair: {each['repair']}\n" if each["repair"] else "")
-        for each in findings
-    )
+    return "".join(map(_format_finding, findings))
+
+
+def _format_finding(each: Mapping[str, Any]) -> str:
+    if each.get("muted"):
+        subject = f" {each['subject']}" if each["subject"] else ""
+        return f"MUTED: {each['code']}{subject}: {each['muted']}\n"
+    label = "RISK" if each.get("risk") and each["level"] == "OK" else each["level"]
+    repair = f"    repair: {each['repair']}\n" if each["repair"] else ""
+    return f"{label}: {each['text']}{_format_age(each.get('since_at'))}{_format_code(each)}\n{repair}"
 
 
 def _format_code(finding: Mapping[str, Any]) -> str:

@@ -37,23 +37,27 @@ _dry_run_option = click.option(
 @nodes.command("add")
 @click.argument("host", metavar="[NAME=]ADDRESS")
 @click.option("--site", default="", help="Its site, if the cluster has several. Default: the main site.")
+@click.option("--arbiter", metavar="HOST[:PORT]", help="For a second node: make this host the arbiter.")
 @_copy_option
 @_dry_run_option
 @yes_option
 @click.pass_obj
-def add(session: Session, host: str, site: str, copies: bool, dry_run: bool) -> None:
+def add(session: Session, host: str, site: str, arbiter: str | None, copies: bool, dry_run: bool) -> None:
     """Make a host a further node, and wait until it serves.
 
-    Run it on a node, as root. The host needs the packages and the mount, and has to let root in by ssh.
-    ADDRESS is its private address.
+    Run it on a node, as root. The host needs the packages, the mount and the accounts of local SMB users,
+    and has to let root in by ssh. ADDRESS is its private address.
     """
     from ctdbpy.admin.bootstrap import enrolment
     from ctdbpy.admin.bootstrap.plan import parse_node
+    from ctdbpy.admin.configuration.arbiter import parse_host
     from ctdbpy.cli.ctdbctl.cluster.questions import resolve_name
 
     new, paths = parse_node(host, resolve_name(host)), Paths.from_environment(os.environ)
     with session.cluster() as cluster:
-        checked = enrolment.prepare_new(cluster, paths, new, site, copies=copies)
+        checked = enrolment.prepare_new(
+            cluster, paths, new, site, copies=copies, new_arbiter=parse_host(arbiter) if arbiter else ""
+        )
         _enrol(
             session, cluster, paths, checked, f"{new.address} becomes {checked.node.title}", dry_run=dry_run
         )

@@ -18,9 +18,10 @@ from ctdbpy.services.nas.planning.plan import Plan, blaming
 from ctdbpy.services.nas.steps import Operation
 from ctdbpy.services.nfs.managed_exports import NfsState
 from ctdbpy.services.nfs.servers import ganesha_acls
-from ctdbpy.services.nfs.servers.ganesha import GLUSTER_CRASHES
 from ctdbpy.services.nfs.servers.ganesha_acls import AclFault
+from ctdbpy.services.nfs.servers.ganesha_risks import GLUSTER_CRASHES
 from ctdbpy.services.storage import shared_directory
+from ctdbpy.wire.script_reports import format_advice
 
 _FSALS: Final = {CEPHFS: "CEPH", GLUSTERFS: "GLUSTER"}
 
@@ -82,11 +83,11 @@ def _plan_export(
     export = replace(export, fsal=(fsal := _choose_fsal(directory, states.values())))
     views = plan.facts.views[entries.key_of(export), path].values()
     if fsal is None and any(view["is_fuse"] for view in views):
-        plan.note(_fuse_warning(directory.kind))
+        plan.warn(_fuse_warning(directory.kind))
     elif fsal and fsal["Name"] == _FSALS[GLUSTERFS]:
         plan.note("clients mount it by NFSv3, because NFSv4 locks are unsafe on GlusterFS")
         if any(each.get("crashes_on_gluster") for each in states.values()):
-            plan.note(f"WARNING: {GLUSTER_CRASHES}")
+            plan.warn(format_advice(GLUSTER_CRASHES))
         # That FSAL grants locks that GlusterFS denies, so one node has to grant all of them.
         _forward_locks(plan)
     if fsal and not all(each["mounts_by_pseudo"] for each in states.values()):
@@ -115,7 +116,7 @@ def _choose_fsal(directory: DirectoryFacts, states: Collection[NfsState]) -> dic
 
 def _fuse_warning(kind: str) -> str:
     repair = f"; install {_package(kind)} on all nodes, and add it again" if kind else ""
-    return f"WARNING: it is on a FUSE mount, so clients may get stale file handles after a failover{repair}"
+    return f"it is on a FUSE mount, so clients may get stale file handles after a failover{repair}"
 
 
 def _plan_acls(plan: Plan, export: Export, states: Collection[NfsState]) -> None:
@@ -124,14 +125,14 @@ def _plan_acls(plan: Plan, export: Export, states: Collection[NfsState]) -> None
     faults = {each.get("acl_faults", {}).get(fsal) for each in states}
     gets_default_acl = export.path in plan.prepared and (export.group or not export.owner)
     if AclFault.IGNORES_ACLS in faults:
-        plan.note(
-            "WARNING: this NFS-Ganesha ignores ACLs, so NFS clients can open folders that an ACL closes; "
+        plan.warn(
+            "this NFS-Ganesha ignores ACLs, so NFS clients can open folders that an ACL closes; "
             f"if you use ACLs, {ganesha_acls.REPAIRS[fsal]}"
         )
     if (fault := AclFault.NEEDS_ACCESS_ACL) in faults:
         plan.add_step(export, Operation.COMPLETE_ACL, export.path)
         if example := misread.get(fault):
-            plan.note(f"WARNING: {ganesha_acls.describe(fault, fsal, export.path, example)}")
+            plan.warn(format_advice(ganesha_acls.describe(fault, fsal, export.path, example)))
     if AclFault.IGNORES_MODE in faults and (gets_default_acl or misread.get(AclFault.IGNORES_MODE)):
         plan.note(
             "this NFS-Ganesha gives a new file all that the directory's default ACL allows, "
@@ -156,8 +157,8 @@ def _forward_locks_if_possible(plan: Plan) -> None:
     if is_forwarding or plan.will_have(Service(LOCK_FORWARDING)):
         return
     if reason := why_not_forward(states) or plan.facts.why_not_forward:
-        plan.note(
-            f"WARNING: NFSv3 clients can lose locks in a failover without {LOCK_FORWARDING}, "
+        plan.warn(
+            f"NFSv3 clients can lose locks in a failover without {LOCK_FORWARDING}, "
             f"which was not enabled: {reason}"
         )
     else:
@@ -181,20 +182,21 @@ def _note_common_files(plan: Plan) -> None:
         for name, path in (served | new if plan.has_new_path(export) else new).items():
             if shared_directory.overlaps(export.path, path):
                 is_managed = name in new or plan.document.find(Share(name, "")) is not None
-                plan.note(_describe_locks(export, name, is_managed=is_managed))
+                _note_locks(plan, export, name, is_managed=is_managed)
                 return
 
 
-def _describe_locks(export: Export, share: str, *, is_managed: bool) -> str:
+def _note_locks(plan: Plan, export: Export, share: str, *, is_managed: bool) -> None:
     both = f"the share {share!r} and {export} have files in common"
     if (export.fsal or {}).get("Name") == _FSALS[GLUSTERFS]:
-        return f"WARNING: {both}, but on GlusterFS, NFS clients can get locks that SMB clients hold"
+        plan.warn(f"{both}, but on GlusterFS, NFS clients can get locks that SMB clients hold")
+        return
     caching = (
         "the share gets 'oplocks = no' if either is writable, so that SMB clients cache no data or locks"
         if is_managed
         else "SMB clients cache data and locks unless the share has 'oplocks = no'"
     )
-    return (
+    plan.note(
         f"{both}: byte-range locks hold between SMB and NFS, but SMB's share modes and Deny entries "
         f"do not bind NFS clients; {caching}"
     )

@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 
 from ctdbpy.services.nas.inspection import NodeCheck
 from ctdbpy.services.nas.steps import Permissions
+from ctdbpy.services.smb.file_ids import FileSystems
 from ctdbpy.services.smb.setup import SambaState
 from ctdbpy.services.smb.smb_conf import SambaConfiguration
 from ctdbpy.services.storage.locations import Location
@@ -22,6 +23,7 @@ class DirectoryFacts:
     kind, location: see `storage.locations`. has_windows_acls: it has one, or something near its top has.
     unsupported: by each of `Share.storage_needs` that its file system lacks, the reason.
     misread: by `AclFault`, an example. exported_as: an export by hand that has files of it.
+    has_open_snapshots: see `snapshots.are_open_to_users`.
     """
 
     mount: str
@@ -35,6 +37,7 @@ class DirectoryFacts:
     unsupported: dict[str, str] = field(default_factory=dict)
     misread: dict[str, str] = field(default_factory=dict)
     exported_as: str = ""
+    has_open_snapshots: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,6 +68,9 @@ class Facts:
     configuration: SambaConfiguration = field(default_factory=lambda: SambaConfiguration.parse(""))
     domain_admins: str = ""
     why_not_forward: str = ""
+    file_systems: FileSystems = field(default_factory=FileSystems)
+    #: The names of new shares that are those of users, too.
+    user_names: set[str] = field(default_factory=set)
 
     @property
     def sambas(self) -> list[SambaState]:

@@ -35,7 +35,7 @@ def blaming(key: str) -> Iterator[None]:
 
 @dataclass(slots=True)
 class Plan:
-    """changes: with all that they need. steps: by key. notes, directory_notes: for the administrator.
+    """changes: with all that they need. steps: by key. notes, warnings: for the administrator.
 
     used_ids: those of exports that were made by hand. handles: the kind that continuous shares get.
     """
@@ -46,8 +46,11 @@ class Plan:
     steps: dict[str, list[Step]] = field(default_factory=dict)
     notes: list[str] = field(default_factory=list)
     directory_notes: list[str] = field(default_factory=list)
+    warnings: list[str] = field(default_factory=list)
     used_ids: list[int] = field(default_factory=list)
     handles: str = ""
+    #: The mount points of the new shares, each with its algorithm for file ids.
+    algorithms: set[tuple[str, str]] = field(default_factory=set)
     #: The paths that have a step.
     prepared: set[str] = field(default_factory=set)
 
@@ -66,6 +69,10 @@ class Plan:
     def note(self, text: str) -> None:
         if text not in self.notes:
             self.notes.append(text)
+
+    def warn(self, text: str) -> None:
+        if text not in self.warnings:
+            self.warnings.append(text)
 
     def add_step(self, value: Value, operation: Operation, path: str, *ids: int) -> None:
         is_file = operation is Operation.CREATE_LUN

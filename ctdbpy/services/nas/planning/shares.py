@@ -3,31 +3,33 @@
 
 from __future__ import annotations
 
-import os
 import stat
 from collections.abc import Collection
 from dataclasses import replace
-from pathlib import PurePosixPath
 
+from ctdbpy.conditions import codes
 from ctdbpy.errors import InvalidArgument, ServiceError
 from ctdbpy.services.nas import entries
 from ctdbpy.services.nas.entries import Continuous, LocalOpenIds, Share
-from ctdbpy.services.nas.planning import directories
+from ctdbpy.services.nas.planning import directories, file_ids
 from ctdbpy.services.nas.planning.facts import DirectoryFacts
 from ctdbpy.services.nas.planning.plan import Plan, blaming
+from ctdbpy.services.nas.planning.served import ServedDirectories
 from ctdbpy.services.nas.registry_shares import overriding_option
 from ctdbpy.services.nas.steps import Operation
 from ctdbpy.services.smb import open_ids
-from ctdbpy.services.smb.smb_conf import FILEID, MODULES, SambaConfiguration, split_list
 from ctdbpy.services.storage import acls
-from ctdbpy.services.storage.shared_directory import DirectoryView
+from ctdbpy.wire.script_reports import format_advice
 
 
 def plan_shares(plan: Plan) -> None:
     """Raises Refused and ServiceError."""
-    served = _ServedDirectories(plan.facts.configuration)
+    served = ServedDirectories(plan.facts.configuration)
     # Samba merges [homes] of the registry into that of smb.conf.
     names = {entries.canonical(name) for each in plan.facts.sambas for name in each["sections"]}
+    has_homes = entries.HOMES in names or any(
+        e.identity == entries.HOMES for e in plan.wanted(Share).values()
+    )
     names.discard(entries.HOMES)
     for key, share in plan.wanted(Share).items():
         old = plan.document.find(share)
@@ -41,32 +43,17 @@ def plan_shares(plan: Plan) -> None:
             elif share.access != old.access and not share.homes:
                 _renew_permissions(plan, share, old)
             _warn_of_existing_files(plan, share, old)
+            if old is None and has_homes and share.name in plan.facts.user_names:
+                plan.warn(f"the user {share.name!r} gets their home in place of {share}, or no share at all")
+    file_ids.require_changeable(plan)
     _plan_handles(plan)
 
 
-def fileid_parameters(path: str, views: list[DirectoryView], *, has_module: bool) -> dict[str, str] | None:
-    """How Samba identifies a file system alike on all nodes. None: by its device number."""
-    for algorithm in ("fsname", "fsid") if has_module else ():
-        if len({view.get(algorithm) for view in views}) == 1:
-            return {f"{FILEID}:algorithm": algorithm}
-    # Without a block device, the kernel picks a number at each mount. Equal numbers are then a coincidence.
-    if len({view["device"] for view in views}) == 1 and os.major(views[0]["device"]):
-        return None
-    repair = "mount it from the same source" if has_module else "install samba-vfs-modules"
-    raise ServiceError(
-        f"cannot share {path!r}: its device number can differ between the nodes, "
-        f"so they would not see each other's locks; {repair} on all nodes"
-    )
-
-
-def _complete(plan: Plan, share: Share, old: Share | None, served: _ServedDirectories) -> Share:
+def _complete(plan: Plan, share: Share, old: Share | None, served: ServedDirectories) -> Share:
     """Fill in the fields that depend on the hosts."""
     facts = plan.facts
     if plan.has_new_path(share):
-        views = list(facts.views[entries.key_of(share), share.path].values())
-        has_module = all(each["has_fileid_module"] for each in facts.sambas)
-        fileid = fileid_parameters(share.path, views, has_module=has_module)
-        share = replace(share, fileid=served.fileid_for(share.path, fileid))
+        share = replace(share, fileid=file_ids.choose(plan, share, served))
     if old is None:
         share = replace(share, options=share.options or {})
     if old is None and share.acls is None:
@@ -152,25 +139,25 @@ def _keep_permissions(plan: Plan, share: Share, new_names: Collection[str]) -> N
         note += ", and Domain Admins can change them"
     if names := ", ".join(f"'{each}'" for each in sorted(new_names)):
         how = "in Explorer" if share.acls else "with setfacl, unless they have it"
-        note += f"; WARNING: {share} is in use, so grant {names} access to its files {how}"
+        plan.warn(f"{share} is in use, so grant {names} access to its files {how}")
     plan.directory_notes.append(note)
 
 
 def _warn_of_existing_files(plan: Plan, share: Share, old: Share | None) -> None:
-    """Say where an option changes the meaning of what is stored."""
+    """Say where an option changes the meaning of what is stored, or does not protect it."""
     if (directory := plan.facts.directories.get(share.path)) is None:
         return
+    if share.snapshots and directory.has_open_snapshots:
+        plan.warn(format_advice(codes.SNAPSHOTS_UNPROTECTED(mount_point=directory.mount)))
     has_new_acls = share.acls and (old is None or not old.acls or plan.has_new_path(share))
     if has_new_acls and _is_posix_tree(share, directory):
-        plan.directory_notes.append(
-            f"WARNING: with Windows ACLs, new files of {share} get their creator's primary group, and that "
+        plan.warn(
+            f"with Windows ACLs, new files of {share} get their creator's primary group, and that "
             "gets the rights of the folder's group; --no-acls avoids that"
         )
     had_streams = old and directory.has_files and "streams_xattr" in old.all_modules
     if old and had_streams and ("fruit" in old.all_modules) != ("fruit" in share.all_modules):
-        plan.directory_notes.append(
-            f"WARNING: the resource forks that Macs have stored in {share} are hidden until you undo this"
-        )
+        plan.warn(f"the resource forks that Macs have stored in {share} are hidden until you undo this")
 
 
 def _plan_handles(plan: Plan) -> None:
@@ -183,40 +170,3 @@ def _plan_handles(plan: Plan) -> None:
     if durable and plan.will_have(LocalOpenIds()):
         with blaming(durable[0]):
             raise ServiceError(open_ids.EXCLUDES_DURABLE_HANDLES)
-
-
-class _ServedDirectories:
-    """A file needs the same id and the same permissions in all shares that have it."""
-
-    def __init__(self, configuration: SambaConfiguration) -> None:
-        self._configuration = configuration
-        self._at: dict[PurePosixPath, str] = {}
-        self._below: dict[PurePosixPath, str] = {}
-        for name, options in configuration.sections.items():
-            if (text := options.get("path", "").replace('"', "").partition("%")[0]).startswith("/"):
-                self._at[PurePosixPath(text)] = name
-                self._below |= dict.fromkeys(PurePosixPath(text).parents, name)
-
-    def fileid_for(self, path: str, default: dict[str, str] | None) -> dict[str, str] | None:
-        """The parameters of a share that overlaps this path, or else the default."""
-        if self._has_module("global", FILEID):
-            return {}
-        if (name := self._overlapping(path)) is None:
-            return default
-        options = self._configuration.sections[name]
-        own = {key: value for key, value in options.items() if key.startswith(f"{FILEID}:")}
-        return own if self._has_module(name, FILEID) else None
-
-    def has_acls(self, path: str) -> bool:
-        """Whether Windows ACLs may bind the clients of this directory already."""
-        return any(
-            self._has_module(each, "acl_xattr") for each in ("global", self._overlapping(path)) if each
-        )
-
-    def _overlapping(self, text: str) -> str | None:
-        path = PurePosixPath(text)
-        above = (self._at[each] for each in (path, *path.parents) if each in self._at)
-        return next(above, self._below.get(path))
-
-    def _has_module(self, section: str, module: str) -> bool:
-        return module in split_list(self._configuration.text(section, MODULES))

@@ -94,7 +94,7 @@ class _Luns:
         elif not lun.sparse:
             plan.note(f"the file system cannot reserve the space of {lun.file!r}")
         if lun.identifier:
-            plan.note(f"WARNING: {lun.file!r} is a new and empty disk, with the identifier that was given")
+            plan.warn(f"{lun.file!r} is a new and empty disk, with the identifier that was given")
         if directory.permissions is None and parent not in plan.prepared:
             plan.add_step(target, Operation.SET_OWNER, parent, 0, -1)
         plan.add_step(target, Operation.CREATE_LUN, lun.file)

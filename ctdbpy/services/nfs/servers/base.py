@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, ClassVar, Final, NotRequired, TypedDict
 
+from ctdbpy.conditions.condition import Condition
 from ctdbpy.errors import ServiceError
 from ctdbpy.host.files.atomic import replace_file
 from ctdbpy.net.rpc import oncrpc
@@ -202,13 +203,9 @@ class NfsServer(ABC):
         """Whether `release_v4_clients` also releases the NFSv3 locks that were taken at the address."""
         return False
 
-    def configuration_warnings(self) -> list[str]:
-        """`lock_risks`, and other settings that harm clients, each with its fix."""
-        return self.lock_risks()
-
-    def lock_risks(self) -> list[str]:
-        """The settings that make clients lose their locks, each with its fix."""
-        return []
+    @abstractmethod
+    def configuration_warnings(self) -> list[Condition]:
+        """The settings and known faults that harm clients."""
 
     @property
     def serves_udp(self) -> bool:
@@ -307,6 +304,14 @@ class NfsServer(ABC):
     @abstractmethod
     def write_exports(self, exports: list[Export]) -> None:
         """Write these exports to a file of their own, which it reads when it starts."""
+
+    @abstractmethod
+    def has_written(self, exports: list[Export]) -> bool:
+        """Whether that file has the text for these exports."""
+
+    @abstractmethod
+    def read_back(self, exports: list[Export]) -> dict[int, str]:
+        """Ask the running server for these exports. Returns how they differ, by id."""
 
     @abstractmethod
     def update_exports(self, exports: list[Export], changed: dict[int, str]) -> dict[str, str]:

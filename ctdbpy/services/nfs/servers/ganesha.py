@@ -14,6 +14,7 @@ from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
+from ctdbpy.conditions.condition import Condition
 from ctdbpy.errors import ServiceError
 from ctdbpy.host.files.atomic import rewrite_file
 from ctdbpy.net.rpc import oncrpc
@@ -21,7 +22,7 @@ from ctdbpy.net.rpc.oncrpc import RpcService
 from ctdbpy.programs import ProgramResult
 from ctdbpy.services.nfs.export_table import Export, format_for_ganesha
 from ctdbpy.services.nfs.local_state import is_forwarding
-from ctdbpy.services.nfs.servers import base
+from ctdbpy.services.nfs.servers import base, ganesha_risks, read_back
 from ctdbpy.services.nfs.servers.base import (
     LOCALHOST,
     NLM_SM_NOTIFY,
@@ -44,9 +45,6 @@ _DBUS_TIMEOUT_S: Final = 3.0
 _RPC_TIMEOUT_S: Final = 2.0
 #: A release ends each lock in the file system, one after the other.
 _RELEASE_TIMEOUT_S: Final = 20.0
-#: Release 15.13 ignores Enable_NFSACL, and its GETACL replies are too short. So this hides the program under
-#: a number from RPC's range for local use.
-WITHOUT_NFSACL: Final = "NFSACL_Program = 536871139"
 _BUS_NAME: Final = "org.ganesha.nfsd"
 #: NFS-Ganesha's grace event codes. _RELEASE_IP takes a part of a client's name, or
 #: in new releases an address. _TAKE_IP takes an address.
@@ -62,10 +60,6 @@ _LOCK_MANAGER: Final = RpcService("the lock manager", oncrpc.LOCK_MANAGER, 4)
 _PRIVATE: Final = b"\0" * 16
 #: The settings of ports that rpc.statd may have taken, with their defaults.
 _UDP_PORTS: Final = {"Rquota_Port": "875", "NLM_Port": "", "MNT_Port": ""}
-GLUSTER_CRASHES: Final = (
-    "NFS-Ganesha 5 and 6 crash on GlusterFS when files are renamed or deleted: "
-    "install release 15, which Debian 13 has in its backports"
-)
 
 
 class Ganesha(NfsServer):
@@ -228,55 +222,14 @@ class Ganesha(NfsServer):
 
     @property
     def crashes_on_gluster(self) -> bool:
-        # The FSAL miscounts its open files, and aborts. Source: nfs-ganesha's issues 989, 1222 and 1331.
-        return "GLUSTER" in self.fsal_libraries and self.major_version in (5, 6)
+        return "GLUSTER" in self.fsal_libraries and self.major_version in ganesha_risks.CRASHING_ON_GLUSTER
 
-    def configuration_warnings(self) -> list[str]:
+    def configuration_warnings(self) -> list[Condition]:
         configuration = self.configuration()
-        found = self.lock_risks()
-        if any(configuration.uses_fsal("GLUSTER", each) for each in (3, 4)) and self.crashes_on_gluster:
-            found.append(GLUSTER_CRASHES)
-        if configuration.supports_takeover and not configuration.value("Grace_Period"):
-            found.append(
-                "NFSv4 clients wait 90 s for new opens and locks after an address moves: "
-                "set 'Grace_Period = 5' in the block NFSv4 on all nodes; "
-                "the cluster extends it while clients are missing"
-            )
-        if configuration.uses_fsal("GLUSTER", 3) and self.major_version >= 6:
-            found.append(
-                "the FSAL GLUSTER of this NFS-Ganesha grants locks that GlusterFS denies: "
-                "it needs 61.nlm-forward, and SMB clients must not lock the same files"
-            )
-        # Source: nfs-ganesha/ntirpc issue 326. Debian 13 has a library with this fault.
-        if configuration.value("Enable_UDP").lower() not in _OFF and self.major_version == 6:
-            found.append(
-                "NFS-Ganesha 6 answers one UDP call, then keeps a CPU busy; 'mount' for NFSv3 "
-                "makes such a call: set 'Enable_UDP = false' in the block NFS_CORE_PARAM on all nodes"
-            )
-        if not configuration.value("NFSACL_Program") and self.major_version >= 15:
-            found.append(
-                "NFS-Ganesha 15.13 sends invalid NFSACL replies, so Linux clients cannot create files by "
-                f"NFSv3: set '{WITHOUT_NFSACL}' in the block NFS_CORE_PARAM on all nodes"
-            )
-        return found
-
-    def lock_risks(self) -> list[str]:
-        configuration = self.configuration()
-        found = configuration.warnings()
-        # glusterfs_lock_op2: 4.3 closes the file of an NFSv4 lock at once; 6.5 and 9.14 ignore a denial.
-        if configuration.uses_fsal("GLUSTER", 4):
-            found.append(
-                "with the FSAL GLUSTER, NFSv4 clients of two nodes can get the same lock: "
-                "set 'Protocols = 3' for exports whose clients need locks, and enable 61.nlm-forward"
-            )
-        has_nlm = configuration.value("Enable_NLM").lower() not in _OFF
-        has_fsal = configuration.uses_fsal("CEPH", 3) or configuration.uses_fsal("GLUSTER", 3)
-        if has_nlm and has_fsal and not is_forwarding(self.event):
-            found.append(
-                "when a node is lost, a client of another node can get its clients' NFSv3 locks: "
-                "enable 61.nlm-forward on all nodes"
-            )
-        return found
+        return [
+            *ganesha_risks.of_settings(configuration, is_forwarding=is_forwarding(self.event)),
+            *ganesha_risks.of_release(configuration, self.major_version),
+        ]
 
     @property
     def serves_udp(self) -> bool:
@@ -378,6 +331,19 @@ class Ganesha(NfsServer):
         if not self.configuration().includes(self._exports_file):
             include = f'\n%include "{self._exports_file}"\n'.encode()
             rewrite_file(self.config_file.resolve(), self.config_file.read_bytes() + include)
+
+    def has_written(self, exports: list[Export]) -> bool:
+        return base.read_optional(self._exports_file).startswith(format_for_ganesha(exports))
+
+    def read_back(self, exports: list[Export]) -> dict[int, str]:
+        found = {}
+        for each in exports:
+            result = self._call_export_manager("DisplayExport", f"uint16:{each['export_id']}")
+            if not result.status:
+                found[each["export_id"]] = read_back.compare_ganesha(each, result.output)
+            elif each["export_id"] not in self._served_ids():
+                found[each["export_id"]] = f"the server does not have it; see '{self._log}'"
+        return {number: how for number, how in found.items() if how}
 
     def update_exports(self, exports: list[Export], changed: dict[int, str]) -> dict[str, str]:
         # Not SIGHUP: that reports no errors, and drops the exports that others have added over D-Bus.

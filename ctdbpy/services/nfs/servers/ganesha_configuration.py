@@ -12,6 +12,8 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Final
 
+from ctdbpy.conditions import codes
+from ctdbpy.conditions.condition import Condition
 from ctdbpy.config.schema.storage import CEPHFS, GLUSTERFS
 from ctdbpy.errors import CheckError
 from ctdbpy.host.files.atomic import rewrite_file
@@ -129,14 +131,11 @@ class GaneshaConfiguration:
         """Whether a boolean parameter is set to true."""
         return self.value(name).lower() in ("true", "yes", "on")
 
-    def warnings(self) -> list[str]:
-        """Settings that make clients lose their locks when an address moves, each with its fix."""
-        found = self._v4_warnings() if self.serves_v4 else []
-        if self.is_on("Graceless"):
-            found.append("clients cannot reclaim their locks without a grace period: set 'Graceless = false'")
-        return found
+    def is_off(self, name: str) -> bool:
+        """Whether a boolean parameter is set to false."""
+        return self.value(name).lower() in ("false", "no", "off")
 
-    def stale_cache_warnings(self, watched: Iterable[str]) -> list[str]:
+    def stale_cache_warnings(self, watched: Iterable[str]) -> list[Condition]:
         """Settings that give old answers to a branch cache after a reported change in these directories."""
         directories = [Path(each) for each in watched]
         fixes: list[str] = []
@@ -146,8 +145,7 @@ class GaneshaConfiguration:
             is_remote = not _is_local(export) and _fsals(export) - _MEMORY_FSALS
             if any(is_remote or path.is_relative_to(d) or d.is_relative_to(path) for d in directories):
                 fixes += self._cache_fixes(export)
-        effect = "branch caches can show old data for an hour, because NFS-Ganesha answers from its own cache"
-        return [f"{effect}: set {each}" for each in dict.fromkeys(fixes)]
+        return [codes.BRANCH_CACHE_STALE(setting=each) for each in dict.fromkeys(fixes)]
 
     def cache_fixes(self) -> list[str]:
         """The settings without which it answers for a writable export from its own cache."""
@@ -185,22 +183,6 @@ class GaneshaConfiguration:
             yield f"'Attr_Expiration_Time = 0' in {block}"
         if self.caches_directories:
             yield "'Dir_Chunk = 0' in the block MDCACHE"
-
-    def _v4_warnings(self) -> list[str]:
-        found = []
-        if self._backend != "fs":
-            found.append(
-                f"with RecoveryBackend = {self._backend} no clients are taken over: "
-                "set 'RecoveryBackend = fs'"
-            )
-        elif not self.supports_takeover:
-            found.append("records by address are not passed on: set 'RecoveryBackendIPBased = false'")
-        if not self.value("Server_Scope"):
-            found.append(
-                "clients take the nodes for unrelated servers: set the same 'Server_Scope = \"NAME\"' "
-                "in the block NFSv4 on all nodes"
-            )
-        return [f"NFSv4 clients lose their locks when an address moves: {each}" for each in found]
 
     # -- private --------------------------------------------------------------------------------
 

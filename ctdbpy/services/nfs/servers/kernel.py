@@ -11,9 +11,12 @@ from contextlib import AbstractContextManager, suppress
 from pathlib import Path
 from typing import Final
 
+from ctdbpy.conditions import codes
+from ctdbpy.conditions.condition import Condition
 from ctdbpy.config.schema import mounts
 from ctdbpy.errors import ServiceError
 from ctdbpy.services.nfs.export_table import Export, format_for_kernel
+from ctdbpy.services.nfs.servers import read_back
 from ctdbpy.services.nfs.servers.base import (
     COMMAND_TIMEOUT_S,
     ConfiguredExport,
@@ -105,18 +108,25 @@ class KernelServer(NfsServer):
     def renew_grace(self) -> None:
         """Does nothing: a restart would drop the locks that clients have reclaimed."""
 
-    def lock_risks(self) -> list[str]:
+    def configuration_warnings(self) -> list[Condition]:
         # lockd opens its ports and begins a grace period only for its first user (fs/lockd/svc.c).
         found = [
-            f"the NFSv3 mount '{mount.mount_point}' keeps lockd running, which then begins no grace period "
-            "and ignores CTDB_NFS_LOCK_PORT: mount it with 'nolock' or by NFSv4"
+            codes.NFS_SETTING_LOSES_LOCKS(
+                setting=mount.mount_point,
+                problem=f"the NFSv3 mount '{mount.mount_point}' keeps lockd running, which then begins no "
+                "grace period and ignores CTDB_NFS_LOCK_PORT",
+                fix="mount it with 'nolock' or by NFSv4",
+            )
             for mount in mounts.mounts_of_type("nfs")
             if "nolock" not in mount.options.split(",")
         ]
         if "+4" in read_optional(self._VERSIONS).split():
             found.append(
-                "NFSv4 clients of the kernel's server lose their locks when an address moves: "
-                "have them mount by NFSv3, and set 'vers4 = n' in [nfsd] of nfs.conf on all nodes"
+                codes.NFS_SETTING_LOSES_LOCKS(
+                    setting="vers4",
+                    problem="NFSv4 clients of the kernel's server lose their locks when an address moves",
+                    fix="have them mount by NFSv3, and set 'vers4 = n' in [nfsd] of nfs.conf on all nodes",
+                )
             )
         return found
 
@@ -162,6 +172,16 @@ class KernelServer(NfsServer):
 
     def write_exports(self, exports: list[Export]) -> None:
         write_if_changed(self._exports_file, format_for_kernel(exports))
+
+    def has_written(self, exports: list[Export]) -> bool:
+        return read_optional(self._exports_file) == format_for_kernel(exports)
+
+    def read_back(self, exports: list[Export]) -> dict[int, str]:
+        served: dict[str, dict[str, str]] = {}
+        for path, client, options in re.findall(r"(?m)^(\S+)\t(\S*?)\((.*)\)$", read_optional(self._ETAB)):
+            served.setdefault(_unescape(path), {})[client or "*"] = options
+        found = {e["export_id"]: read_back.compare_kernel(e, served.get(e["path"], {})) for e in exports}
+        return {number: how for number, how in found.items() if how}
 
     def update_exports(self, exports: list[Export], changed: dict[int, str]) -> dict[str, str]:
         if not changed:

@@ -188,3 +188,12 @@ def test_a_node_with_another_cluster_file_is_a_warning():
     assert evaluate(sight(files={0: "b", 1: "a", 2: "a"})).text.startswith(
         "WARNING: cluster.yaml on node 0 differs"
     )
+
+
+def test_only_a_proven_risk_counts_and_a_mute_covers_one_subject():
+    one, two = (codes.CEPH_FUSE_PAGE_CACHE(mount_point=each) for each in ("/one", "/two"))
+    mutes = {("ceph_fuse_page_cache", "/one"): "read-only"}
+    verdict = evaluate(sight(risks={0: [one, codes.SPLIT_BRAIN_POSSIBLE()], 1: [one]}, mutes=mutes))
+    assert verdict.level is Level.OK
+    assert [(each.reporters, each.muted) for each in verdict.findings] == [((0, 1), "read-only"), ((0,), "")]
+    assert evaluate(sight(risks={0: [one, two]}, mutes=mutes)).level is Level.WARNING

@@ -131,7 +131,7 @@ def test_a_mount_that_keeps_lockd_running_is_reported(nfs: Nfs, monkeypatch: pyt
     table = {place: mounts.Mount(place, kind, "host:/", "/", options) for place, kind, options in rows}
     monkeypatch.setattr(mounts, "read_mounts", lambda _file: table)
     (complaint,) = KernelServer(ScriptEvent("check", (), nfs.base, nfs.state, {})).configuration_warnings()
-    assert complaint.startswith("the NFSv3 mount '/a' keeps lockd running")
+    assert complaint.text.startswith("the NFSv3 mount '/a' keeps lockd running")
 
 
 def test_the_kernels_server_is_restarted_for_a_grace_period(

@@ -11,6 +11,7 @@ from ctdbpy.errors import ServiceError
 from ctdbpy.services.nfs.handover.core.model import host_of, owner_of
 from ctdbpy.services.nfs.servers.ganesha_clients import ClientList
 from ctdbpy.services.nfs.servers.ganesha_configuration import GaneshaConfiguration
+from ctdbpy.services.nfs.servers.ganesha_risks import of_settings
 from ctdbpy.services.storage.shares import Share
 
 NEW = "::ffff:192.0.2.9-(20:Linux NFSv4.2 clerk)"
@@ -46,8 +47,11 @@ def test_included_files_count(tmp_path: Path) -> None:
     ],
 )
 def test_a_setting_that_costs_clients_their_locks_is_named(tmp_path: Path, setting: str) -> None:
-    (complaint,) = configuration(tmp_path, f"NFSv4 {{ Server_Scope = a; {setting}; }}").warnings()
-    assert f"set '{setting.split()[0]} = " in complaint
+    (complaint,) = of_settings(
+        configuration(tmp_path, f"NFSv4 {{ Server_Scope = a; Grace_Period = 5; {setting}; }}"),
+        is_forwarding=True,
+    )
+    assert f"set '{setting.split()[0]} = " in complaint.repair
 
 
 def test_paths_inside_the_storage_are_not_directories_of_this_host(tmp_path: Path) -> None:

@@ -1,0 +1,116 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Checks that a new host would serve the same files to the same people as this node."""
+
+from __future__ import annotations
+
+import secrets
+import shutil
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from ctypes.util import find_library
+from pathlib import Path
+from typing import Final, TypedDict
+
+from ctdbpy.errors import CtdbpyError
+from ctdbpy.services.nas import declarations
+from ctdbpy.services.nas.document import Document
+from ctdbpy.services.nas.entries import SAMBA, WINBIND
+from ctdbpy.services.runtime import event_scripts
+from ctdbpy.services.smb import accounts, file_ids, setup
+from ctdbpy.services.smb.smb_conf import MODULES, SambaConfiguration, build_option, split_list
+from ctdbpy.services.storage import shared_directory
+
+_LISTED_MAX: Final = 10
+
+
+class Offer(TypedDict):
+    """What this node serves.
+
+    directories: one for each file system, which has the marker of `token`. file_ids: mount point, algorithm
+    and value. users: see `accounts.describe_local`. modules: those of Samba's VFS.
+    """
+
+    token: int
+    directories: list[str]
+    file_ids: list[tuple[str, str, str]]
+    users: dict[str, str]
+    modules: list[str]
+    has_nss_winbind: bool
+
+
+@contextmanager
+def offered(document: Document, warnings: list[str], *, with_directories: bool) -> Iterator[Offer]:
+    """Describe this node. The markers exist during the block. Raises CtdbpyError."""
+    configuration = (
+        setup.read_configuration() if event_scripts.is_enabled(SAMBA) else SambaConfiguration.parse("")
+    )
+    by_hand = [each.directory for each in configuration.shares()]
+    paths = [
+        # A share by hand may be meant to be local, as that of printer drivers is.
+        *(each for each in by_hand if not shared_directory.mount_of(each).is_disk),
+        *declarations.collect(document).directories,
+    ]
+    used = {
+        e.partition(":")[0]
+        for name in configuration.sections
+        for e in split_list(configuration.text(name, MODULES))
+    }
+    offer = Offer(
+        token=secrets.randbits(48),
+        directories=[],
+        file_ids=[
+            (mount.mount_point, each, file_ids.compute(mount, each))
+            for mount, each in file_ids.in_use(configuration)
+            if with_directories
+        ],
+        users=accounts.describe_local(accounts.samba_users(configuration)),
+        modules=sorted(used & _installed_modules()),
+        has_nss_winbind=event_scripts.is_enabled(WINBIND) and bool(find_library("nss_winbind")),
+    )
+    with ExitStack() as markers:
+        marked: dict[str, str] = {}
+        for path in paths if with_directories else ():
+            if not marked.setdefault(top := shared_directory.mount_of(path).mount_point, ""):
+                with suppress(CtdbpyError):
+                    shared_directory.mark(path, offer["token"], markers)
+                    marked[top] = path if _has_marker(path, offer) else ""
+        offer["directories"] = list(filter(None, marked.values()))
+        warnings += [
+            f"'{top}' is not compared, because it is not writable" for top in marked if not marked[top]
+        ]
+        yield offer
+
+
+def find_problems(offer: Offer) -> Iterator[str]:
+    """Run this on the new host."""
+    for path in offer["directories"]:
+        if not _has_marker(path, offer):
+            yield f"its {path!r} is not the directory that the cluster serves: mount the cluster file system"
+            return
+    for mount_point, algorithm, value in offer["file_ids"]:
+        if (own := file_ids.compute(shared_directory.mount_of(mount_point), algorithm)) != value:
+            yield (
+                f"its '{mount_point}' has the {algorithm} {own!r}, not {value!r}, so it would not see the "
+                "other nodes' locks: mount it as they do"
+            )
+    own_users = accounts.describe_local(offer["users"])
+    wrong = [
+        name for name, ids in offer["users"].items() if ids not in (own_users[name], accounts.NO_ACCOUNT)
+    ]
+    for name in wrong[:_LISTED_MAX]:
+        yield f"the SMB user {name!r} has {own_users[name]} there, and needs {offer['users'][name]}"
+    if missing := sorted(set(offer["modules"]) - _installed_modules()):
+        yield f"install Samba's VFS modules there: {', '.join(missing)}"
+    if offer["has_nss_winbind"] and not find_library("nss_winbind"):
+        yield "install libnss-winbind there"
+
+
+def _has_marker(path: str, offer: Offer) -> bool:
+    with suppress(CtdbpyError, OSError):
+        return shared_directory.view(path, offer["token"], "", "", "", is_strict=False)["has_marker"]
+    return False
+
+
+def _installed_modules() -> set[str]:
+    found = Path(build_option("MODULESDIR"), "vfs").glob("*.so") if shutil.which("smbd") else ()
+    return {each.stem for each in found}

@@ -1,0 +1,130 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Runs `config check` for this node, and tells all nodes the findings that are standing risks.
+
+`services.system.risks` starts this program.
+"""
+
+from __future__ import annotations
+
+import os
+import signal
+import time
+from collections.abc import Collection
+from datetime import UTC, datetime
+from typing import Final
+
+from ctdbpy.admin.configuration.check import check_configuration
+from ctdbpy.client.connection import Connection
+from ctdbpy.client.nodes import Cluster, connected
+from ctdbpy.client.risks import RiskFiles
+from ctdbpy.conditions import codes, encoding
+from ctdbpy.conditions.condition import Condition
+from ctdbpy.config.paths import Paths
+from ctdbpy.errors import CtdbpyError
+from ctdbpy.services.nas import needs
+from ctdbpy.services.runtime import checks, state
+from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.services.runtime.node_actions import run_on_nodes
+from ctdbpy.services.smb import agreement
+from ctdbpy.services.smb.smb_conf import ConfigurationCache
+from ctdbpy.services.storage import location_agreement
+from ctdbpy.services.system import risks
+from ctdbpy.services.system.api_database import read_local_copy
+from ctdbpy.wire.constants import NodeFlag
+
+_INTERVAL_S, _RETRY_S = 3600, 60
+_TIMEOUT_S: Final = 300
+#: A code names at most so many subjects.
+_SUBJECTS_MAX: Final = 20
+#: These appear during each change that goes from node to node. So they count only if they last.
+_BETWEEN_NODES: Final = (codes.SCRIPT_NOT_EVERYWHERE, codes.SETTINGS_DIFFER)
+
+
+def select_risks(found: Collection[Condition], earlier: Collection[Condition]) -> list[Condition]:
+    """The risks among findings. A check that has failed proves no repair, so the earlier ones then stay."""
+    selected = [each for each in found if each.code.risk]
+    if failures := [each for each in found if each.code == codes.CHECK_FAILED]:
+        selected += [codes.RISKS_NOT_CHECKED(error=failures[0]), *earlier]
+    by_code: dict[str, dict[str, Condition]] = {}
+    for each in selected:
+        by_code.setdefault(each.code.name, {}).setdefault(each.subject, each)
+    return [each for subjects in by_code.values() for each in list(subjects.values())[:_SUBJECTS_MAX]]
+
+
+def _survey(event: ScriptEvent, connection: Connection) -> None:
+    files, now_s = RiskFiles(connection), time.monotonic()
+    last, inputs = state.read_dict(risks.state_file(event)), risks.inputs(event)
+    earlier = files.risks(connection.pnn)
+    found = select_risks(_find(event, connection), earlier)
+    since_s = {e.text: last.get("since_s", {}).get(e.text, now_s) for e in found if e.code in _BETWEEN_NODES}
+    found = [each for each in found if each.text not in since_s or now_s - since_s[each.text] >= _RETRY_S]
+    files.store_risks(connection.pnn, found)
+    is_told = found == earlier and last.get("is_told") and now_s < last["due_s"]
+    is_told = is_told or _tell_others(connection, found)
+    is_final = is_told and not since_s and all(each.code != codes.RISKS_NOT_CHECKED for each in found)
+    retries = 0 if is_final or inputs != last.get("inputs") else last["retries"] + 1
+    due_s = now_s + min(_INTERVAL_S, _INTERVAL_S if is_final else _RETRY_S * (1 + retries))
+    state.write(
+        risks.state_file(event),
+        {"inputs": inputs, "due_s": due_s, "since_s": since_s, "is_told": is_told, "retries": retries},
+    )
+
+
+def _find(event: ScriptEvent, connection: Connection) -> list[Condition]:
+    try:
+        risks.copy_mutes.function(event)
+        if not event.is_enabled("50.samba"):
+            agreement.withdraw(event)  # A disabled script gets no event in which it could do that.
+        findings = check_configuration(
+            Paths.from_environment(event.environ), None, lambda: risks.connect(event)
+        )
+        # The status has what the nodes' health checks report.
+        found = [each.condition for each in findings if not each.reporters]
+        found += location_agreement.check(connection, _served_directories(event))
+        if records := read_local_copy(connection):
+            from ctdbpy.admin.access import expiry  # It loads OpenSSL.
+
+            found += expiry.find_expiring(records, expiry.site_certificates(), datetime.now(UTC))
+    except CtdbpyError as error:
+        return [codes.CHECK_FAILED(error=error)]
+    except Exception as error:  # Nobody reads this process's output, so a bug has to show in the status.
+        return [codes.CHECK_FAILED(error=repr(error))]
+    return found
+
+
+def _served_directories(event: ScriptEvent) -> set[str]:
+    samba = ConfigurationCache(event.state_dir("samba")).load() if event.is_enabled("50.samba") else None
+    managed = state.read_dict(state.persistent_path(event, needs.FILE)).get("directories", [])
+    serves = any(map(event.is_enabled, ("50.samba", "60.nfs", "70.iscsi")))
+    return {*(managed if serves else ()), *(each.directory for each in (samba.shares() if samba else ()))}
+
+
+def _tell_others(connection: Connection, found: list[Condition]) -> bool:
+    """Returns whether all nodes have them."""
+    files, nodes = RiskFiles(connection), Cluster(connection).nodes()
+    before = {pnn: files.risks(pnn) for pnn in connected(nodes) if pnn != connection.pnn}
+    replies, errors = run_on_nodes(
+        connection, before, risks.exchange, pnn=connection.pnn, risks=list(map(encoding.encode, found))
+    )
+    for pnn, theirs in replies.items():
+        if files.risks(pnn) == before[pnn]:  # Otherwise that node has sent newer ones meanwhile.
+            files.store_risks(pnn, map(encoding.decode, theirs))
+    return not errors and all(each.pnn in connected(nodes) or each.flags & NodeFlag.DELETED for each in nodes)
+
+
+def _give_up(_number: int, _frame: object) -> None:
+    signal.signal(signal.SIGALRM, signal.SIG_DFL)
+    signal.alarm(_RETRY_S)
+    raise CtdbpyError(f"a check has hung for {_TIMEOUT_S} s")
+
+
+def main() -> None:
+    signal.signal(signal.SIGALRM, _give_up)
+    signal.alarm(_TIMEOUT_S)
+    event = ScriptEvent.from_environment("survey", (), os.environ)
+    with checks.locked(risks.lock_file(event)), risks.connect(event) as connection:
+        _survey(event, connection)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,31 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The standing risks of shares that come from the host: file ids, snapshots, includes and programs."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+
+from ctdbpy.conditions import codes
+from ctdbpy.conditions.condition import Condition
+from ctdbpy.config.schema.storage import CEPHFS
+from ctdbpy.services.smb import file_ids
+from ctdbpy.services.smb.smb_conf import MANAGED, SambaConfiguration, programs_of
+from ctdbpy.services.storage import locations, shared_directory, snapshots
+
+
+def find(configuration: SambaConfiguration) -> Iterator[Condition]:
+    """It may hang in a file system."""
+    yield from file_ids.risks(configuration)
+    with_snapshots = {}
+    for name, section in configuration.sections.items():
+        if MANAGED in section and section.get("include", "registry") not in ("", "registry"):
+            yield codes.SHARE_HAS_INCLUDE(share=name, path=section["include"])
+        if MANAGED in section and locations.kind_of(path := section.get("shadow:basedir", "")) == CEPHFS:
+            with_snapshots[shared_directory.mount_of(path).mount_point] = path
+        for program in programs_of(section.items()):
+            if not os.access(program, os.X_OK):
+                yield codes.SHARE_PROGRAM_MISSING(path=program)
+    for mount_point, path in with_snapshots.items():
+        if snapshots.are_open_to_users(path):
+            yield codes.SNAPSHOTS_UNPROTECTED(mount_point=mount_point)

@@ -1,0 +1,114 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Keeps the standing risks of `client.risks` current on all nodes.
+
+`monitor` only decides whether a survey is due. That runs `config check` in a process of its own.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+import time
+import zlib
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from ctdbpy.client.connection import Connection
+from ctdbpy.client.risks import Mute, RiskFiles
+from ctdbpy.conditions import encoding
+from ctdbpy.config.paths import Paths
+from ctdbpy.config.schema import mounts
+from ctdbpy.errors import CtdbpyError
+from ctdbpy.services.runtime import checks, commands, configured, state
+from ctdbpy.services.runtime.actions import action
+from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.wire.controls import Control
+from ctdbpy.wire.records import db_id_of
+
+_SURVEY: Final = (sys.executable, "-P", "-m", "ctdbpy.admin.risk_survey")
+#: Logins and containers keep mounting there.
+_BUSY_PLACES: Final = ("/run/", "/var/", "/tmp/")
+_MUTES_KEY: Final = b"ctdbpy muted risks"
+_DAEMON_TIMEOUT_S, _SURVEY_TIMEOUT_S = 5.0, 45.0
+
+
+def run(event: ScriptEvent) -> None:
+    """Handle `monitor`."""
+    with suppress(CtdbpyError, OSError):
+        last = state.read_dict(state_file(event))
+        is_due = last.get("inputs") != inputs(event) or time.monotonic() > last["due_s"]
+        if is_due and not checks.is_locked(lock_file(event)):
+            commands.spawn_detached(["nice", *_SURVEY])
+
+
+def inputs(event: ScriptEvent) -> int:
+    """A checksum of what most risks depend on. It touches no cluster file system. Raises CtdbpyError."""
+    found: list[object] = [
+        (each, each.device)
+        for each in mounts.read_mounts().values()
+        if not (each.is_disk and each.mount_point.startswith(_BUSY_PLACES))
+    ]
+    own = Paths.from_environment(event.environ).cluster.parent
+    for directory in (own, event.base, event.base / "events/legacy", Path("/etc/ganesha")):
+        with suppress(OSError):
+            if not mounts.may_be_shared(str(directory)):
+                found += sorted(os.lstat(each).st_ctime_ns for each in directory.iterdir())
+    for name in ("samba/smb.conf", "lasting/needs.json"):
+        with suppress(OSError):
+            found.append(zlib.crc32((event.state / name).read_bytes().strip()))
+    with connect(event) as connection:
+        found += [
+            connection.try_ask(Control.GET_DB_SEQNUM, db_id_of(e)) for e in ("ctdb.tdb", "ctdbpy_api.tdb")
+        ]
+    return zlib.crc32(ascii(found).encode())
+
+
+@action("risks.survey", script="00.ctdb", needs_trust=False)
+def survey(_event: ScriptEvent) -> None:
+    """Run a survey now."""
+    commands.run(_SURVEY, timeout_s=_SURVEY_TIMEOUT_S, title="the check for risks")
+
+
+@action("risks.exchange", script="00.ctdb", needs_trust=False)
+def exchange(event: ScriptEvent, *, pnn: int, risks: list[str]) -> list[str]:
+    """Store another node's risks, and return those of this one."""
+    with connect(event) as connection:
+        files = RiskFiles(connection)
+        files.store_risks(pnn, map(encoding.decode, risks))
+        return list(map(encoding.encode, files.risks(connection.pnn)))
+
+
+@action("risks.mute", script="00.ctdb")
+def mute(event: ScriptEvent, *, code: str, subjects: list[str], reason: str) -> None:
+    """Mute these risks in the cluster's database. Without a reason, unmute them."""
+    from ctdbpy.services.runtime import script_database
+
+    def change(mutes: list[Mute]) -> list[Mute]:
+        others = [each for each in mutes if each["code"] != code or each["subject"] not in subjects]
+        return others + [Mute(code=code, subject=each, reason=reason) for each in subjects if reason]
+
+    with connect(event) as connection:
+        script_database.update(connection, _MUTES_KEY, change)
+
+
+@action("risks.copy_mutes", script="00.ctdb", needs_trust=False)
+def copy_mutes(event: ScriptEvent) -> None:
+    """Copy the mutes from the database to this node's file."""
+    from ctdbpy.services.runtime import script_database
+
+    with connect(event) as connection:
+        RiskFiles(connection).store_mutes(script_database.read(connection, _MUTES_KEY))
+
+
+def connect(event: ScriptEvent) -> Connection:
+    return Connection(configured.daemon_socket(event), timeout_s=_DAEMON_TIMEOUT_S)
+
+
+def state_file(event: ScriptEvent) -> Path:
+    """Has the `inputs` of the last survey, and the time at which the next one is due anyway."""
+    return event.state_dir("risks") / "survey"
+
+
+def lock_file(event: ScriptEvent) -> Path:
+    return event.state_dir("risks") / "survey.lock"

@@ -1,0 +1,68 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Which findings are standing risks, and when they begin and end."""
+
+from __future__ import annotations
+
+import json
+from datetime import UTC, datetime, timedelta
+
+import pytest
+
+from ctdbpy.admin.access import grants
+from ctdbpy.admin.access.expiry import find_expiring
+from ctdbpy.admin.risk_survey import select_risks
+from ctdbpy.conditions import codes
+from ctdbpy.services.storage.location_agreement import LOCAL, differences
+
+NOW = datetime.now(UTC)
+
+
+def test_each_risk_has_a_repair():
+    assert not [code for code in codes.CATALOGUE.values() if code.risk and not code.repair]
+
+
+def test_a_check_that_fails_ends_no_risk():
+    risk = codes.CEPH_FUSE_PAGE_CACHE(mount_point="/fs")
+    assert risk in (kept := select_risks([codes.CHECK_FAILED(error="it hangs")], [risk]))
+    assert not select_risks([codes.SETTING_DOUBTFUL(problem="a typo")], kept)
+
+
+@pytest.mark.parametrize(
+    ("periods", "count"), [([(-355, 10)], 1), ([(0, 365), (-355, 10)], 0), ([(0, 1)], 0), ([(-99, 99)], 0)]
+)
+def test_a_grant_is_named_before_it_ends_unless_it_is_renewed_or_short(periods, count):
+    records = {}
+    for days in periods:
+        made, ends = ((NOW + timedelta(each)).isoformat() for each in days)
+        grant = {"name": "a", "role": "view", "kind": "token", "mark": "", "made_at": made, "ends_at": ends}
+        records[f"grant/a/{days}".encode()] = json.dumps(grant).encode()
+    assert len(list(find_expiring(records, [], NOW))) == count
+
+
+def test_certificates_are_named_in_their_last_month(tmp_path):
+    ca = grants._create_ca()
+    (file := tmp_path / "site.pem").write_text(ca.key + ca.certificate)
+    records = {b"authority": json.dumps({"certificate": ca.certificate, "key": ca.key}).encode()}
+    assert [len(list(find_expiring(records, [file], NOW + timedelta(days)))) for days in (3600, 3630)] == [
+        0,
+        2,
+    ]
+
+
+@pytest.mark.parametrize(
+    ("mounts", "is_same"),
+    [
+        ({"/fs": ["ceph", "", "/"]}, True),
+        ({"/fs/a": ["ceph", "nas", "/a"]}, True),
+        ({"/fs": ["fuse.ctdbpy-cache", "", ""]}, True),
+        ({"/fs": ["ceph", "nas", "/other"]}, False),
+        ({"/fs": ["ceph", "second", "/"]}, False),
+        ({"/fs": ["fuse.ceph-fuse", "nas", "/"]}, False),
+        ({"/": [LOCAL, "", ""]}, False),
+    ],
+)
+def test_a_directory_has_one_location(mounts, is_same):
+    first = {"pnn": 0, "mounts": {"/fs": ["ceph", "nas", "/"]}}
+    assert len(list(differences(["/fs/a/b", "/fs/a/c"], {"pnn": 1, "mounts": mounts}, [first]))) == (
+        not is_same
+    )
