@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 import random
 import shlex
+import time
 from contextlib import ExitStack, closing, suppress
 from functools import partial
 
@@ -26,8 +27,6 @@ from tests.cluster.test_iscsi_service import INITIATOR, Initiator, target_of
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]
 
-#: Two health checks, and the time that they take.
-TWO_CHECKS_S = 2 * 15 + 10
 #: `net conf` would refuse this value.
 BREAK_CONFIGURATION = r"net registry setvalue 'HKLM\SOFTWARE\Samba\smbconf\plans' 'guest ok' sz maybe"
 
@@ -112,6 +111,19 @@ def call_ganesha(words):
     )
 
 
+def holds_within_two_checks(lab, host, condition):
+    """This counts the health checks that begin from now on, because a busy machine stretches them."""
+    since_s, begun = time.time(), set()
+
+    def is_decided():
+        first_script = lab.shell(host, "ctdb event status legacy monitor | head -1")
+        begun.add(time.mktime(time.strptime(" ".join(first_script.split()[-5:]))))
+        return sum(each > since_s for each in begun) >= 2 or condition()
+
+    wait_until("two health checks have run", is_decided, timeout_s=180, pause_s=3)
+    return condition()
+
+
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("seed", [1])
 def test_what_is_spoiled_on_one_node_is_repaired_or_named_within_two_health_checks(bed, seed):
@@ -156,9 +168,7 @@ def test_what_is_spoiled_on_one_node_is_repaired_or_named_within_two_health_chec
         lab.shell(host := chance.choice(lab.nodes), spoil)
         is_named = partial(lambda words: words in bed.ctl("status --check", check=False), words)
         try:
-            wait_until(
-                f"{host} notices {spoil}", is_named if words else is_served, timeout_s=TWO_CHECKS_S, pause_s=2
-            )
+            assert holds_within_two_checks(lab, host, is_named if words else is_served), (host, spoil)
         finally:
             lab.shell(host, repair)
         wait_for_status(bed, "OK")
