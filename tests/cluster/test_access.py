@@ -230,8 +230,11 @@ def test_a_node_that_mounts_another_source_never_serves_beside_the_others(bed):
         bed.lab.shell(host, script)
 
     def wait_for_only(host):
-        wait_until(f"{host} has all addresses", lambda: bed.holders()[host] == bed.addresses, timeout_s=60)
-        assert [each for each in bed.lab.nodes if bed.lab.shell(each, "ss -Hlt sport 445")] == [host]
+        def serves_alone():
+            servers = [each for each in bed.lab.nodes if bed.lab.shell(each, "ss -Hlt sport 445")]
+            return servers == [host] and bed.holders()[host] == bed.addresses
+
+        wait_until(f"only {host} has addresses and an smbd", serves_alone, timeout_s=60, pause_s=1)
 
     def open_exclusively(address):
         with bed.lab.network("c0"), ExitStack() as stack:

@@ -176,7 +176,8 @@ def test_local_groups_get_a_share_and_another_joins_when_it_has_files(nas: Nas, 
 
     nas.lab.shell("n0", "net conf setparm sales 'admin users' @admins")
     nas.ctl("share set sales --allow @admins")
-    assert "grant '@design' access" in nas.ctl("share set sales --write @sales --write @design")
+    changed = json.loads(nas.ctl("--json share set sales --write @sales --write @design"))
+    assert "grant '@design' access" in changed["warning"]
     assert refusals("erik", "put /etc/passwd old/offer") == ["ACCESS_DENIED"]
     grant = ["/", "--propagate-inheritance", "--add", "ACL:Unix Group\\design:ALLOWED/OI|CI/CHANGE"]
     done = nas.run("c0", "smbcacls", *nas.smbclient("n0", "sales", "boss")[1:], *grant)
