@@ -144,7 +144,7 @@ def test_only_a_new_export_demands_a_privileged_port(bed, host):
 
 def test_an_export_admits_its_group_and_obeys_acls_or_says_that_it_cannot(bed, host):
     team = "/cluster/team"
-    said = bed.ctl(f"export add {team} {CLIENT_NETWORK}")
+    said = bed.ctl(f"export add {team} {CLIENT_NETWORK}", check=False)
     bed.lab.shell("n0", f"cd {team}; mkdir open closed; echo >closed/pay")
     for name in ("file", "open/file"):
         admitted = [opens(bed, host, team, name, each) for each in (SELLER, COLLEAGUE, OUTSIDER)]
