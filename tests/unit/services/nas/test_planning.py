@@ -4,6 +4,8 @@
 from __future__ import annotations
 
 import json
+import os
+from contextlib import nullcontext
 from dataclasses import replace
 
 import pytest
@@ -164,3 +166,19 @@ def test_a_rebuilt_cluster_knows_a_file_by_its_attribute_but_not_its_copy():
     stored = f"6{'a' * 31}"
     files = dict.fromkeys(entries.paths_of(TARGET), FileFacts(MIB, identifier=stored))
     assert serve(Document(), ONE, TWO, files=files) == [stored, TARGET.identifier_of(TWO)]
+
+
+@pytest.mark.parametrize(
+    ("difference", "algorithm"),
+    [({"fsname": "b"}, "fsid"), ({}, "fsid"), ({"fsid": "2"}, "fsname"), ({"fsid": "2", "fsname": "b"}, "")],
+)
+def test_a_new_share_gets_file_ids_that_all_nodes_have_and_never_a_device_number_by_chance(
+    difference, algorithm
+):
+    view = {**VIEW, "fsid": "1", "device": os.makedev(0, 45)}
+    facts = Facts(0, {0: NODE, 1: NODE}, seed="")
+    facts.directories[PATH] = DirectoryFacts("/fs")
+    facts.views = {("share/docs", PATH): {0: view, 1: view | difference}}
+    with nullcontext() if algorithm else pytest.raises(Refused, match="device number can differ"):
+        planned = plan_change(Document(), facts, put(DOCS))
+        assert planned.changes["share/docs"].fileid == {"fileid:algorithm": algorithm}

@@ -3,14 +3,11 @@
 
 from __future__ import annotations
 
-import os
-
 import pytest
 
-from ctdbpy.errors import CheckError, InvalidArgument, ServiceError
+from ctdbpy.errors import CheckError, InvalidArgument
 from ctdbpy.services.nas.entries import Share, check_share_name
 from ctdbpy.services.nas.planning.exports import why_not_export
-from ctdbpy.services.nas.planning.shares import fileid_parameters
 from ctdbpy.services.nfs import export_table
 from ctdbpy.services.nfs.servers.ganesha import Ganesha
 from ctdbpy.services.nfs.servers.kernel import KernelServer
@@ -96,11 +93,6 @@ def test_undoing_the_setup_keeps_later_edits_in_their_section(newline, inside, b
     expected = {"global": {}, "a": {"path": "/a"}, "global" if is_global else "b": {"guest ok": "yes"}}
     assert SambaConfiguration.parse(reverted).sections == expected
     assert ("[global]" in reverted) == is_global
-
-
-def test_equal_device_numbers_of_a_network_file_system_are_not_trusted() -> None:
-    with pytest.raises(ServiceError, match="install samba-vfs-modules"):
-        fileid_parameters("/fs", [{"device": os.makedev(0, 45)}] * 2, has_module=False)
 
 
 @pytest.mark.parametrize("text", ["営業\u3000部", "Service\u00a0ventes"])
