@@ -252,6 +252,7 @@ def test_a_node_that_mounts_another_source_never_serves_beside_the_others(bed):
     wait_for_status(bed, "would not see the locks of node 1")
     bed.ctl("node disable 1 --yes")
     wait_for_only("n0")
+    bed.lab.wait_for("n0", "ctdb nodestatus 0 && ctdb nodestatus 1 | grep UNHEALTHY")
     bed.ctl("node enable 1")
     with closing(open_exclusively(bed.addresses[0])) as client:
         bed.ctl("share file-ids --yes")

@@ -25,6 +25,7 @@ from ctdbpy.wire.events import EventStatus, RunRequest, StatusRequest
 DEFAULT_TIMEOUT_S: Final = 60
 #: The daemon counts the seconds in 32 bits.
 _TIMEOUT_MAX_S: Final = 2**31 - 1
+_MONITOR_ATTEMPTS: Final = 3
 
 
 @dataclass(frozen=True, slots=True)
@@ -112,7 +113,11 @@ def run(
         )
     socket = event_paths().event_socket
     request = RunRequest(COMPONENT, event, arguments or None, limit_s)
-    result = event_socket.ask(socket, request, timeout_s=limit_s + 30.0 if limit_s else None).result
+    # Any other event cancels a `monitor`, and so does a node that asks for a new health check.
+    for _ in range(_MONITOR_ATTEMPTS if event == "monitor" else 1):
+        result = event_socket.ask(socket, request, timeout_s=limit_s + 30.0 if limit_s else None).result
+        if abs(result) != errno.ECANCELED:
+            break
     if result:
         reasons = {
             errno.ENOEXEC: "a script failed",

@@ -113,6 +113,7 @@ def release_file_ids(event: ScriptEvent, *, is_needed: bool) -> bool:
         if is_needed and (has_failed or flags & NodeFlag.PERMANENTLY_DISABLED):
             with shares.stopped(event, _file_server(event, _smbd(event))):
                 file_id_claims.release(connection)
+            connection.tell(Control.CHECK_HEALTH)  # Without smbd, this node must not count as healthy.
             return True
     return False
 

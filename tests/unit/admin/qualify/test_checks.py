@@ -150,7 +150,7 @@ def test_samba_gets_one_device_number_for_all_nodes(
     facts = {pnn: {"mount": {"source": sources[pnn]}} for pnn in (0, 1)}
     assert attributes.device_advice(found, facts).get("fileid:algorithm") == algorithm
     if algorithm == "fsid":
-        found[1]["fsid"] = 6
+        found[1]["fsid"], facts[1]["mount"]["source"] = 6, "another"
         with pytest.raises(CheckFailed, match=r"cannot agree"):
             attributes.device_advice(found, facts)
 
