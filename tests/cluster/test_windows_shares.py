@@ -142,7 +142,7 @@ def test_permissions_are_kept_as_set_and_bind_all_nodes_also_after_a_failover(la
     with power_loss(lab, ADDRESSES[0]):
         check(ADDRESSES[0])
 
-    assert "Explorer" in ctl(lab, r"""share set hr --write "LAB\\o'hara" --read '@LAB\sales'""")
+    assert "Explorer" in ctl(lab, r"""--json share set hr --write "LAB\\o'hara" --read '@LAB\sales'""")
     assert works(lab, "hr", "o'hara", "put /etc/passwd new") and works(lab, "hr", USER, "get new /dev/null")
     assert smbclient(lab, "hr", USER, "del open/a") == smbclient(lab, "hr", "dan", "ls") == "ACCESS_DENIED"
     refusal = lab.nodes[0].run(r"ctdbctl share set hr --write 'LAB\sales'").stderr
