@@ -65,3 +65,8 @@ class ClusterFiles:
         """Store a record. It is on disk when this returns."""
         self.state.mkdir(mode=0o700, parents=True, exist_ok=True)
         replace_file(self.state / key_id, record.text.encode(), 0o600)
+
+    def try_write(self) -> None:
+        """Do what `write_record` does, with a file that is no record."""
+        self.state.mkdir(mode=0o700, parents=True, exist_ok=True)
+        replace_file(self.state / ".rehearsal", b"This file shows that the disk works.\n", 0o600)

@@ -4,8 +4,10 @@
 from __future__ import annotations
 
 import logging
+import math
 import secrets
 import socket
+import threading
 import time
 from dataclasses import replace
 from functools import partial
@@ -16,12 +18,14 @@ from ctdbpy.arbiter.clusters import ClusterFiles
 from ctdbpy.core.arbitration.voter import Voter, VoterRecord
 from ctdbpy.core.quorum import format_nodes
 from ctdbpy.errors import ConfigError, HostError, ProtocolError
-from ctdbpy.wire.arbiter import DATAGRAM_BYTES_MAX, Kind, VoteRequest, seal, unseal
+from ctdbpy.wire.arbiter import DATAGRAM_BYTES_MAX, Kind, ReplyFlag, VoteRequest, seal, unseal
 
 log = logging.getLogger("ctdbpy.arbiter")
 
 #: A problem is logged at most this often, because any host may cause one with each datagram.
 LOG_INTERVAL_S: Final = 10.0
+#: Only a failover needs the disk. So a write is rehearsed at this interval, and sooner after a failure.
+REHEARSAL_INTERVAL_S, REHEARSAL_RETRY_S = 45.0, 2.0
 #: From <linux/in.h>; Python has it since 3.12.
 _IP_PKTINFO: Final = 8
 _ANCILLARY_BYTES: Final = 128
@@ -53,11 +57,16 @@ class ArbiterServer:
         self._started_s = time.monotonic()
         self._voters: dict[str, Voter] = {}
         self._quiet_until_s = 0.0
+        self._rehearsal_s = 0.0
+        self._writable_until_s = math.inf
 
     def serve(self, udp: socket.socket) -> NoReturn:
         """Answer requests until the process is ended."""
         while True:
             datagram, destination, _flags, sender = udp.recvmsg(DATAGRAM_BYTES_MAX, _ANCILLARY_BYTES)
+            if time.monotonic() >= self._rehearsal_s:
+                self._rehearsal_s = math.inf
+                threading.Thread(target=self.rehearse, daemon=True).start()
             try:
                 if reply := self.answer(datagram):
                     udp.sendmsg([reply], [_any_interface(*each) for each in destination], 0, sender)
@@ -76,7 +85,20 @@ class ArbiterServer:
             log.info("cluster %s: %s has the vote", key.id, "no node" if holder is None else f"node {holder}")
         if reply is None:
             return b""
-        return seal(key, Kind.REPLY, replace(reply, release=ctdbpy.__version__.encode()).pack())
+        flags = reply.flags | ReplyFlag.UNWRITABLE * (now_s > self._writable_until_s)
+        return seal(key, Kind.REPLY, replace(reply, flags=flags, release=ctdbpy.__version__.encode()).pack())
+
+    def rehearse(self) -> None:
+        """Try a write as a failover would need it. One that hangs counts as a failure after a while."""
+        self._writable_until_s = min(self._writable_until_s, time.monotonic() + REHEARSAL_INTERVAL_S)
+        try:
+            self._files.try_write()
+        except OSError as error:
+            if self._writable_until_s:
+                log.error("cannot write to '%s': %s; no failover works", self._files.state, error.strerror)
+            self._writable_until_s, self._rehearsal_s = 0.0, time.monotonic() + REHEARSAL_RETRY_S
+        else:
+            self._writable_until_s, self._rehearsal_s = math.inf, time.monotonic() + REHEARSAL_INTERVAL_S
 
     def _voter(self, key_id: str) -> Voter:
         if key_id not in self._voters:

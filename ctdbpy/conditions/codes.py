@@ -166,6 +166,14 @@ ARBITER_UNREACHABLE: Final = _code(
     "The two nodes serve without their arbiter. If one of them fails now, the other one stops, too.",
     "check 'systemctl status ctdbpy-arbiter' and 'ctdbpy-arbiter list' there, and that UDP reaches its port",
 )
+ARBITER_UNWRITABLE: Final = _code(
+    "arbiter_unwritable",
+    _WARNING,
+    "the arbiter {address} cannot write to its disk",
+    "It has to store that a node serves alone. So if one of the two nodes fails now, the other one stops, "
+    "too.",
+    "see 'journalctl -u ctdbpy-arbiter' there; its disk may be full or read-only",
+)
 ARBITER_NOT_ENROLLED: Final = _code(
     "arbiter_not_enrolled",
     _WARNING,
@@ -666,6 +674,94 @@ DATABASE_LOCKED: Final = _code(
     "cannot freeze {database!r}: a record is locked by {holders}",
     "A recovery waits until a local process releases a record.",
     subject="database",
+)
+DATABASE_COPY_DAMAGED: Final = _code(
+    "database_copy_damaged",
+    _WARNING,
+    "this node's copy of {database!r} is not what its commits have written",
+    "A disk or a program has changed the file. A recovery replaces it by another node's copy, and keeps the"
+    " damaged one.",
+    "check this node's disk; if no other node serves, restore the database from a backup",
+    subject="database",
+)
+RECORD_LOCKED: Final = _code(
+    "record_locked",
+    _WARNING,
+    "clients have waited for over {seconds} s for a record of {database!r}, which is locked by {holders}",
+    "The process is stopped, or hangs in a file system. The file of that record cannot be opened on any "
+    "node.",
+    "find out what that process waits for, or end it",
+    subject="database",
+)
+STORAGE_HANGS: Final = _code(
+    "storage_hangs",
+    _WARNING,
+    "the file system at '{mount_point}' does not answer",
+    "If it answers the other nodes, this one is banned and evicted until it answers again.",
+    "check the network between this node and the storage, and the storage's servers",
+    subject="mount_point",
+)
+DATABASE_DISK_FAILING: Final = _code(
+    "database_disk_failing",
+    _WARNING,
+    "cannot write to '{path}': {error}",
+    "The disk of the databases has failed or hangs. If those of the other nodes work, this node is banned "
+    "until a write succeeds.",
+    "see the kernel's log, and repair or replace that disk",
+    subject="path",
+)
+PUBLIC_PORT_DEAD: Final = _code(
+    "public_port_dead",
+    _WARNING,
+    "'{interface}' has a link, but no other node or router answers there any more",
+    "If the public side of the other nodes works, this one gives up its addresses until it gets answers "
+    "again.",
+    "check the switch port, its VLAN and the cable",
+    subject="interface",
+)
+SECOND_PATH_IN_USE: Final = _code(
+    "second_path_in_use",
+    _WARNING,
+    "the private network does not reach {peers:nodes}, so the second path is in use",
+    "Links and heartbeats have moved. Other traffic of the private network, such as forwarded NFSv3 locks, "
+    "has not.",
+    "check the private switch, ports and cables",
+)
+SECOND_PATH_DOWN: Final = _code(
+    "second_path_down",
+    _WARNING,
+    "the second path does not reach {peers:nodes}",
+    "If the private network fails now, these nodes lose each other.",
+    "check the second network, and that firewalls admit the nodes' private addresses and port there",
+)
+SECOND_PATH_UNUSABLE: Final = _code(
+    "second_path_unusable",
+    _WARNING,
+    "cannot use the second path: {reason}",
+    "If the private network fails now, this node loses the others.",
+    "repair that, or remove the setting 'second address'",
+)
+EVICTION_IS_NO_FENCE: Final = _code(
+    "eviction_is_no_fence",
+    _WARNING,
+    "if all fence devices of a lost node fail, the cluster waits, although CephFS could evict it; run "
+    "'ctdbctl config set \"fence by eviction\" yes'",
+    "A host's management controller loses its power together with the host.",
+)
+NODE_SLOW: Final = _code(
+    "node_slow",
+    _WARNING,
+    "{peers:nodes} often answered this node late",
+    "Packets of the private network are lost, or a host keeps pausing. A node that is late for all others, "
+    "while these are prompt among themselves, is banned until that ends.",
+    "check the private ports and cables, and the load of that host",
+)
+NODE_CLEARLY_WORSE: Final = _code(
+    "node_clearly_worse",
+    _WARNING,
+    "its {part} fails, and that of the other nodes works",
+    "The node is left out until that part works again.",
+    "see that node's warnings, and those of the other nodes about it",
 )
 DATABASE_DISK_FULL: Final = _code(
     "database_disk_full",

@@ -8,7 +8,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.config.parsing.addresses import is_local_address
+from ctdbpy.config.parsing.addresses import is_local_address, parse_address
 from ctdbpy.config.parsing.files import read_text
 from ctdbpy.config.parsing.values import (
     InvalidValue,
@@ -50,9 +50,22 @@ def settings_for(file: ClusterFile, node: ClusterNode, etc: Path) -> Settings:
     if settings.arbiter and split_endpoint(settings.arbiter)[0] in own_addresses:
         line = next(each.line for each in file.settings if each.option == "arbiter")
         problems.append(f"{file.source}:{line}: arbiter: this is an address of the cluster; use a third host")
+    problems += _second_address_problems(file, own_addresses)
     if problems:
         raise ConfigError("cannot load the settings: " + "\n".join(problems))
     return settings
+
+
+def _second_address_problems(file: ClusterFile, others: set[str]) -> list[str]:
+    found = {e.line: "set it for each node" for e in file.settings if e.option == "second address"}
+    taken = set(others)
+    for node in (each for each in file.nodes if each.second_address and not each.deleted):
+        if (address := parse_address(node.second_address) or node.second_address) in taken:
+            found[node.line] = f"the file has {address} already; use a fixed address of that host alone"
+        elif (":" in address) != (":" in node.address):
+            found[node.line] = "it needs the IP version of the node's address"
+        taken.add(address)
+    return [f"{file.source}:{line}: second address: {text}" for line, text in found.items()]
 
 
 def tunables_for(file: ClusterFile, node: ClusterNode) -> Tunables:

@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from dataclasses import replace
 from typing import Final
 
 from ctdbpy.config.parsing.values import QuorumSetting
@@ -25,7 +26,7 @@ def command_fences(
     settings: Settings, nodes: Iterable[ConfiguredNode]
 ) -> tuple[tuple[int, FenceLevels], ...]:
     """The fence command, or else the storage, as the only device of each node."""
-    levels = _default_levels(settings)
+    levels = _with_eviction(_default_levels(settings), settings)
     return tuple((node.pnn, levels) for node in nodes if levels and not node.deleted)
 
 
@@ -33,7 +34,7 @@ def cluster_fences(file: ClusterFile, settings: Settings) -> tuple[tuple[int, Fe
     """The devices of each node."""
     default = _default_levels(settings)
     found = ((node.number, node.fences or default) for node in file.nodes if not node.deleted)
-    return tuple((number, levels) for number, levels in found if levels)
+    return tuple((number, _with_eviction(levels, settings)) for number, levels in found if levels)
 
 
 def unusable_fencing(settings: Settings, nodes: Iterable[ConfiguredNode], quorum: QuorumSetting) -> str:
@@ -74,6 +75,19 @@ def cluster_fence_problem(
 def why_unusable(option: str) -> str:
     """Why the quorum does not allow this option."""
     return _NEEDS_MAJORITY if option == "watchdog" else NEEDS_QUORUM
+
+
+def lacks_eviction(levels: FenceLevels, settings: Settings) -> bool:
+    """Whether the cluster would wait for these devices although the storage could fence the node."""
+    known = file_system_of(settings.storage_driver)
+    return bool(known and known.evicts and levels and levels[-1][0].kind is not FenceKind.STORAGE)
+
+
+def _with_eviction(levels: FenceLevels, settings: Settings) -> FenceLevels:
+    if not (settings.fences_by_eviction and lacks_eviction(levels, settings)):
+        return levels
+    ((eviction,),) = _default_levels(replace(settings, fence_command=None))
+    return (*levels, (replace(eviction, is_last_resort=True),))
 
 
 def _uses_disk(levels: FenceLevels) -> bool:

@@ -34,6 +34,7 @@ from ctdbpy.core.fencing.watchdogs import Watchdogs
 from ctdbpy.core.inputs import PeerStateChanged, PublicAddressEntry
 from ctdbpy.core.jobs import Jobs
 from ctdbpy.core.leader.monitor import ClusterMonitor
+from ctdbpy.core.leader.partial_failures import PartialFailures
 from ctdbpy.core.leader.reachability import Reachability
 from ctdbpy.core.membership.bans import Bans
 from ctdbpy.core.membership.election.cluster_lock import ClusterLock
@@ -48,6 +49,7 @@ from ctdbpy.core.membership.links import PeerLinks
 from ctdbpy.core.membership.notifications import MembershipNotifier
 from ctdbpy.core.membership.older_releases import OlderReleases
 from ctdbpy.core.membership.profiles import NodeProfiles
+from ctdbpy.core.membership.promptness import Promptness
 from ctdbpy.core.membership.quorum_config import QuorumStore
 from ctdbpy.core.membership.rejected_heartbeats import RejectedHeartbeats
 from ctdbpy.core.messaging.process_checks import ProcessChecks
@@ -60,6 +62,7 @@ from ctdbpy.core.records.histories import Histories
 from ctdbpy.core.records.lock_holders import FreezeBlockers
 from ctdbpy.core.records.pushes import PushPolicy
 from ctdbpy.core.records.remote_commits import RemoteCommits
+from ctdbpy.core.records.scrub import Scrub
 from ctdbpy.core.records.seqnums import Seqnums
 from ctdbpy.core.records.serving import EarlyServing
 from ctdbpy.core.records.traverses import Traverses
@@ -189,6 +192,10 @@ class Components:
         self.shared_disk = SharedDisk(state)
         self.storage = StorageRelease(state, self.runner, self.routing, self.indirect_isolation)
         self.mounts = MountMonitor(state, self.runner, self.events.run)
+        self.partial_failures = PartialFailures(
+            state, self.runner, Promptness(state, self.routing), self.addresses.table, self.bans, self.storage
+        )
+        self.scrub = Scrub(state, self.runner, self.histories)
         self.joint_quorum = JointQuorum(state, self.cluster_lock)
         self.step_down = StepDown(state, self.bans)
         self.sites = MainSite(state, self.quorum_store, self.lease)

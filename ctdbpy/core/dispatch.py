@@ -106,6 +106,8 @@ class HostPort(Protocol):
 
     def release_node(self, effect: effects.ReleaseNode) -> None: ...
 
+    def probe_host(self, effect: effects.ProbeHost) -> None: ...
+
     def probe_storage(self) -> None: ...
 
     def remount(self, effect: effects.Remount) -> None: ...
@@ -206,6 +208,8 @@ def execute_effect(effect: effects.Effect, engine: EnginePort, host: HostPort) -
             host.disconnect_storage(effect)
         case effects.ReleaseNode():
             host.release_node(effect)
+        case effects.ProbeHost():
+            host.probe_host(effect)
         case effects.ProbeStorage():
             host.probe_storage()
         case effects.Remount():

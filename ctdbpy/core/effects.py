@@ -148,7 +148,7 @@ class JobKind(Enum):
     FREEZE begins it, THAW (or the worker's death) ends it.
 
     kind        data of the job               data of the answers
-    UPDATE      rec_buffer                    - (status EEXIST if a record's rsn is too old)
+    UPDATE      rec_buffer                    u32 records, u64 change of the digest (EEXIST: an old rsn)
     HANDLES_UPDATE                            as UPDATE, but with a journal, and empty records are deleted
     TRAVERSE    u32 reqid, u32 dmaster, u8    parts: back-to-back rec_data with this reqid. Records of this
                 with_empty                    dmaster (0xFFFFFFFF: of all); empty ones only if asked for
@@ -535,6 +535,16 @@ class ReleaseNode:
 
 
 @dataclass(frozen=True, slots=True)
+class ProbeHost:
+    """Go on probing the disk of the databases, and the public interfaces. `inputs.HostProbed` tells changes.
+
+    targets: an interface, and the address of another node there or "".
+    """
+
+    targets: tuple[tuple[str, str], ...]
+
+
+@dataclass(frozen=True, slots=True)
 class ProbeStorage:
     """Have the storage driver probe this host's mounts. `inputs.StorageProbed` answers."""
 
@@ -761,6 +771,7 @@ Effect = (
     | CheckFence
     | DisconnectStorage
     | ReleaseNode
+    | ProbeHost
     | ProbeStorage
     | Remount
     | RunEvent

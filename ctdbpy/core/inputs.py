@@ -658,6 +658,7 @@ class ProbedMount:
     """error: why the mount does not work. obstacle: why a dead one cannot be replaced, "" if it can.
 
     is_used: False if the shares and the cluster lock are known to lie on other mounts.
+    is_hung: an earlier probe still waits.
     """
 
     mount_point: str
@@ -665,6 +666,24 @@ class ProbedMount:
     error: str = ""
     obstacle: str = ""
     is_used: bool = True
+    is_hung: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class HostProbed:
+    """What the probes of `effects.ProbeHost` find has changed."""
+
+    disk_fault: Condition | None = None
+    public_fault: Condition | None = None
+    knows_public: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class WarningChanged:
+    """The daemon has found something that the core only has to report. See `State.set_warning`."""
+
+    key: str
+    condition: Condition | None
 
 
 @dataclass(frozen=True, slots=True)
@@ -878,6 +897,8 @@ Input = (
     | StorageDisconnected
     | StorageProbed
     | Remounted
+    | HostProbed
+    | WarningChanged
     | DiskChanged
     | DiskPeerChanged
     | EventEnded

@@ -247,6 +247,10 @@ class Node:
                 self._on_engine_fault(event)
             case inputs.EventEnded():
                 components.events.on_ended(event)
+            case inputs.HostProbed():
+                components.partial_failures.on_probed(event)
+            case inputs.WarningChanged():
+                self.state.set_warning(event.key, event.condition, is_urgent=True)
             case inputs.MonitorDelayed():
                 components.health.reports.on_hang(event.condition)
             case inputs.AddressDone():
@@ -320,6 +324,9 @@ class Node:
         components.power_restorer.begin()
         components.storage.begin()
         components.mounts.begin()
+        if state.config.probes_parts:
+            components.runner.spawn("compare the nodes' parts", components.partial_failures.run())
+            components.runner.spawn("scrub", components.scrub.run())
         self._has_joined = True
         state.runstate = RunState.FIRST_RECOVERY
         state.emit(effects.NotifyServiceManager("first recovery", True))

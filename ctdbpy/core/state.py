@@ -18,6 +18,7 @@ from ctdbpy.core.effects import Effect, Listen, Log, LogLevel, SendMessage, Unli
 from ctdbpy.core.inputs import NodesFileEntry, PeerState, PublicAddressEntry
 from ctdbpy.core.model import facts
 from ctdbpy.core.model.node_history import NodeHistory
+from ctdbpy.core.model.parts import PartFacts
 from ctdbpy.core.model.policies import policy_for
 from ctdbpy.core.model.roles import Leadership
 from ctdbpy.core.ports import RecordEngine
@@ -118,6 +119,8 @@ class NodeConfig:
     lock_timeout_s: float = 120.0
     has_fence_devices: bool = False
     has_storage_driver: bool = False
+    #: The node keeps probing its parts, and reading its persistent databases.
+    probes_parts: bool = False
     #: Dead mounts of the driver's file system are replaced.
     remounts: bool = False
     watchdog_ms: int = 0
@@ -334,6 +337,7 @@ class State:
         #: There are fence devices. `NodesRead` may change that.
         self.has_fence_devices = config.has_fence_devices
         self.storage = facts.StorageFacts()
+        self.parts = PartFacts()
         self.scripts_first = bool(config.scripts_first)
         self.history = NodeHistory(config.pnn, config.first_event)
         self._listeners: dict[int, Callable[[int, bytes], None]] = {}

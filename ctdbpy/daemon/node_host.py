@@ -35,6 +35,7 @@ from ctdbpy.daemon.files.history_file import HistoryFile
 from ctdbpy.daemon.files.key_file import KeyFile
 from ctdbpy.daemon.files.quorum_file import QuorumFile
 from ctdbpy.daemon.guard import Guard
+from ctdbpy.daemon.host_probes import HostProbes
 from ctdbpy.daemon.loop.tasks import Spawn
 from ctdbpy.errors import ConfigError, StoreError
 from ctdbpy.host.logging.logs import python_level
@@ -61,6 +62,7 @@ class NodeHost:
     cluster_locks: ClusterLocks
     fences: FenceRunner
     storage: StorageDriverClient
+    probes: HostProbes
     disk: DiskHeartbeat
     guard: Guard
     arbiter: ArbiterSocket
@@ -175,6 +177,9 @@ class NodeHost:
 
     def release_node(self, effect: effects.ReleaseNode) -> None:
         self.storage.release(effect)
+
+    def probe_host(self, effect: effects.ProbeHost) -> None:
+        self.probes.run(effect)
 
     def probe_storage(self) -> None:
         self.storage.probe()

@@ -65,12 +65,14 @@ from ctdbpy.daemon.files.known_addresses import KnownAddresses
 from ctdbpy.daemon.files.quorum_file import QuorumFile
 from ctdbpy.daemon.files.rollback_file import restore_at_start
 from ctdbpy.daemon.guard import Guard
+from ctdbpy.daemon.host_probes import HostProbes
 from ctdbpy.daemon.loop.poller import Poller
 from ctdbpy.daemon.loop.selector import EngineSelector
 from ctdbpy.daemon.loop.tasks import Tasks
 from ctdbpy.daemon.node_host import NodeHost
 from ctdbpy.daemon.processes.spawn import snapshot_package
 from ctdbpy.daemon.pump import Pump
+from ctdbpy.daemon.second_path import SecondPath
 from ctdbpy.errors import ConfigError, HostError, StoreError
 from ctdbpy.host.files.directories import RUN_MODE, ensure_directories
 from ctdbpy.host.interface_script import skipped_code_warnings
@@ -434,6 +436,7 @@ class _Daemon:
             lambda argv: events.run_and_log("lock_debug", argv, DEBUG_TIMEOUT_S),
             log.warning,
             tasks.spawn,
+            step,
         )
         long_waits.start()
         event_socket = EventSocket(sockets.events.socket, events, log.warning)
@@ -448,6 +451,7 @@ class _Daemon:
             cluster_locks=cluster_locks,
             fences=fences,
             storage=storage,
+            probes=HostProbes((paths.volatile, paths.persistent), step),
             disk=disk,
             guard=guard,
             arbiter=ArbiterSocket(self.base.arbiter_key, step, tasks.spawn),
@@ -484,6 +488,7 @@ class _Daemon:
         disk.start()
         storage.start()
         keys.notify_core()
+        second_path = self._start_second_path(host, children)
         if notifier.watchdog_s is not None:
             _keep_alive(notifier, notifier.watchdog_s / 2)
         _extend_service_timeout(notifier, node)
@@ -498,13 +503,25 @@ class _Daemon:
         fencer.stop()
         disk.stop()
         storage.stop("this daemon ends")
+        host.probes.stop()
         tasks.cancel_all()
+        if second_path:
+            await second_path.remove_routes()
         for error in await children.terminate_all(grace_s=0.5):
             log.warning("%s", error)
         records.checkpoint_journals()
         udp_socket.close()
         health.close()
         return done.pop().result()
+
+    def _start_second_path(self, host: NodeHost, children: Children) -> SecondPath | None:
+        configuration = self.configuration
+        if not (second := configuration.settings.second_address) or configuration.paths.test_mode:
+            return None
+        own, peers = configuration.nodes[self.pnn].address, host.files.second_paths
+        path = SecondPath(own, second, configuration.port, peers, host.links, children, host.step)
+        host.spawn("second path", path.run())
+        return path
 
     def _arm_watchdog(self) -> tuple[Watchdog | None, str]:
         """Arm the watchdog, if there is one. Returns also what is wrong with it."""
@@ -577,6 +594,7 @@ class _Daemon:
             leader_timeout_s=float(settings.leader_timeout_s),
             lock_timeout_s=float(settings.lock_timeout_s),
             has_fence_devices=bool(configuration.fences),
+            probes_parts=True,
             has_storage_driver=bool(driver_of(settings.storage_driver)),
             remounts=_remounts(settings),
             errors=tuple(configuration_errors(configuration)),

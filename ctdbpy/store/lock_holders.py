@@ -6,7 +6,7 @@ id from the futex word, which glibc puts first in a mutex. With any other C libr
 layout it names no owner, and the freeze just keeps waiting.
 
 The pids are a diagnosis, and never the reason why a database counts as frozen. `core.records.lock_holders`
-logs them. It kills one only if that is a client of a node that is already out of the cluster.
+logs them, and decides which to kill.
 
 Source: Samba's lib/tdb/common/mutex.c; Linux's Documentation/locking/robust-futex-ABI.rst.
 """
@@ -41,6 +41,8 @@ _THREAD_ID_MASK: Final = 0x3FFFFFFF
 _FLAG: Final = struct.Struct("=h")
 #: `struct flock`: type, whence, start, length, pid.
 _FLOCK: Final = struct.Struct("@hhqqi4x")
+#: Parts of the names of the kernel's functions in which a process sleeps, or waits for input.
+_IDLE_WAITS: Final = (b"poll", b"select", b"sleep", b"pause", b"sigsuspend", b"pipe_read")
 _END: Final = 1 << 62
 _QUERIES_MAX: Final = 1000
 #: Several keys, because a client may hold the chain of one.
@@ -110,4 +112,16 @@ def _process_of(thread_id: int) -> LockHolder:
         name = Path(f"/proc/{pid}/comm").read_bytes().decode("ascii", "replace").strip()
     except OSError:
         return LockHolder(thread_id, "")
-    return LockHolder(pid, "".join(each if each.isascii() and each.isprintable() else "?" for each in name))
+    printable = "".join(each if each.isascii() and each.isprintable() else "?" for each in name)
+    return LockHolder(pid, printable, _is_idle(thread_id, lines))
+
+
+def _is_idle(thread_id: int, status: list[bytes]) -> bool:
+    """A wait that is not known here may be one for a lock or a file system. So it does not count."""
+    if any(line.startswith((b"State:\tT", b"State:\tt")) for line in status):
+        return True
+    try:
+        function = Path(f"/proc/{thread_id}/wchan").read_bytes()
+    except OSError:
+        return False
+    return any(each in function for each in _IDLE_WAITS)

@@ -38,6 +38,7 @@ class ArbiterStatus(Enum):
 
     UNREACHABLE = "unreachable"
     NOT_ENROLLED = "not-enrolled"
+    UNWRITABLE = "unwritable"
     READY = "ready"
     #: The node has the vote.
     VOTED = "voted"
@@ -80,6 +81,8 @@ class ReplyFlag(IntFlag):
     PEER_MEMBER = 16
     #: With an offer: the arbiter has just started, and waits for the end of a vote that it may have given.
     STARTING = 32
+    #: Its last write has failed.
+    UNWRITABLE = 64
 
 
 @dataclass(frozen=True, slots=True)

@@ -83,7 +83,7 @@ class Copy(Structure):
     is_live: the daemon has run since the last epoch began, so only commits have changed the copy.
     is_complete: it is live, and each commit of that epoch has waited for this node.
     is_unbroken: the node has served without a break. has_served: it has served since its daemon started.
-    generation: the last one that the node knows.
+    generation: the last one that the node knows. is_damaged: it is not what its commits have written.
     """
 
     content: Content = Content()
@@ -93,19 +93,21 @@ class Copy(Structure):
     is_unbroken: bool = False
     has_served: bool = False
     generation: int = 0
+    is_damaged: bool = False
 
     def write(self, writer: Writer) -> None:
         self.content.write(writer)
         self.history.write(writer)
-        claims = (self.is_live, self.is_complete, self.is_unbroken, self.has_served)
+        claims = (self.is_live, self.is_complete, self.is_unbroken, self.has_served, self.is_damaged)
         writer.u32(sum(claim << bit for bit, claim in enumerate(claims)), "flags")
         writer.u32(self.generation, "generation")
 
     @classmethod
     def read(cls, reader: Reader) -> Self:
         content, history, flags = Content.read(reader), History.read(reader), reader.u32("flags")
-        is_live, is_complete, is_unbroken, has_served = (bool(flags >> bit & 1) for bit in range(4))
-        return cls(content, history, is_live, is_complete, is_unbroken, has_served, reader.u32("generation"))
+        is_live, is_complete, is_unbroken, has_served, is_damaged = (bool(flags >> n & 1) for n in range(5))
+        generation = reader.u32("generation")
+        return cls(content, history, is_live, is_complete, is_unbroken, has_served, generation, is_damaged)
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,13 +1,14 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """What a worker reports while it waits to freeze a database: the processes that hold locks in it.
 
-One byte for `is_exclusive`, then for each process its pid (u32) and its name (16 bytes, filled with NUL).
+One byte for `is_exclusive`, then for each process its pid (u32), its name (16 bytes, filled with NUL), and
+one byte for `is_idle`.
 """
 
 from __future__ import annotations
 
 import struct
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final
 
 from ctdbpy.errors import ProtocolError
@@ -15,15 +16,19 @@ from ctdbpy.errors import ProtocolError
 #: A worker sends a report each time a freeze has waited this much longer.
 REPORT_INTERVAL_S: Final = 0.5
 
-_HOLDER: Final = struct.Struct("=I16s")
+_HOLDER: Final = struct.Struct("=I16s?")
 
 
 @dataclass(frozen=True, slots=True)
 class LockHolder:
-    """A process that holds a lock. `program` is its name in the kernel, "" if that is unknown."""
+    """A process that holds a lock. `program` is its name in the kernel, "" if that is unknown.
+
+    is_idle: it is stopped or asleep, and waits neither for a CPU, nor for a lock, nor for a file system.
+    """
 
     pid: int
     program: str
+    is_idle: bool = field(default=False, compare=False)
 
     def __str__(self) -> str:
         return f"process {self.pid} ({self.program})" if self.program else f"process {self.pid}"
@@ -41,7 +46,7 @@ class LockHolders:
 
     def pack(self) -> bytes:
         """The report's bytes."""
-        packed = (_HOLDER.pack(each.pid, each.program.encode()) for each in self.processes)
+        packed = (_HOLDER.pack(each.pid, each.program.encode(), each.is_idle) for each in self.processes)
         return bytes([self.is_exclusive]) + b"".join(packed)
 
     @classmethod
@@ -50,7 +55,7 @@ class LockHolders:
         if len(data) % _HOLDER.size != 1:
             raise ProtocolError(f"cannot decode 'LockHolders': it cannot have {len(data)} bytes")
         processes = tuple(
-            LockHolder(pid, name.rstrip(b"\0").decode(errors="replace"))
-            for pid, name in _HOLDER.iter_unpack(data[1:])
+            LockHolder(pid, name.rstrip(b"\0").decode(errors="replace"), is_idle)
+            for pid, name, is_idle in _HOLDER.iter_unpack(data[1:])
         )
         return cls(processes, bool(data[0]))

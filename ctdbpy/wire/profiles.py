@@ -37,6 +37,8 @@ DESIRED_STATE: Final = "desired-state"
 SHARE_PURPOSES: Final = "share-purposes"
 #: Feature: the node waits for the steps of a change of the desired state, and knows the options of shares.
 PLANNED_CHANGES: Final = "planned-changes"
+#: Feature: as leader, the node does not choose a copy that is reported as damaged.
+VERIFIED_COPIES: Final = "verified-copies"
 
 #: The field `storage` if other hosts have the same address for the file system.
 NO_ADDRESS: Final = "none"

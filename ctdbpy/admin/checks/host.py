@@ -29,6 +29,7 @@ from ctdbpy.config.configuration import (
     load_cluster,
     load_files,
 )
+from ctdbpy.config.fences import lacks_eviction
 from ctdbpy.config.key_file import read_keys
 from ctdbpy.config.legacy.upstream_files import UpstreamFiles
 from ctdbpy.config.parsing.addresses import is_local_address
@@ -210,6 +211,13 @@ def _check_firewall(host: Host) -> Iterator[Finding]:
 @check(Host, Scope.CONFIG)
 def _check_pause_tolerance(host: Host) -> Iterator[Finding]:
     return map(finding, pause_warnings(host.configuration))
+
+
+@check(Host, Scope.CONFIG)
+def _propose_eviction(host: Host) -> Iterator[Finding]:
+    settings = host.configuration.settings
+    if not settings.watchdog and any(lacks_eviction(each, settings) for _, each in host.configuration.fences):
+        yield finding(codes.EVICTION_IS_NO_FENCE())
 
 
 @check(Host, Scope.CONFIG)

@@ -97,7 +97,8 @@ class Arbiter(Answer):
     """The third vote of two nodes.
 
     Attributes:
-        state: `ready`, `voted` (a node has its vote), `not-enrolled`, or `unreachable` for at least one node.
+        state: `ready`, `voted` (a node has its vote), `not-enrolled`, `unwritable`, or `unreachable` for at
+            least one node.
         release: Its version.
         voted_for: The node that has its vote.
     """

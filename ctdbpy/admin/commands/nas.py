@@ -112,10 +112,12 @@ def apply(
         dry_run: Only check the file, and report what would change.
         user: An account that may add computers to the domain.
         password: That user's password. It is needed only to join the file's domain, and is not stored.
-        force: Also open a share to all users, or remove all entries of a kind.
+        force: Also open a share to all users, remove all entries of a kind, or replace an unreadable state.
     """
     file = parse(text, source)
     change.require_ready(cluster)
+    if force and not dry_run:
+        change.replace_if_unreadable(cluster)
     is_member = (domain := _domain_of(cluster)) is not None or file.domain is not None
     joined = _join(cluster, file, domain, user, password, is_dry_run=dry_run)
 

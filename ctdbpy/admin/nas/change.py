@@ -17,7 +17,7 @@ from ctdbpy.client.names import format_pnns
 from ctdbpy.client.nodes import Cluster, active
 from ctdbpy.client.quorum import profiles_of
 from ctdbpy.errors import ClientError
-from ctdbpy.services.nas import commit, entries, inspection, survey
+from ctdbpy.services.nas import commit, entries, inspection, store, survey
 from ctdbpy.services.nas.commit import Refusal
 from ctdbpy.services.nas.document import Document, EntryError
 from ctdbpy.services.nas.entries import SambaSetup, Service, Value
@@ -182,6 +182,17 @@ def require_ready(cluster: Cluster) -> None:
         raise ClientError("cannot change the NAS: this node is out of service; run this on another node")
     if old := [pnn for pnn in nodes if pnn not in profiles or PLANNED_CHANGES not in profiles[pnn].features]:
         raise ClientError(f"cannot change the NAS: node {old[0]} runs an older release; upgrade it first")
+
+
+def replace_if_unreadable(cluster: Cluster) -> None:
+    """Salvage the desired state if no node can read it. Raises ClientError."""
+    if run_here(cluster, store.is_readable):
+        return
+    answers, errors = run_on_nodes(cluster.connection, active(cluster.nodes()), store.is_readable)
+    if others := [*errors, *(pnn for pnn, is_readable in answers.items() if is_readable)]:
+        why = f"node {others[0]} may have a good copy, which repairs this one; retry in a minute"
+        raise ClientError(f"cannot replace the desired state: {why}")
+    run_here(cluster, store.salvage)
 
 
 def run_here(cluster: Cluster, action: Action[_P, _R], /, *args: _P.args, **kwargs: _P.kwargs) -> _R:

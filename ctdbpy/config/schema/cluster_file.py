@@ -42,6 +42,11 @@ class ClusterNode:
     line: int = field(default=0, compare=False)
 
     @property
+    def second_address(self) -> str:
+        """As written, "" for none."""
+        return next((each.text for each in self.settings if each.option == "second address"), "")
+
+    @property
     def title(self) -> str:
         """The node's number and name for messages."""
         return f"node {self.number}" + (f" '{self.name}'" if self.name else "")

@@ -68,6 +68,7 @@ class FenceDevice:
     secrets: option -> file with its value.
     delay_s: wait this long before the device is used.
     trust_status: as the administrator has set it; None if the kind of device decides (`is_trusted`).
+    is_last_resort: it is the eviction that `fence by eviction` adds to a node's own devices.
     """
 
     kind: FenceKind
@@ -79,6 +80,7 @@ class FenceDevice:
     line: int = field(default=0, compare=False)
     name: str = field(default="", compare=False)
     trust_status: bool | None = None
+    is_last_resort: bool = False
 
     @property
     def agent(self) -> str:

@@ -32,6 +32,7 @@ class Settings:
     leader_capability: bool = True
     leader_timeout_s: int = 5
     node_address: str | None = None
+    second_address: str | None = None
     transport: str = "tcp"
     nodes_list: str | None = None
     quorum: QuorumSetting = QuorumSetting.AUTO
@@ -39,6 +40,7 @@ class Settings:
     fence_command: str | None = None
     fence_timeout_s: int = 20
     storage_driver: str | None = None
+    fences_by_eviction: bool = False
     remount: bool = True
     watchdog: str | None = None
     watchdog_timeout_s: int = 10

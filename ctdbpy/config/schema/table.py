@@ -151,6 +151,17 @@ SETTINGS: tuple[SettingSpec, ...] = (
     ),
     SettingSpec(
         "cluster",
+        "second address",
+        "second_address",
+        "IP address",
+        "none",
+        "A fixed address of this node in another network that all nodes share. Links and heartbeats move "
+        "there while the private network fails. Needs cluster.yaml and 'link security: require'.",
+        values.read_address,
+        is_extension=True,
+    ),
+    SettingSpec(
+        "cluster",
         "transport",
         "transport",
         "tcp",
@@ -245,6 +256,17 @@ SETTINGS: tuple[SettingSpec, ...] = (
         read_storage_driver,
         is_extension=True,
         must_match=True,
+    ),
+    SettingSpec(
+        "cluster",
+        "fence by eviction",
+        "fences_by_eviction",
+        _BOOL,
+        "false",
+        "If all fence devices of a lost node fail, a confirmed eviction by the storage driver cephfs counts "
+        "as its fence. All shares, exports and LUNs must lie on that file system.",
+        values.read_boolean,
+        is_extension=True,
     ),
     SettingSpec(
         "cluster",

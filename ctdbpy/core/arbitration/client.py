@@ -120,6 +120,7 @@ class ArbiterClient:
         if request is None or state.now_s >= request.vote_until_s + UNREACHABLE_S:
             return
         self._requests = {number: each for number, each in self._requests.items() if number > reply.sequence}
+        state.arbiter.is_unwritable = bool(reply.flags & ReplyFlag.UNWRITABLE)
         if reply.flags & ReplyFlag.ACCEPTED:
             self._apply(reply, request)
         elif reply.ticket != self._ticket:
@@ -251,6 +252,8 @@ class ArbiterClient:
             state.record_event("quorum", state.pnn, text)
 
     def _warn(self, condition: Condition | None) -> None:
+        if self._state.arbiter.is_unwritable and self._target:
+            condition = codes.ARBITER_UNWRITABLE(address=self._address)
         self._state.set_warning("arbiter", condition)
 
     # -- facts ------------------------------------------------------------------------------------

@@ -69,7 +69,7 @@ class HealthMonitor:
         self._timeouts = 0
         self._unhealthy_reason: Condition | None = None
         self._disk_lost: Condition | None = None
-        self._storage_fault: Condition | None = None
+        self._last_fault: Condition | None = None
         #: Since when `monitor` has failed slowly each time, None if the last one did not.
         self._slow_since_s: float | None = None
         #: The node has been healthy at some time since its start.
@@ -92,6 +92,8 @@ class HealthMonitor:
         request, self._requested_s = self._request, state.now_s
         if state.runstate is not RunState.RUNNING or self._is_out_of_service:
             request.resolve(CheckResult.UNKNOWN)
+        elif state.parts.fault:
+            request.resolve(CheckResult.BAD)  # Its check may hang.
         elif self._is_busy:
             self._is_outdated = True
             self._events.stop("monitor")
@@ -111,12 +113,12 @@ class HealthMonitor:
         state = self._state
         if state.runstate is RunState.STARTUP and not self._is_busy and self._due_s is None:
             self._due_s = state.now_s
-        if state.disk.lost != self._disk_lost or state.storage.fault != self._storage_fault:
-            self._disk_lost, self._storage_fault = state.disk.lost, state.storage.fault
-            if state.storage.fault:
+        if state.disk.lost != self._disk_lost or self._fault != self._last_fault:
+            self._disk_lost, self._last_fault = state.disk.lost, self._fault
+            if self._fault:
                 # At once, because the leader would give this node addresses before a `monitor` ends.
                 self._interval_s, self.scripts_pass = FIRST_INTERVAL_S, False
-                self._mark_unhealthy(state.storage.fault)
+                self._mark_unhealthy(self._fault)
             if state.runstate is RunState.RUNNING and not self._is_busy:
                 self._due_s = state.now_s
         self.wake(state.now_s)
@@ -137,6 +139,11 @@ class HealthMonitor:
             self._due_s = now_s + self._interval_s
         else:
             self._spawn("monitor event", self._run_monitor())
+
+    @property
+    def _fault(self) -> Condition | None:
+        """What makes this node unhealthy, whatever its scripts say."""
+        return self._state.storage.fault or self._state.parts.fault
 
     @property
     def _may_run(self) -> bool:
@@ -179,7 +186,7 @@ class HealthMonitor:
             else:
                 failure = codes.STARTUP_FAILED(seconds=STARTUP_RETRY_S, because=failure)
                 state.log(LogLevel.ERROR, failure.text)
-            self._update_reason(state.storage.fault or failure)
+            self._update_reason(self._fault or failure)
             return
         state.runstate = RunState.RUNNING
         state.log(LogLevel.INFO, "runstate RUNNING")
@@ -258,8 +265,8 @@ class HealthMonitor:
             )
             state.log(LogLevel.WARNING, text)
             return False
-        if state.storage.fault or not result.is_good:
-            return self._mark_unhealthy(state.storage.fault or result.failure)
+        if self._fault or not result.is_good:
+            return self._mark_unhealthy(self._fault or result.failure)
         if state.disk.lost:
             return self._mark_unhealthy(state.disk.lost)
         return self._mark_healthy("no event script is enabled" if result.is_empty else _HEALTHY_REASON)

@@ -8,6 +8,7 @@ from typing import Final
 from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition, Level
 from ctdbpy.core.events.events import EventResult
+from ctdbpy.core.model.parts import Part
 from ctdbpy.core.state import State
 
 #: A node sends only a few warnings, and scripts must leave room for the daemon's own.
@@ -46,6 +47,8 @@ class ScriptReports:
         self._reports = reports
 
     def _set_hang(self, hang: Condition | None) -> None:
+        # A script that does not say what it waits for may only be slow.
+        self._state.parts.probes[Part.CHECK] = hang if hang and hang.because else None
         if hang != self._hang:
             self._state.set_warning(f"hang {hang!r}", hang, is_urgent=True)
             self._state.set_warning(f"hang {self._hang!r}", None)

@@ -291,7 +291,8 @@ class Fencing:
             self._log(LogLevel.WARNING, pnn, f"{text}; the next device is tried")
             return
         self._retries[pnn] = (loss, now_s + RETRY_S, 0)
-        if fenced.keeps_running and not self._state.config.watchdog_ms:
+        # After devices of its own, only a confirmed eviction counts.
+        if fenced.keeps_running and fenced.level == 0 and not self._state.config.watchdog_ms:
             self._wait_for_file_system(pnn, loss, text)
             return
         self._log(

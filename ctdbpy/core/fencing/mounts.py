@@ -24,6 +24,7 @@ from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition
 from ctdbpy.core.effects import LogLevel, ProbeStorage, Remount
 from ctdbpy.core.inputs import MountState, ProbedMount, Remounted, StorageProbed
+from ctdbpy.core.model.parts import Part
 from ctdbpy.core.model.roles import ServiceState
 from ctdbpy.core.procedures import Promise, Runner
 from ctdbpy.core.state import NOBODY, State
@@ -138,6 +139,7 @@ class MountMonitor:
         mounts = (await self._probe).mounts
         if storage.unverified_until_s == awaited_until_s < math.inf:
             storage.unverified_until_s = 0.0
+        self._note_hang([each for each in mounts or () if each.is_used])
         if mounts is None or self._is_probe_outdated or state.runstate is RunState.SHUTDOWN:
             return
         working = {each.mount_point for each in mounts if each.state is MountState.WORKS}
@@ -163,6 +165,15 @@ class MountMonitor:
         else:
             self._working_mounts = (self._working_mounts[1], working)
         state.set_warning(_WARNING_KEY, self._describe(ignored[0]) if ignored and not storage.fault else None)
+
+    def _note_hang(self, mounts: Sequence[ProbedMount]) -> None:
+        """A probe that is only slow shows neither that the storage works, nor that it hangs."""
+        probes = self._state.parts.probes
+        probes.pop(Part.STORAGE, None)
+        if hung := [each.mount_point for each in mounts if each.is_hung]:
+            probes[Part.STORAGE] = codes.STORAGE_HANGS(mount_point=hung[0])
+        elif mounts and all(each.state is MountState.WORKS for each in mounts):
+            probes[Part.STORAGE] = None
 
     def _must_replace(self, mount: ProbedMount, needed: set[str]) -> bool:
         if mount.state not in _DEAD or mount.obstacle or not self._state.config.remounts:

@@ -18,7 +18,7 @@ Source: docs/decisions/029.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final
 
 from ctdbpy.conditions import codes
@@ -26,18 +26,20 @@ from ctdbpy.core.effects import DisconnectStorage, LogLevel, LostBoot, ReleaseNo
 from ctdbpy.core.fencing.fencing import is_unclean
 from ctdbpy.core.fencing.indirect_isolation import IndirectIsolation
 from ctdbpy.core.fencing.lost_boots import earlier_boot, lost_boot, own_earlier_boot, track_silences
-from ctdbpy.core.inputs import DiskPeerState, StorageDisconnected, StoragePrepared
+from ctdbpy.core.inputs import StorageDisconnected, StoragePrepared
 from ctdbpy.core.messaging.routing import ControlRouter
 from ctdbpy.core.procedures import PendingRequests, Runner
 from ctdbpy.core.state import State
 from ctdbpy.wire.codecs import U32
-from ctdbpy.wire.constants import RunState
+from ctdbpy.wire.constants import NodeFlag, RunState
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.profiles import NO_ADDRESS
 from ctdbpy.wire.srvids import SRVID_RELEASE_NODE
 
 #: A release is announced again if it has not happened within this time, because grace periods end.
 ANNOUNCEMENT_TTL_S: Final = 5.0
+#: The eviction of a banned node is retried only for this time, because the node may serve again after it.
+_EVICTION_S: Final = 20.0
 
 
 @dataclass(eq=False, repr=False)
@@ -110,11 +112,25 @@ class StorageRelease:
             return
         # A node that others still reach self-fences, and can still answer the file system.
         serving = sorted(state.membership.may_serve)
-        lost = [pnn for pnn in serving if self._is_lost(pnn) and not await self._isolation.isolate(pnn)]
+        lost = [pnn for pnn in serving if is_unclean(state, pnn) and not await self._isolation.isolate(pnn)]
         await self.announce(lost)
         for pnn in lost:
             for member in members:
                 state.send_message(member, SRVID_RELEASE_NODE, U32.pack(pnn))
+
+    async def evict_banned(self, pnn: int) -> None:
+        """As leader, free the files of a banned node that cannot reach the file system."""
+        state = self._state
+        if self._evicts:
+            await self.announce([pnn])
+            if state.is_leader and (node := state.peer(pnn)) and node.flags & NodeFlag.BANNED:
+                boot = replace(
+                    lost_boot(state, pnn),
+                    silent_s=state.now_s,
+                    expires_s=state.now_s + _EVICTION_S,
+                    was_closed=False,
+                )
+                state.emit(ReleaseNode(pnn, node.address, boot, is_leader=True))
 
     async def announce(self, lost: Iterable[int]) -> None:
         """As leader, wait until all members are ready for a release. One that fails does not prevent it."""
@@ -137,7 +153,7 @@ class StorageRelease:
     async def disconnect(self, pnn: int) -> str:
         """Unblock requests that wait for the servers of a lost node. Returns the error, or ""."""
         state = self._state
-        if not (state.config.has_storage_driver and state.has_majority and self._is_lost(pnn)):
+        if not (state.config.has_storage_driver and state.has_majority and is_unclean(state, pnn)):
             return ""
         request_id, done = self._disconnects.new()
         state.emit(DisconnectStorage(request_id, state.nodes[pnn].address, lost_boot(state, pnn)))
@@ -151,7 +167,7 @@ class StorageRelease:
         state = self._state
         if source != state.leader or len(data) != U32.size or not state.has_majority:
             return
-        if self._is_lost(pnn := U32.unpack(data)):
+        if is_unclean(state, pnn := U32.unpack(data)):
             state.emit(ReleaseNode(pnn, state.nodes[pnn].address, lost_boot(state, pnn), state.is_leader))
 
     def _note_boot(self, pnn: int, boot_id: str) -> None:
@@ -179,10 +195,3 @@ class StorageRelease:
             and address != NO_ADDRESS
         )
         state.set_warning("storage address", next(conflicts, None))
-
-    def _is_lost(self, pnn: int) -> bool:
-        state = self._state
-        return is_unclean(state, pnn) and state.disk.peers.get(pnn) not in (
-            DiskPeerState.QUIESCED,
-            DiskPeerState.GONE,
-        )

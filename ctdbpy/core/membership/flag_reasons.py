@@ -279,6 +279,7 @@ class FlagReasons:
 _WHY_NO_VOTE: Final = {
     ArbiterStatus.UNREACHABLE: "does not answer",
     ArbiterStatus.NOT_ENROLLED: "is not enrolled",
+    ArbiterStatus.UNWRITABLE: "cannot write to its disk",
     ArbiterStatus.READY: "has not given it the vote",
 }
 

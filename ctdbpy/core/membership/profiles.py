@@ -23,6 +23,7 @@ from ctdbpy.wire.profiles import (
     PERSISTENT_HANDLES,
     PLANNED_CHANGES,
     SHARE_PURPOSES,
+    VERIFIED_COPIES,
     Profile,
     Profiles,
 )
@@ -52,6 +53,7 @@ FEATURES: Final = (
     SHARE_PURPOSES,
     PLANNED_CHANGES,
     KEY_RANGES,
+    VERIFIED_COPIES,
     ARBITERS,
 )
 
@@ -67,6 +69,7 @@ def own_profile(state: State) -> Profile:
         "boot": state.config.boot_id if state.config.has_storage_driver else "",
         "file": state.file_digest,
         "storage_cost": state.storage.delay_reason,
+        "parts": state.parts.text,
         "arbiter": _arbiter_field(state),
     }
     return Profile.of(
@@ -133,6 +136,7 @@ class NodeProfiles:
             ),
             *(state.link_states, state.keys, state.disk.state, state.capabilities, state.sites.shut_out),
             *(state.data_status, state.storage.addresses, state.storage.delay_reason, state.file_digest),
+            state.parts.text,
             _arbiter_field(state),
         )
         if inputs != self._last_inputs:

@@ -135,6 +135,7 @@ class ArbiterFacts:
     #: Since when the arbiter has answered without a break, None if it does not.
     reachable_since_s: float | None = None
     is_enrolled: bool = False
+    is_unwritable: bool = False
     #: The other node has not served alone since this one last did.
     is_member: bool = False
     #: The other node, while this one serves without it and the arbiter has not recorded that.
@@ -151,6 +152,8 @@ class ArbiterFacts:
             return ArbiterStatus.VOTED
         if self.reachable_since_s is None:
             return ArbiterStatus.UNREACHABLE
+        if self.is_unwritable:
+            return ArbiterStatus.UNWRITABLE
         return ArbiterStatus.READY if self.is_enrolled else ArbiterStatus.NOT_ENROLLED
 
     def with_vote(self, nodes: Iterable[int]) -> tuple[int, ...]:

@@ -31,6 +31,7 @@ class Relation(Enum):
     FOREIGN     they were created independently
     EMPTY       this copy has no record, and not because of a wipe
     UNKNOWN     they differ, and their histories do not say how
+    CORRUPTED   this copy is not what its commits have written
     """
 
     SAME = "same"
@@ -40,6 +41,7 @@ class Relation(Enum):
     FOREIGN = "foreign"
     EMPTY = "empty"
     UNKNOWN = "unknown"
+    CORRUPTED = "corrupted"
 
     @property
     def is_loss(self) -> bool:
@@ -49,6 +51,8 @@ class Relation(Enum):
 
 def compare(one: Copy, other: Copy) -> Relation:
     """How `one` relates to `other`."""
+    if one.is_damaged:
+        return Relation.CORRUPTED
     if is_empty(one):
         return Relation.EMPTY
     if is_empty(other):
@@ -76,6 +80,7 @@ def compare(one: Copy, other: Copy) -> Relation:
 
 def choose(copies: Mapping[int, Copy]) -> int:
     """The node whose copy all nodes get: the one of the highest rank, or a descendant of that."""
+    copies = {pnn: each for pnn, each in copies.items() if not _is_replaceable(each, copies)}
     ranked = sorted(copies, key=lambda pnn: (_rank(copies[pnn], copies), -pnn), reverse=True)
     best = ranked.pop(0)
     while descendants := [pnn for pnn in ranked if compare(copies[pnn], copies[best]) is Relation.DESCENDANT]:
@@ -113,7 +118,8 @@ def with_new_epoch(copy: Copy, generation: int, content: Content, width: int, fl
 
     All nodes that are given the same generation and content calculate the same id for the epoch.
     """
-    history = copy.history
+    # Damage is no commit. Without the earlier epochs, each copy that this one replaces is kept.
+    history = replace(copy.history, epochs=()) if copy.is_damaged and not flags & REPLACED else copy.history
     # Several restores can take place in one generation.
     before = history.epochs[-1].epoch_id if history.epochs and flags & REPLACED else 0
     epoch_id = _hash(generation, content.digest, before)
@@ -138,6 +144,18 @@ def final_history(history: History, content: Content) -> History:
     last = history.epochs[-1]
     final = Epoch(last.epoch_id, content.number, content.digest, last.flags | FINAL)
     return replace(history, epochs=(*history.epochs[:-1], final))
+
+
+def _is_replaceable(copy: Copy, copies: Mapping[int, Copy]) -> bool:
+    """True for a damaged copy, if a sound one has all its acknowledged commits."""
+    if not (copy.is_damaged and copy.history.epochs):
+        return False
+    if any(each.is_complete and not (each.history.epochs or each.is_damaged) for each in copies.values()):
+        return True  # That of a member without histories.
+    ends = (
+        _epoch_end(each, copy.history.epochs[-1].epoch_id) for each in copies.values() if not each.is_damaged
+    )
+    return any(each and (each.flags & SEALED or each.number >= copy.content.number) for each in ends)
 
 
 def _covers(copy: Copy, other: Copy, fork: int) -> bool:
@@ -192,7 +210,9 @@ def _progress(copy: Copy, fork: int) -> tuple[bool, bool, int]:
 
 def _rank(copy: Copy, copies: Mapping[int, Copy]) -> tuple[int, ...]:
     """Orders copies of which none descends from another. The members' copy comes before a joiner's."""
-    last = (copy.content.number, len(copy.history.epochs))
+    # A file that was damaged while no daemon ran may fit its history. The majority then decides.
+    same_content = sum(each.content == copy.content for each in copies.values())
+    last = (copy.content.number, same_content, len(copy.history.epochs))
     if any(not each.history.epochs and not is_empty(each) for each in copies.values()):
         # Without a history, the sequence number decides, as upstream.
         return (not is_empty(copy), copy.is_unbroken, *last)

@@ -244,8 +244,11 @@ class Commits:
         state = self._state
         thaws = database.thaws
         kind = JobKind.HANDLES_UPDATE if self._push_policy.may_prune(database) else JobKind.UPDATE
+        expected = self._histories.expected_digest(database)
+        version = expected.begin_write()
         job = self._jobs.start(kind, database.db_id, buffer)
         outcome = await self._runner.with_timeout(job.ended, state.tunables.control_timeout, _TIMED_OUT)
+        expected.end_write(version, outcome)
         if outcome is _TIMED_OUT:
             self._jobs.stop(job.job_id)
             return refuse(f"cannot update {database.name!r}: {outcome.error}")

@@ -12,6 +12,7 @@ Source: docs/decisions/024.
 
 from __future__ import annotations
 
+import errno
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
@@ -23,6 +24,7 @@ from ctdbpy.core.inputs import HistoryStored, KeptCopiesListed
 from ctdbpy.core.jobs import Jobs
 from ctdbpy.core.procedures import PendingRequests, Procedure, Promise, Runner
 from ctdbpy.core.records.ancestry import Relation, compare, final_history, validated_history, with_new_epoch
+from ctdbpy.core.records.expected_digest import ExpectedDigest
 from ctdbpy.core.records.rosters import (
     DataCondition,
     DataStatus,
@@ -43,6 +45,8 @@ RETRY_S: Final = 10.0
 _POLL_S: Final = 0.05
 #: `status` names at most this many kept files of a node.
 _NAMED_MAX: Final = 3
+#: Stands for the content of a file that libtdb finds corrupt.
+_UNREADABLE: Final = Content(0, 1)
 
 
 @dataclass(slots=True)
@@ -55,6 +59,8 @@ class _Entry:
     #: The freeze in which the copy was last read, and what it held.
     session: int = 0
     content: Content = field(default_factory=Content)
+    is_damaged: bool = False
+    expected: ExpectedDigest = field(default_factory=ExpectedDigest)
     #: Whether the open transaction is a restore or a wipe, and the history that the leader sent for it.
     is_replacement: bool = False
     announced: History | None = None
@@ -133,6 +139,21 @@ class Histories:
     def history(self, database: Database) -> History:
         return self._entry(database).history
 
+    def expected_digest(self, database: Database) -> ExpectedDigest:
+        return self._entry(database).expected
+
+    async def verify(self, database: Database, session: int = 0) -> tuple[Content, bool]:
+        """What the copy holds, and whether it is damaged. session: that of its freeze. Raises StoreError."""
+        entry = self._entry(database)
+        version, is_known = entry.expected.version, entry.is_live and database.is_persistent
+        outcome = await self._jobs.start(JobKind.DIGEST, database.db_id, session=session).ended
+        if outcome.status == errno.EBADMSG and is_known:
+            return _UNREADABLE, True
+        if not outcome.is_good:
+            raise StoreError(f"cannot read {database.name!r}: {outcome.error}")
+        content = Content.unpack(outcome.data)
+        return content, is_known and entry.expected.is_damaged(version, content.digest)
+
     # -- a frozen database ----------------------------------------------------------------------
 
     async def describe(self, database: Database) -> Copy:
@@ -141,7 +162,7 @@ class Histories:
         if not database.is_frozen:
             raise StoreError(f"cannot read {database.name!r}: it is not frozen")
         if entry.session != (session := database.session):
-            entry.content = await self.read_content(database)
+            entry.content, entry.is_damaged = await self.verify(database, session)
             entry.session = session
         return Copy(
             entry.content,
@@ -151,6 +172,7 @@ class Histories:
             is_unbroken=bool(state.membership.trusted_generations) and not state.is_inactive,
             has_served=self._has_served,
             generation=self._served_generation,
+            is_damaged=entry.is_damaged,
         )
 
     async def read_content(self, database: Database, records: bytes = b"") -> Content:
@@ -189,9 +211,11 @@ class Histories:
             return Copy(content, with_new_epoch(own, generation, content, width, REPLACED))
         incoming = Copy(content, entry.announced or History(), is_live=True)
         relation = compare(own, incoming)
-        if entry.announced is None and self._seems_outdated(own, content):
+        if entry.announced is None and not own.is_damaged and self._seems_outdated(own, content):
             relation = Relation.ANCESTOR
-        if relation.is_loss and content != own.content:
+        if own.is_unbroken and content.number == own.content.number > 0 and not relation.is_loss:
+            relation = Relation.CORRUPTED  # If it differs: all members have stored the same commits.
+        if own.is_damaged or (relation.is_loss and content != own.content):
             await self.keep_copy(database, state.pnn, own.content, relation)
         if entry.announced is not None:
             return incoming
@@ -201,7 +225,8 @@ class Histories:
     async def on_committed(self, database: Database, copy: Copy) -> str:
         """The transaction has made the copy that `prepare_commit` returned. Returns an error text, or ""."""
         entry = self._entry(database)
-        entry.content = copy.content
+        entry.content, entry.is_damaged = copy.content, False
+        entry.expected.reset(copy.content.digest)
         self._begin_epoch(database, copy.history)
         # Without the history on disk, a copy from before the restore could win after a power cut.
         return await self.sync(database) if entry.is_replacement else ""
@@ -213,6 +238,8 @@ class Histories:
             if entry.is_live:
                 with suppress(StoreError):
                     content = (await self.describe(database)).content
+                    if entry.is_damaged:  # So the next daemon finds that it does not fit its history.
+                        content = replace(content, digest=entry.expected.value or 0)
                     entry.history, self._is_dirty = final_history(entry.history, content), True
         await self._flush()
 

@@ -5,6 +5,9 @@ Most of them wait for a record of another database, and unlock when a recovery h
 that takes no part in recoveries can never give them that record, and cannot rejoin before they unlock. So it
 kills them. The other nodes already count its processes as dead.
 
+On a member, all nodes wait for such a process. It is killed if it does nothing, and waits for nothing that
+the recovery or the file system could give it.
+
 Source: docs/decisions/023.
 """
 
@@ -14,15 +17,18 @@ from typing import Final
 
 from ctdbpy.conditions import codes
 from ctdbpy.core.effects import KillProcess, LogLevel
-from ctdbpy.core.state import Database, State
+from ctdbpy.core.model.parts import Part
+from ctdbpy.core.state import NOBODY, Database, State
 from ctdbpy.wire.lock_holders import LockHolder, LockHolders
 
 #: The log names the holders when a freeze has waited for this long.
 LOG_AFTER_S: Final = 5.0
+#: A holder that is idle for this time, and for the tolerance of pauses, is killed.
+IDLE_S: Final = 10.0
 
 
 class FreezeBlockers:
-    """Keeps `Database.holders`, names the holders in the log, and kills them if this node is left out."""
+    """Keeps `Database.holders`, names the holders in the log, and kills those that must end."""
 
     def __init__(self, state: State) -> None:
         self._state = state
@@ -30,6 +36,8 @@ class FreezeBlockers:
         self._stale_generation: int | None = None
         #: By database: the holders that the log has named.
         self._logged: dict[int, tuple[LockHolder, ...]] = {}
+        #: By database and holder: since when each report has found it idle.
+        self._idle_since_s: dict[int, dict[LockHolder, float]] = {}
 
     def freeze_requested(self, generation: int) -> None:
         """A leader with this generation asks for a freeze. If it is not this node's, the node is joining."""
@@ -45,13 +53,36 @@ class FreezeBlockers:
             for holder in holders.processes:
                 if holder in before.processes:
                     self._kill(database, holder, reason)
+        self._kill_idle(database, holders)
 
     def on_released(self, database: Database) -> None:
         """The freeze of this database does not wait any more."""
         database.holders = None
+        self._idle_since_s.pop(database.db_id, None)
         if self._logged.pop(database.db_id, None) is not None:
             self._state.log(LogLevel.NOTICE, f"the freeze of {database.name!r} does not wait any more")
             self._state.set_warning(_warning_key(database), None)
+
+    def _kill_idle(self, database: Database, holders: LockHolders) -> None:
+        state = self._state
+        if not state.is_recovering or state.leader == NOBODY:
+            return  # No other node waits for this freeze.
+        if state.parts.probes.get(Part.STORAGE):
+            return  # A server may wait for the storage on a socket.
+        pids = {each.pid for each in holders.processes if each.is_idle}
+        waiting = {
+            each.pid
+            for each in state.clients.values()
+            if each.pid in pids and (each.pending_controls or state.records.awaits_call(each.client_id))
+        }
+        before = self._idle_since_s.get(database.db_id, {})
+        idle = {
+            each: before.get(each, state.now_s) for each in holders.processes if each.pid in pids - waiting
+        }
+        self._idle_since_s[database.db_id] = idle
+        for holder, since_s in idle.items():
+            if (idle_s := state.now_s - since_s) >= IDLE_S + state.tunables.pause_tolerance:
+                self._kill(database, holder, f"has done nothing for {idle_s:.0f} s, while all nodes wait")
 
     def _log_holders(self, database: Database, processes: tuple[LockHolder, ...], waited_s: float) -> None:
         self._logged[database.db_id] = processes

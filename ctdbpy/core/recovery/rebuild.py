@@ -184,7 +184,7 @@ class Rebuild(ControlRound):
                 ahead = Copy(Content(copy.number))
                 if has_histories(self.state, pnn):
                     ahead = await self.sources.describe(pnn, db_id)
-                if not ahead.history.epochs or knows_replacements(ahead, winner):
+                if not ahead.is_damaged and (not ahead.history.epochs or knows_replacements(ahead, winner)):
                     best, winner = pnn, ahead
             if is_current and theirs == self._latest([best], db_id) and copy.number <= winner.content.number:
                 self.current_remote_copies.setdefault(pnn, {})[db_id] = copy.generation

@@ -99,11 +99,14 @@ class SourceSelector:
         ).items():
             seqnum = decode_reply(U64, reply, "its sequence number", pnn)
             own = copies[controls.state.pnn]
-            if pnn in self._continuous_members and abs(seqnum - own.content.number) <= 1:
+            is_member = pnn in self._continuous_members
+            if is_member and not own.is_damaged and abs(seqnum - own.content.number) <= 1:
                 # It differs by a commit at most, which was not acknowledged.
                 continue
             pulled[pnn] = await self._pull(pnn, db_id)
-            copies[pnn] = Copy(await self._content(db_id, seqnum, pulled[pnn]))
+            copies[pnn] = Copy(
+                await self._content(db_id, seqnum, pulled[pnn]), is_complete=is_member and own.is_damaged
+            )
         best = choose(copies)
         for pnn, records in pulled.items():
             await self._keep_if_lost(db_id, pnn, copies[pnn], copies[best], records)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Logs long waits for database locks, and runs the administrator's lock debug script.
+"""Reports long waits for database locks, and runs the administrator's lock debug script.
 
 A process that holds such a lock, often because it hangs in a file system, blocks clients and recoveries.
 
@@ -10,11 +10,15 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Coroutine, Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
 
+from ctdbpy.conditions import codes
+from ctdbpy.conditions.condition import Condition
+from ctdbpy.core.inputs import WarningChanged
 from ctdbpy.daemon.loop.tasks import Spawn
+from ctdbpy.store.lock_holders import find_holders
 from ctdbpy.store.tdb import MUTEX_LOCKING, Tdb
 
 #: Shorter waits are not logged. Longer ones are logged at this interval.
@@ -33,11 +37,12 @@ class LockWait:
     is_record: bool
     path: str
     has_mutexes: bool
+    tdb: Tdb | None = field(default=None, compare=False)
 
     @classmethod
     def of(cls, tdb: Tdb, wait_id: int, pid: int, *, is_record: bool) -> LockWait:
         """A wait for a lock in this file."""
-        return cls(wait_id, pid, is_record, tdb.path, bool(tdb.flags & MUTEX_LOCKING))
+        return cls(wait_id, pid, is_record, tdb.path, bool(tdb.flags & MUTEX_LOCKING), tdb)
 
 
 @dataclass(eq=False, repr=False)
@@ -49,10 +54,12 @@ class LockWaitMonitor:
     run: Callable[[list[str]], Coroutine[Any, Any, None]]
     log: Callable[[str], None]
     spawn: Spawn
+    report: Callable[[WarningChanged], None] = lambda _input: None
 
     def __post_init__(self) -> None:
         self._intervals_waited: dict[LockWait, int] = {}
         self._is_debugging = False
+        self._reported: Condition | None = None
         self._timer: asyncio.TimerHandle | None = None
 
     def start(self) -> None:
@@ -71,6 +78,10 @@ class LockWaitMonitor:
             advice = "" if self.script else "; '[database] lock debug script' can tell which"
             held = f"a program has held {what} of '{wait.path}' locked"
             self.log(f"{held} for more than {CHECK_INTERVAL_S * intervals:g} s{advice}")
+        found = next((_describe(each.tdb, each.pid) for each in overdue if each.is_record and each.tdb), None)
+        if found != self._reported:
+            self._reported = found
+            self.report(WarningChanged("record lock", found))
         if overdue and self.script is not None and not self._is_debugging:
             self._is_debugging = True
             self.spawn("lock debug script", self._debug(self.script, next(iter(overdue))))
@@ -85,3 +96,8 @@ class LockWaitMonitor:
             await self.run([str(script), str(wait.pid), scope, wait.path, kind])
         finally:
             self._is_debugging = False
+
+
+def _describe(tdb: Tdb, waiter_pid: int) -> Condition:
+    holders = ", ".join(map(str, find_holders(tdb, waiter_pid).processes)) or "an unknown process"
+    return codes.RECORD_LOCKED(seconds=CHECK_INTERVAL_S, database=Path(tdb.path).stem, holders=holders)

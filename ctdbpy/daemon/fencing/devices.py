@@ -15,7 +15,7 @@ import asyncio
 import os
 import re
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Final
 
@@ -39,6 +39,8 @@ _AGENT_DIRECTORY: Final = "/usr/sbin"
 _TARGET_OPTIONS: Final = frozenset({"nodename", "plug", "port"})
 #: Irrelevant output: a Python warning with its source line, and the usage hint.
 _NOISE: Final = re.compile(r"^\S+:\d+: \w*Warning: .*(\n  .*)?|^.*Please use '-h' for usage", re.MULTILINE)
+#: This agent reports a suspended machine as off, and does nothing to fence it.
+_VCENTER_AGENT: Final = "fence_vmware_rest"
 _HAS_CUT_POWER: Final = re.compile(rb"^Success: Powered OFF$", re.MULTILINE)
 _ACTION: Final = re.compile(rb'<action\s+name="([\w-]+)"')
 
@@ -91,7 +93,7 @@ class FenceDevices:
                 assert self.disk is not None, "only the daemon has a disk heartbeat"
                 return await self.disk.request(operation.pnn, action, timeout_s, operation.on_cancel)
             if device.kind is FenceKind.STORAGE:
-                return await self._run_storage(operation)
+                return await self._run_storage(device, operation)
             if device.kind.is_built_in:
                 built_in = to_fencer_device(device)
                 return await self.fencer.request(built_in, action, timeout_s, operation.on_cancel)
@@ -101,9 +103,11 @@ class FenceDevices:
         except HostError as error:
             return FenceReply(0, error=str(error))
 
-    async def _run_storage(self, operation: FenceOperation) -> FenceReply:
+    async def _run_storage(self, device: FenceDevice, operation: FenceOperation) -> FenceReply:
         storage = self.storage
         assert storage is not None, "only the daemon has a storage driver"
+        if device.is_last_resort and storage.coverage_gap:
+            return FenceReply(0, error=f"an eviction is no fence, because {storage.coverage_gap}")
         if operation.action is FenceAction.STATUS:
             error = await storage.check()
             return FenceReply(0, state="" if error else "ready", error=error)
@@ -126,7 +130,19 @@ class FenceDevices:
             if b"off" in actions and b"status" not in actions:
                 # This agent has no status action, like fence_kdump.
                 return FenceReply(0)
+        if device.agent == _VCENTER_AGENT and answer.state == "off" and not answer.has_switched:
+            return await self._rule_out_suspension(device, operation)
         return answer
+
+    async def _rule_out_suspension(self, device: FenceDevice, operation: FenceOperation) -> FenceReply:
+        """Only the agent's verbose output has vCenter's answer. It also has secrets, so it is never shown."""
+        lines = await asyncio.to_thread(_agent_input, device, replace(operation, action=FenceAction.STATUS))
+        result = await self._run(device, operation, [_agent_path(device.target)], lines + b"verbose=1\n")
+        if b"'SUSPENDED'" in result.output:
+            return FenceReply(0, error="the machine is only suspended, and could resume: power it off")
+        if result.status != _STATUS_OFF or result.timed_out:
+            return FenceReply(0, error="it has not confirmed that the machine is off")
+        return FenceReply(0, state="off")
 
     async def _actions(self, device: FenceDevice, operation: FenceOperation) -> list[bytes]:
         """The actions that an agent offers."""

@@ -74,6 +74,8 @@ class StorageDriverClient:
 
     def __post_init__(self) -> None:
         self._process: HelperProcess | None = None
+        #: See `Prepared`.
+        self.coverage_gap = "the storage driver is not ready"
         self._received = b""
         self._request_id = 0
         self._pending: dict[int, asyncio.Future[_Reply]] = {}
@@ -174,6 +176,7 @@ class StorageDriverClient:
                     answer = self._request("prepare")
                 error, found = await self._await_reply(answer)
             prepared = Prepared(**found) if found else Prepared(reported.addresses, reported.timeout_s)
+            self.coverage_gap = prepared.coverage_gap if found else self.coverage_gap
             current = StoragePrepared(
                 tuple(prepared.addresses),
                 error or prepared.problem,

@@ -92,6 +92,18 @@ class ConfigurationFiles:
         )
         return to_core_nodes(self._nodes), Quorum(quorum.value), settings.arbiter or ""
 
+    def second_paths(self) -> dict[int, tuple[str, str]]:
+        """By pnn, both addresses of the other nodes at this site that have two. Reads no file."""
+        file = self._active_file
+        if file is None or (own := file.node(self.pnn)) is None:
+            return {}
+        peers = file.at_site(own.site) - {self.pnn}
+        return {
+            e.number: (e.address, e.second_address)
+            for e in file.nodes
+            if e.number in peers and e.second_address
+        }
+
     def fences(self) -> dict[int, FenceLevels]:
         """Return the fence devices of each node from the files as they are now. Raises ConfigError."""
         loaded = self._load_cluster_file()

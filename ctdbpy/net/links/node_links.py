@@ -504,6 +504,11 @@ class NodeLinks:
         peer = self._peers.get(pnn)
         return peer is not None and peer.is_up and peer.is_secure
 
+    def is_acknowledged(self, pnn: int) -> bool:
+        """True if the link with a node is up, and TCP does not have to repeat anything on it."""
+        peer = self._peers.get(pnn)
+        return peer is not None and peer.is_up and not self._unanswered(peer.outgoing)
+
     async def rekey(self, pnn: int) -> str:
         """Replace the outgoing connection of a TLS link with one that uses the current key.
 

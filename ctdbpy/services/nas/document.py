@@ -38,6 +38,7 @@ from ctdbpy.services.nfs.export_table import IDS
 
 #: The document has to fit into the result of a node action.
 BYTES_MAX: Final = 3_000_000
+SALVAGE: Final = "'ctdbctl apply --force' replaces it"
 #: So many failures are kept for the commands that wait for them.
 _FAILURES_MAX: Final = 50
 _REMOVED_LUNS_MAX: Final = 1000
@@ -129,7 +130,7 @@ class Document:
             for key in document.entries:
                 document.value(key)
         except (ValueError, TypeError, KeyError, AttributeError) as error:
-            raise CheckError(f"cannot read the cluster's desired state: {error!r}") from None
+            raise CheckError(f"cannot read the cluster's desired state: {error!r}; {SALVAGE}") from None
         return document
 
     def to_data(self) -> dict[str, Any]:

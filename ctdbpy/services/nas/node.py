@@ -19,7 +19,7 @@ from ctdbpy.client.connection import Connection
 from ctdbpy.client.nodes import Cluster, active
 from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition
-from ctdbpy.errors import CtdbpyError, ServiceError
+from ctdbpy.errors import CheckError, CtdbpyError, ServiceError
 from ctdbpy.services.nas import previous_versions
 from ctdbpy.services.runtime import checks, commands, configured, state, supervisor
 from ctdbpy.services.runtime.actions import script_options
@@ -93,7 +93,14 @@ def _start(event: ScriptEvent) -> None:
 
     before = _enabled_scripts(event)
     with checks.locked(_lock_file(event)):
-        this = Run(event, store.read(event).prepared(), is_starting=True)
+        try:
+            this = Run(event, store.read(event).prepared(), is_starting=True)
+        except CheckError as error:
+            # All nodes have the same document, so none would start.
+            this = Run(event, store.last_applied(event), is_starting=True, is_fallback=True)
+            if not this.document.entries:
+                raise
+            event.warnings.append(f"{error}; this node starts with what it has applied last")
         for _script, step in _steps():
             step(this)
     for key in (*this.document.keys(SambaSetup), *this.document.keys(Service)):

@@ -11,7 +11,7 @@ from typing import NotRequired, TypedDict
 
 from ctdbpy.conditions.condition import Condition
 from ctdbpy.errors import CheckError, ClientError, InvalidArgument, ServiceError
-from ctdbpy.services.nas import entries
+from ctdbpy.services.nas import entries, store
 from ctdbpy.services.nas.document import Document
 from ctdbpy.services.nas.entries import Fields, V, Value
 from ctdbpy.services.runtime import state
@@ -31,13 +31,14 @@ class Run:
     """refused: by key, why this node's servers do not accept an entry.
 
     is_starting: this run is a part of the event `startup`. has_started: that event has succeeded, so the
-    servers run.
+    servers run. is_fallback: the cluster's document is unreadable, and this one is from `store.last_applied`.
     """
 
     event: ScriptEvent
     document: Document
     is_starting: bool = False
     has_started: bool = False
+    is_fallback: bool = False
     applied: dict[str, Applied] = field(init=False)
     refused: dict[str, str] = field(default_factory=dict)
     conditions: list[Condition] = field(default_factory=list)
@@ -111,4 +112,4 @@ class Run:
 
     @property
     def _file(self) -> Path:
-        return state.persistent_path(self.event, "nas.json")
+        return state.persistent_path(self.event, store.APPLIED_FILE)

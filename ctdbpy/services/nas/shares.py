@@ -38,6 +38,8 @@ def needs(share: Share) -> Needs:
 
 def write_registry(run: Run) -> None:
     """Store the shares, read them back, and report their drift."""
+    if run.is_fallback:
+        return  # The registry is the cluster's, and may be newer.
     if not (run.document.keys(Share) or run.document.is_on(SambaSetup()) or run.event.is_enabled(SAMBA)):
         return
     configuration = last_configuration(run.event)

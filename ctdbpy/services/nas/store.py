@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import replace
 from typing import Final
 
@@ -18,15 +18,16 @@ from ctdbpy.client.connection import Connection
 from ctdbpy.client.nodes import Cluster, active
 from ctdbpy.errors import CheckError
 from ctdbpy.services.nas import entries
-from ctdbpy.services.nas.document import Document, Entry
+from ctdbpy.services.nas.document import SALVAGE, Document, Entry
 from ctdbpy.services.nas.entries import NFS, SAMBA, Export, SambaSetup, Service, Value
 from ctdbpy.services.nfs import export_table
-from ctdbpy.services.runtime import commands, configured
+from ctdbpy.services.runtime import commands, configured, state
 from ctdbpy.services.runtime.actions import action
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.node_actions import start_on_nodes
 from ctdbpy.services.storage import share_database
 
+APPLIED_FILE: Final = "nas.json"
 _KEY: Final = b"nas"
 _SETUP_KEY: Final = b"samba-setup"
 _TIMEOUT_S: Final = 20.0
@@ -41,6 +42,50 @@ def read(event: ScriptEvent) -> Document:
     """This node's copy of the document. A commit changes the copies of all active nodes at once."""
     records = share_database.fetch(event, _KEY, _SETUP_KEY, export_table.KEY, export_table.PORTS_KEY)
     return decode(records.__getitem__)
+
+
+def last_applied(event: ScriptEvent) -> Document:
+    """The entries that this node has applied, from its own disk."""
+    applied = state.read_dict(state.persistent_path(event, APPLIED_FILE))
+    document = Document(
+        entries={key: Entry(each["revision"], each["wanted"]) for key, each in applied.items()}
+    )
+    document.revision = max((each.revision for each in document.entries.values()), default=0)
+    document.next_export_id = max(
+        [document.next_export_id, *(each.id + 1 for each in document.values(Export))]
+    )
+    return document
+
+
+@action("document.is_readable", script="00.ctdb")
+def is_readable(event: ScriptEvent) -> bool:
+    with suppress(CheckError):
+        read(event)
+        return True
+    return False
+
+
+@action("document.salvage", script="00.ctdb")
+def salvage(event: ScriptEvent) -> None:
+    """If the document cannot be read, put it aside, and store `last_applied` in its place."""
+    with connect(event) as connection, share_database.transaction(connection) as started:
+        with suppress(CheckError):
+            decode(started.fetch)
+            return
+        try:
+            document = Document.from_data(json.loads(started.fetch(_KEY)))  # Another record is unreadable.
+        except (CheckError, ValueError):
+            document = last_applied(event)
+        if not document.entries:
+            raise CheckError(
+                "cannot replace the desired state: this node has applied nothing; use another one"
+            )
+        with suppress(CheckError, KeyError):  # The id of a removed export must not be used again.
+            table = export_table.decode(started.fetch(export_table.KEY))
+            document.next_export_id = max(document.next_export_id, table["next_id"])
+        started.store(_KEY + b" unreadable", started.fetch(_KEY))
+        for key, value in encode(document).items():
+            started.store(key, value)
 
 
 def is_current(event: ScriptEvent) -> bool:
@@ -92,7 +137,7 @@ def decode(fetch: Callable[[bytes], bytes]) -> Document:
     try:
         document = Document.from_data(json.loads(fetch(_KEY))) if fetch(_KEY) else Document()
     except ValueError as error:
-        raise CheckError(f"cannot read the cluster's desired state: {error}") from None
+        raise CheckError(f"cannot read the cluster's desired state: {error}; {SALVAGE}") from None
     _take_over_exports(document, export_table.decode(fetch(export_table.KEY), fetch(export_table.PORTS_KEY)))
     if bool(fetch(_SETUP_KEY)) != _has_samba(document):
         for value in (SambaSetup(), Service(SAMBA)):

@@ -113,6 +113,9 @@ class SimNodeHost:
     def remount(self, effect: effects.Remount) -> None:
         raise AssertionError("simulated nodes have no storage driver")
 
+    def probe_host(self, effect: effects.ProbeHost) -> None:
+        """A simulated host has neither of these faults."""
+
     def probe_storage(self) -> None:
         raise AssertionError("simulated nodes have no storage driver")
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import errno
 import os
-from collections.abc import Generator, Iterator
+from collections.abc import Generator, Iterator, Mapping
 from contextlib import contextmanager
 from typing import Final
 
@@ -18,8 +18,9 @@ from ctdbpy.store.merge import MergeTable
 from ctdbpy.store.tdb import Tdb
 from ctdbpy.store.workers import jobs
 from ctdbpy.store.workers.jobs import JobDatabase, Task, TaskKind
+from ctdbpy.wire.codecs import U64
 from ctdbpy.wire.histories import Content
-from ctdbpy.wire.records import EMPTY_COPY
+from ctdbpy.wire.records import EMPTY_COPY, RecBuffer, RecData
 
 #: All clients of a database wait while a file is repacked: two seconds for 150,000 records.
 REPACK_RECORDS_MAX: Final = 20_000
@@ -27,6 +28,10 @@ REPACK_RECORDS_MAX: Final = 20_000
 
 class WrongState(StoreError):
     """The database is not in the state that the job needs, frozen or in a transaction."""
+
+
+class Unreadable(StoreError):
+    """libtdb cannot walk through the records of a file."""
 
 
 class JobRunner:
@@ -97,18 +102,13 @@ class JobRunner:
             case jobs.Update():
                 if self.is_frozen:
                     raise WrongState(f"cannot update {self.database.path!r}: it is frozen")
-                if isinstance(task, jobs.HandlesUpdate):
-                    return jobs.pack_count(journal.commit(self.tdb, task.buffer, self.database.db_id))
-                stored = bulk.update_records(
-                    self.tdb,
-                    task.buffer,
-                    db_id=self.database.db_id,
-                    is_volatile=self.database.is_volatile,
-                    pnn=task.pnn,
-                    lmasters=task.lmasters,
-                    prepare=lambda: journal.checkpoint(self.tdb),
+                if self.database.is_volatile:
+                    return jobs.pack_count(self._update(task))
+                new = {each.key: each.data for each in RecBuffer.unpack(task.buffer).records}
+                change = self._digest_of(new) - self._digest_of(
+                    {key: self.tdb.fetch(key) or b"" for key in new}
                 )
-                return jobs.pack_count(stored)
+                return jobs.pack_count(self._update(task)) + U64.pack(change % 2**64)
             case jobs.Digest():
                 return Content(*self._digest(task.buffer)).pack()
             case jobs.KeepCopy(stem, buffer):
@@ -118,14 +118,34 @@ class JobRunner:
             case jobs.SimpleTask():
                 return self._run_simple(task.kind)
 
+    def _update(self, task: jobs.Update) -> int:
+        if isinstance(task, jobs.HandlesUpdate):
+            return journal.commit(self.tdb, task.buffer, self.database.db_id)
+        return bulk.update_records(
+            self.tdb,
+            task.buffer,
+            db_id=self.database.db_id,
+            is_volatile=self.database.is_volatile,
+            pnn=task.pnn,
+            lmasters=task.lmasters,
+            prepare=lambda: journal.checkpoint(self.tdb),
+        )
+
+    def _digest_of(self, records: Mapping[bytes, bytes]) -> int:
+        parts = tuple(RecData(0, key, data) for key, data in records.items())
+        return add_records(RecBuffer(self.database.db_id, parts).pack())[1]
+
     def _digest(self, buffer: bytes) -> tuple[int, int]:
         if buffer:
             return add_records(buffer)
         if self.in_transaction and self._running_digest is not None:
             return self._running_digest
         digest = (0, 0)
-        for part in self._scan(bulk.pull(self.tdb, db_id=self.database.db_id)):
-            digest = add_records(part, *digest)
+        try:
+            for part in self._scan(bulk.pull(self.tdb, db_id=self.database.db_id)):
+                digest = add_records(part, *digest)
+        except StoreError as error:
+            raise Unreadable(str(error)) from error
         return digest
 
     def _begin_merge(self, task: jobs.Gather) -> int:
@@ -279,6 +299,8 @@ def status_of(error: Exception) -> int:
             return errno.EEXIST
         case WrongState():
             return errno.EINVAL
+        case Unreadable():
+            return errno.EBADMSG
         case StoreError():
             return errno.EIO
         case _:

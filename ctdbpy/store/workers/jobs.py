@@ -26,7 +26,8 @@ one has last = 1, and carries an error text if status is not 0. Otherwise the da
     GATHER, MERGE                   -                                u32 number of records added
     PUSH                            -                                u32 number of records, then for each key
                                                                      to schedule for deletion: u32 length, key
-    both UPDATEs                    -                                u32 number of records stored
+    both UPDATEs                    -                                u32 number of records stored; unless it
+                                                                     is volatile, u64 change of the digest
     COUNT                           -                                u64 records, u64 records with data
     FREEZE                          -                                `EMPTY_COPY` or nothing
     DIGEST                          -                                u64 sequence number, u64 digest
@@ -35,7 +36,7 @@ one has last = 1, and carries an error text if status is not 0. Otherwise the da
     the others                      -                                -
 
 Status: EEXIST record refused by its rsn, EPROTO malformed buffer, EIO libtdb failed, EINVAL not in this state
-(no transaction, not frozen), ECANCELED stopped.
+(no transaction, not frozen), ECANCELED stopped, EBADMSG a DIGEST has found the file corrupt.
 """
 
 from __future__ import annotations

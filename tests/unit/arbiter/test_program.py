@@ -15,7 +15,7 @@ from ctdbpy.admin.configuration.arbiter import parse_host, probe
 from ctdbpy.arbiter.clusters import ClusterFiles
 from ctdbpy.arbiter.server import ArbiterServer
 from ctdbpy.errors import InvalidArgument, ProtocolError
-from ctdbpy.wire.arbiter import Kind, VoteRequest, seal
+from ctdbpy.wire.arbiter import Kind, ReplyFlag, VoteReply, VoteRequest, seal, unseal
 from ctdbpy.wire.cluster_keys import ClusterKey, keys_text
 
 KEYS = (ClusterKey("0000000a", bytes(32)), ClusterKey("0000000b", b"b" * 32))
@@ -93,3 +93,21 @@ def test_an_arbiter_is_written_in_one_way(text, setting):
 def test_a_wrong_address_is_refused_at_once(text):
     with pytest.raises(InvalidArgument):
         parse_host(text)
+
+
+def test_replies_say_that_the_disk_has_failed_before_a_failover_needs_it(tmp_path):
+    files = ClusterFiles(tmp_path / "keys", tmp_path / "state")
+    files.add(KEYS[0])
+    server = ArbiterServer(files)
+
+    def is_unwritable():
+        server.rehearse()
+        _key, body = unseal(server.answer(seal(KEYS[0], Kind.REQUEST, REQUEST)), Kind.REPLY, files.read_key)
+        return bool(VoteReply.unpack(body).flags & ReplyFlag.UNWRITABLE)
+
+    assert not is_unwritable()
+    files.state.rename(tmp_path / "aside")
+    files.state.touch()
+    assert is_unwritable()
+    files.state.unlink()
+    assert not is_unwritable()

@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import re
 import socket
 import struct
@@ -13,6 +14,7 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from dataclasses import replace
+from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 
 import pytest
@@ -151,6 +153,32 @@ def test_the_port_of_a_switch_is_never_opened_for_a_host_that_still_runs() -> No
         "{agent: fence_brocade, options: {ip: 127.0.0.1, ipport: 1, username: a, plug: '1'}}"
     )
     assert "it controls no power" in ask(device, FenceAction.ON)[0].error
+
+
+@pytest.mark.parametrize(("power", "state"), [("POWERED_OFF", "off"), ("SUSPENDED", "")])
+def test_a_suspended_virtual_machine_is_not_fenced(tmp_path: Path, power: str, state: str) -> None:
+    class VCenter(BaseHTTPRequestHandler):
+        def do_GET(self) -> None:
+            value = "token" if "session" in self.path else [{"vm": "vm-1", "name": "a", "power_state": power}]
+            self.send_response(200)
+            self.end_headers()
+            self.wfile.write(json.dumps({"value": value}).encode())
+
+        do_POST = do_DELETE = do_GET
+
+    (secret := tmp_path / "secret").touch(0o600)
+    secret.write_text("word")
+    with HTTPServer(("127.0.0.1", 0), VCenter) as server, ThreadPoolExecutor(1) as pool:
+        options = f"ip: 127.0.0.1, ipport: {server.server_port}, username: a, plug: a"
+        device = read_device(
+            f"{{agent: fence_vmware_rest, options: {{{options}}}, secrets: {{password: {secret}}}}}"
+        )
+        pool.submit(server.serve_forever)
+        try:
+            replies = ask(device, FenceAction.STATUS, FenceAction.OFF)
+        finally:
+            server.shutdown()
+    assert {(each.state, "only suspended" in each.error) for each in replies} == {(state, not state)}, replies
 
 
 @pytest.mark.release

@@ -76,6 +76,7 @@ function renderArbiter(arbiter) {
   const states = {
     ready: "is ready to vote",
     voted: withNodeNames(`has given its vote to node ${arbiter.voted_for}`),
+    unwritable: "cannot write to its disk, so no node could take over",
     "not-enrolled": "is not enrolled, so it does not vote",
     unreachable: "does not answer",
   };

@@ -24,11 +24,12 @@ from typing import Any, Final, NamedTuple
 
 from ctdbpy.conditions import codes
 from ctdbpy.config.parsing.addresses import is_local_address
-from ctdbpy.config.schema.mounts import Mount
+from ctdbpy.config.schema.mounts import Mount, cluster_mounts
 from ctdbpy.config.schema.storage import CEPHFS, mounts_of
 from ctdbpy.core.effects import LostBoot
 from ctdbpy.daemon.helpers.storage_drivers.driver import SILENT, WORKS, MountFinding, NoteSessions, Prepared
 from ctdbpy.daemon.helpers.storage_drivers.libceph import CephClient
+from ctdbpy.daemon.helpers.storage_drivers.mount_probes import share_mounts
 from ctdbpy.errors import HostError
 from ctdbpy.wire.profiles import NO_ADDRESS
 
@@ -156,7 +157,7 @@ class CephFsDriver:
         # A container may have a boot id of its own, and share its address with the mounts of its host.
         ours = [each.client_id for each in _from(sessions, own) if each.hostname == socket.gethostname()]
         used = sorted(each["fs_name"] for each in maps)
-        return Prepared(own, timeout_s, problem, used, self._note_sessions(ours), code)
+        return Prepared(own, timeout_s, problem, used, self._note_sessions(ours), code, self._coverage_gap())
 
     def check_rights(self) -> None:
         """Raise HostError unless the user may change the blocklist. Changes nothing."""
@@ -221,6 +222,16 @@ class CephFsDriver:
         except OSError:
             return False
         return True
+
+    def _coverage_gap(self) -> str:
+        """All nodes serve the same storage, so this host's mounts stand for those of a lost one."""
+        ours = mounts_of(CEPHFS)
+        if others := sorted({*cluster_mounts(), *share_mounts()} - {each.mount_point for each in ours}):
+            return f"'{others[0]}' is not on CephFS"
+        unused = {rank.fs for rank in self._ranks() if not self._is_used(rank.fs)}
+        if self._fs and unused and len({each.device for each in ours}) > 1:
+            return f"the storage driver is limited to {self._fs!r}, and a mount may be of {min(unused)!r}"
+        return ""
 
     def _is_used(self, fs: str) -> bool:
         return fs in self._used or not self._used

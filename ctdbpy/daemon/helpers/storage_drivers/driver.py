@@ -35,6 +35,8 @@ class Prepared:
     earlier_clients: Sequence[int] = ()
     #: The name of the problem's code, if it has one of its own.
     problem_code: str = ""
+    #: Why an evicted node could still write to something that the cluster serves.
+    coverage_gap: str = ""
 
 
 class Driver(Protocol):

@@ -33,10 +33,11 @@ class MountProbes:
         self._deadlocks = Deadlocks()
         self._probes: dict[str, Future[MountFinding]] = {}
 
-    def probe(self, journal: str, cluster_lock: str) -> list[tuple[str, str, str, str, bool]]:
+    def probe(self, journal: str, cluster_lock: str) -> list[tuple[str, str, str, str, bool, bool]]:
         """The fields of each `inputs.ProbedMount`. journal: that of `remount`; "" if that is off."""
         if self._driver not in FILE_SYSTEMS:
             return []
+        hung = set(filter(self._is_hung, self._probes))
         found = self._run()
         if journal:
             for each in remount.read_journal(Path(journal))["mounts"]:
@@ -61,6 +62,7 @@ class MountProbes:
                 error,
                 remount.obstacle(each) if journal and state in _DEAD else "",
                 state == "unmounted" or each not in unused,
+                each in hung and state == SILENT[0],
             )
             for each, (state, error) in found.items()
         ]
@@ -93,11 +95,7 @@ def unused_mounts(mounts: Sequence[Mount], cluster_lock: str) -> set[str]:
 
     Empty if they name none of these mounts: the servers may have sessions of their own.
     """
-    named: set[str] = set()
-    saved = Path(os.environ.get("CTDB_SCRIPT_VARDIR", "/var/lib/ctdb/scripts"), "lasting")
-    for file in saved.glob("*.mounts"):
-        with suppress(OSError, ValueError, TypeError):
-            named.update(json.loads(file.read_bytes()))
+    named = set(_saved_mounts())
     if named.isdisjoint(each.mount_point for each in mounts):
         return set()
     if cluster_lock.startswith("/") and (mount := mount_of(cluster_lock)):
@@ -107,3 +105,17 @@ def unused_mounts(mounts: Sequence[Mount], cluster_lock: str) -> set[str]:
         each.device for each in mounts if any(Path(each.mount_point).is_relative_to(at) for at in named)
     }
     return {each.mount_point for each in mounts if each.device not in devices}
+
+
+def share_mounts() -> list[str]:
+    """The mount points of shares and exports that other nodes may write to as well."""
+    return [each for each, is_local in _saved_mounts().items() if not is_local]
+
+
+def _saved_mounts() -> dict[str, bool]:
+    found: dict[str, bool] = {}
+    saved = Path(os.environ.get("CTDB_SCRIPT_VARDIR", "/var/lib/ctdb/scripts"), "lasting")
+    for file in saved.glob("*.mounts"):
+        with suppress(OSError, ValueError, TypeError):
+            found.update(json.loads(file.read_bytes()))
+    return found

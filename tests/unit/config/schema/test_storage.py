@@ -81,3 +81,12 @@ def test_the_cost_of_a_failover_is_named_until_it_is_gone_or_accepted(tmp_path, 
     cost = failover_delay_note(setting, lock, table)
     assert said in cost
     assert bool(cost) == bool(said)
+
+
+@pytest.mark.parametrize(
+    ("driver", "command", "last_resorts"),
+    [("cephfs", "/bin/true", [False, True]), ("cephfs", None, [False]), ("glusterfs", "/bin/true", [False])],
+)
+def test_an_eviction_can_follow_the_devices(driver, command, last_resorts):
+    settings = Settings(storage_driver=driver, fence_command=command, fences_by_eviction=True)
+    assert [each.is_last_resort for (each,) in command_fences(settings, _NODES)[0][1]] == last_resorts

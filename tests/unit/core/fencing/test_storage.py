@@ -112,13 +112,22 @@ def test_a_release_waits_for_the_grace_period_of_each_member_but_not_for_ever(re
     assert of_kind(cluster.nodes[2].effects, release)
 
 
-def fail_evictions(cluster, seconds):
+def fail_evictions(cluster, seconds, level=0):
     """Each attempt of the leader to evict node 0 fails."""
     answered = len(of_kind(cluster.nodes[2].effects, Fence)) - 1
     for _ in range(seconds):
         if answered < (answered := len(of_kind(cluster.nodes[2].effects, Fence))):
-            cluster.give(2, Fenced(0, "CephFS: no MDS", keeps_running=True))
+            cluster.give(2, Fenced(0, "CephFS: no MDS", keeps_running=True, level=level))
         cluster.advance(1)
+
+
+def test_after_a_nodes_own_devices_a_timeout_is_no_fence():
+    cluster = running(has_fence_devices=True)
+    cluster.give(2, StoragePrepared(("10.9.0.2",), timeout_s=30))
+    lose(cluster, 0)
+    cluster.advance(2)
+    fail_evictions(cluster, 60, level=1)
+    assert 0 in cluster.nodes[2].node.state.lmasters
 
 
 def test_if_eviction_is_the_only_fence_and_fails_the_cluster_goes_on_after_the_file_systems_timeout():

@@ -142,3 +142,14 @@ def test_a_long_history_drops_epochs_without_commits_first() -> None:
 def test_any_copies_can_be_compared(copies: list[Copy]) -> None:
     assert choose(dict(enumerate(copies))) in range(len(copies))
     assert History.unpack(with_new_epoch(copies[0], 1, Content(), 1).pack()).epochs
+
+
+def test_a_damaged_copy_loses_unless_it_alone_has_the_last_commits() -> None:
+    flipped = replace(LATER, content=replace(LATER.content, digest=LATER.content.digest ^ 1))
+    damaged = replace(flipped, is_damaged=True)
+    assert choose({0: damaged, 1: LATER}) == 1
+    assert choose({0: damaged, 1: damaged, 2: LATER}) == 2
+    assert choose({0: booted(BASE), 1: damaged}) == 1
+    assert choose({0: booted(flipped), 1: booted(LATER), 2: booted(LATER)}) == 1
+    assert compare(damaged, LATER).is_loss and compare(booted(flipped), booted(LATER)).is_loss
+    assert choose({0: damaged, 1: Copy(LATER.content, is_complete=True)}) == 1

@@ -304,3 +304,17 @@ def test_a_report_of_holders_survives_its_bytes() -> None:
     assert LockHolders.unpack(report.pack()) == report
     with pytest.raises(ProtocolError):
         LockHolders.unpack(report.pack()[:-1])
+
+
+@pytest.mark.parametrize(("is_idle", "awaits_record"), [(True, False), (True, True), (False, False)])
+def test_a_holder_on_a_member_is_killed_only_if_it_waits_for_nothing(
+    cluster: Cluster, is_idle: bool, awaits_record: bool
+) -> None:
+    leader, member, _ = roles(cluster)
+    holder = Holder(cluster, member, LockHolder(SMBD.pid, "smbd", is_idle))
+    cluster.nodes[member].records.awaits_call = lambda _client_id: awaits_record
+    recover(cluster, leader)
+    holder.keep(9)
+    assert not of_kind(cluster.nodes[member].effects, KillProcess)
+    holder.keep(3)
+    assert bool(of_kind(cluster.nodes[member].effects, KillProcess)) == (is_idle and not awaits_record)

@@ -1,0 +1,201 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Takes the least step that helps against a node that is clearly worse than the others.
+
+Each node probes its parts, warns of a fault, and reports it in its profile. If one node alone has a fault for
+some time, then
+
+1. that node turns unhealthy, so that `failover.health_comparison` moves its addresses to a better node;
+2. the leader bans it, if the fault also harms the clients of other nodes;
+3. the leader has it evicted, if it has lost the storage.
+
+Source: docs/decisions/027.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Final
+
+from ctdbpy.conditions import codes
+from ctdbpy.core.effects import ProbeHost
+from ctdbpy.core.failover.table import AddressTable
+from ctdbpy.core.fencing.storage import StorageRelease
+from ctdbpy.core.inputs import HostProbed
+from ctdbpy.core.membership.bans import Bans
+from ctdbpy.core.membership.promptness import Promptness
+from ctdbpy.core.model.parts import Part, Report, format_report, is_clearly_worse, parse_report, still_fails
+from ctdbpy.core.procedures import Runner
+from ctdbpy.core.state import NOBODY, State
+from ctdbpy.wire.constants import NodeFlag
+
+INTERVAL_S: Final = 0.5
+#: Another node with the same fault reports it within this time. PauseTolerance is added.
+CONFIRM_S: Final = 6.0
+#: A ban ends when the part has worked for this time, and twice as long after each relapse.
+RECOVERED_S: Final = 10.0
+#: With these, the node holds up the records or the files of all nodes.
+_HARMS_OTHERS: Final = (Part.STORAGE, Part.DISK, Part.LINK)
+
+
+@dataclass(slots=True)
+class _Ban:
+    """The last ban that this node has ordered. failed_s: when the part was last known to fail."""
+
+    pnn: int
+    part: Part
+    failed_s: float
+    hold_s: float
+    renew_s: float = 0.0
+    is_over: bool = False
+
+
+@dataclass(eq=False, repr=False)
+class PartialFailures:
+    _state: State
+    _runner: Runner
+    _promptness: Promptness
+    _table: AddressTable
+    _bans: Bans
+    _storage: StorageRelease
+
+    def __post_init__(self) -> None:
+        self._reports: dict[int, Report] = {}
+        #: By node and part: since when it is clearly worse. All nodes keep that, for a new leader.
+        self._worse_since_s: dict[tuple[int, Part], float] = {}
+        self._failed_part: Part | None = None
+        self._ban: _Ban | None = None
+        #: The interfaces on which this node has had its addresses last.
+        self._used: set[str] = set()
+        self._evicted: set[int] = set()
+
+    async def run(self) -> None:
+        state = self._state
+        while True:
+            await self._runner.sleep(INTERVAL_S)
+            pnns = [pnn for pnn in state.connected() if pnn not in state.sites.remote]
+            self._publish(pnns)
+            if not state.own.is_remote:
+                worse = self._compare(pnns)
+                self._set_fault([part for pnn, part in worse if pnn == state.pnn and part is not Part.LINK])
+                self._leave_out(
+                    [
+                        (pnn, part)
+                        for pnn, part in worse
+                        if part in _HARMS_OTHERS and pnn in state.main_active()
+                    ]
+                )
+                self._evict({pnn for pnn, part in worse if part is Part.STORAGE})
+
+    def on_probed(self, probed: HostProbed) -> None:
+        probes = self._state.parts.probes
+        probes[Part.DISK], probes[Part.PUBLIC] = probed.disk_fault, probed.public_fault
+        if not probed.knows_public:
+            del probes[Part.PUBLIC]
+
+    def _publish(self, pnns: list[int]) -> None:
+        state, probes = self._state, self._state.parts.probes
+        state.emit(ProbeHost(self._public_targets()))
+        peers = [pnn for pnn in pnns if pnn != state.pnn and self._report_of(pnn) and not state.own.is_remote]
+        links = self._promptness.measure(peers)
+        works = {str(part): fault is None for part, fault in probes.items()}
+        state.parts.text = format_report(works | {str(pnn): each for pnn, each in links.items()})
+        slow = [pnn for pnn, is_prompt in links.items() if not is_prompt]
+        state.set_warning("slow nodes", codes.NODE_SLOW(peers=slow) if slow else None)
+        for part in (Part.STORAGE, Part.DISK, Part.PUBLIC):
+            state.set_warning(f"part {part}", probes.get(part), is_urgent=True)
+
+    def _public_targets(self) -> tuple[tuple[str, str], ...]:
+        """For each interface in use, one IPv4 address of each other node that serves there."""
+        state, found = self._state, {}
+        for entry in self._table.entries.values():
+            if (
+                entry.pnn not in (NOBODY, state.pnn)
+                and entry.pnn in state.linked
+                and ":" not in entry.address
+            ):
+                for name in entry.interfaces:
+                    found[name, entry.pnn] = entry.address
+        interfaces = self._table.interfaces
+        self._used = {name for name, each in interfaces.items() if each.references} or self._used
+        up = {name for name, each in interfaces.items() if each.is_up and name in (self._used or interfaces)}
+        return (*((name, "") for name in sorted(up)), *((n, at) for (n, _), at in found.items() if n in up))
+
+    def _report_of(self, pnn: int) -> Report:
+        profile = self._state.profiles.get(pnn)
+        return parse_report(profile.get("parts")) if profile else {}
+
+    def _others(self, pnn: int) -> list[int]:
+        return [each for each in self._state.main_active() if each != pnn and each in self._reports]
+
+    def _compare(self, pnns: list[int]) -> list[tuple[int, Part]]:
+        """The nodes and parts that have been clearly worse for long enough."""
+        state = self._state
+        self._reports = reports = {pnn: self._report_of(pnn) for pnn in pnns}
+        has_fault = not all(all(each.values()) for each in reports.values())
+        self._worse_since_s = {
+            (pnn, part): self._worse_since_s.get((pnn, part), state.now_s)
+            for part in (Part if has_fault else ())
+            for pnn in pnns
+            if is_clearly_worse(pnn, part, reports, self._others(pnn))
+        }
+        wait_s = CONFIRM_S + state.tunables.pause_tolerance
+        return [key for key, since_s in self._worse_since_s.items() if state.now_s - since_s >= wait_s]
+
+    def _set_fault(self, parts: list[Part]) -> None:
+        """It lasts as long as the probe fails, whatever the other nodes find once they have its work."""
+        facts = self._state.parts
+        self._failed_part = next((e for e in (self._failed_part, *parts) if e and facts.probes.get(e)), None)
+        facts.fault = facts.probes[self._failed_part] if self._failed_part else None
+
+    def _leave_out(self, worse: list[tuple[int, Part]]) -> None:
+        state, last = self._state, self._ban
+        if last and not last.is_over:
+            self._review(last)
+        elif state.is_leader and state.tunables.enable_bans and worse and self._can_spare(worse[0][0]):
+            pnn, part = worse[0]
+            period_s = state.tunables.recovery_ban_period
+            hold_s = RECOVERED_S
+            if last and last.pnn == pnn and state.now_s - last.failed_s < 2 * period_s:
+                hold_s = min(2 * last.hold_s, period_s)
+            self._ban = _Ban(pnn, part, state.now_s, hold_s)
+            self._renew(self._ban)
+
+    def _can_spare(self, pnn: int) -> bool:
+        """Whether no other node is banned, and at least half of all nodes are healthy without this one."""
+        state = self._state
+        nodes = [each for each in (state.own, *state.main_others()) if not each.flags & NodeFlag.DELETED]
+        banned = {each.pnn for each in nodes if each.is_connected and each.flags & NodeFlag.BANNED}
+        healthy = sum(not state.nodes[each].flags for each in self._others(pnn))
+        return banned <= {pnn} and 2 * healthy >= len(nodes)
+
+    def _review(self, ban: _Ban) -> None:
+        state = self._state
+        is_pending = state.now_s < ban.renew_s - state.tunables.recovery_ban_period / 2 + CONFIRM_S
+        is_banned = ban.pnn in self._reports and (is_pending or state.nodes[ban.pnn].flags & NodeFlag.BANNED)
+        if not is_banned or not (state.is_leader or ban.pnn == state.pnn):
+            ban.is_over = True  # `membership.flags` ends the ban of a leader that has gone.
+            return
+        # A slow node serves better than none.
+        is_needed = ban.part is Part.LINK and not self._can_spare(ban.pnn)
+        if not is_needed and still_fails(ban.pnn, ban.part, self._reports, self._others(ban.pnn)):
+            ban.failed_s = state.now_s
+        if state.now_s - ban.failed_s >= ban.hold_s:
+            ban.is_over = True
+            self._bans.ban(ban.pnn, 0, codes.NOTE(text=f"its {ban.part} works again"))
+        elif state.now_s >= ban.renew_s:
+            self._renew(ban)
+
+    def _renew(self, ban: _Ban) -> None:
+        state = self._state
+        period_s = state.tunables.recovery_ban_period
+        ban.renew_s = state.now_s + period_s / 2
+        self._bans.ban(ban.pnn, period_s, codes.NODE_CLEARLY_WORSE(part=ban.part))
+
+    def _evict(self, pnns: set[int]) -> None:
+        """This does not wait for the recovery, which may wait for a process that waits for those files."""
+        state = self._state
+        self._evicted &= pnns
+        for pnn in sorted(pnns - self._evicted - {state.pnn}) if state.is_leader else ():
+            if state.nodes[pnn].flags & NodeFlag.BANNED and self._can_spare(pnn):
+                self._evicted.add(pnn)
+                self._runner.spawn(f"evict node {pnn}", self._storage.evict_banned(pnn))

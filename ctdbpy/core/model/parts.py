@@ -1,0 +1,64 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The parts of a node that can fail while its heartbeats go on, and what nodes report of them."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass, field
+from enum import StrEnum
+
+from ctdbpy.conditions.condition import Condition
+
+#: Whether each part works, by its name. A link has the pnn of its other end as its name. What a node does not
+#: know is missing.
+Report = Mapping[str, bool]
+
+
+class Part(StrEnum):
+    """Causes come before their consequences."""
+
+    STORAGE = "storage"
+    DISK = "disk"
+    #: The node's private port, and how promptly it answers there. Only the other nodes can judge that.
+    LINK = "link"
+    PUBLIC = "public"
+    #: The health check, if it hangs and says what it waits for.
+    CHECK = "check"
+
+
+@dataclass(slots=True)
+class PartFacts:
+    """probes: by part, its fault or None. text: the report in this node's profile.
+
+    fault: why this node is unhealthy, because it alone has that fault.
+    """
+
+    probes: dict[Part, Condition | None] = field(default_factory=dict)
+    text: str = ""
+    fault: Condition | None = None
+
+
+def format_report(report: Report) -> str:
+    return " ".join(f"{'+' if works else '-'}{name}" for name, works in sorted(report.items(), reverse=True))
+
+
+def parse_report(text: str) -> Report:
+    return {word[1:]: word[0] == "+" for word in text.split()}
+
+
+def is_clearly_worse(pnn: int, part: Part, reports: Mapping[int, Report], others: Collection[int]) -> bool:
+    """Whether a part has failed on this node, but on none of the others, and is known to work there."""
+    if part is Part.LINK:
+        among = [reports[one].get(str(other)) for one in others for other in others if one != other]
+        return bool(among) and all(among) and all(reports[each].get(str(pnn)) is False for each in others)
+    if part is Part.CHECK and any(reports[each].get(Part.STORAGE) is False for each in (pnn, *others)):
+        return False  # Its check may wait for another node's locks, or theirs may pass from a cache.
+    theirs = {reports[each].get(part) for each in others}
+    return reports[pnn].get(part) is False and True in theirs and False not in theirs
+
+
+def still_fails(pnn: int, part: Part, reports: Mapping[int, Report], others: Collection[int]) -> bool:
+    """Whether a node that was left out for a part has to stay out."""
+    if part is Part.LINK:
+        return is_clearly_worse(pnn, part, reports, others)
+    return reports[pnn].get(part) is False

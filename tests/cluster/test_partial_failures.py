@@ -1,0 +1,190 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""One part of one node fails, with the shipped settings. Clients are served, and the status names it."""
+
+from __future__ import annotations
+
+import threading
+import time
+from contextlib import closing, contextmanager, suppress
+
+import pytest
+
+from ctdbpy.errors import LabError
+from ctdbpy.lab import partial_faults, wait_until
+from ctdbpy.lab.bed import Bed
+from ctdbpy.lab.clients import smb
+from ctdbpy.lab.services import PASSWORD
+from ctdbpy.lab.soak.nas import DISK_MB
+from ctdbpy.lab.stack import StackSpec
+
+pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]
+
+#: Windows gives up after this time.
+CLIENT_TIMEOUT_S = 60
+
+
+@pytest.fixture(scope="class")
+def bed():
+    bed = Bed(3, ["smb"])
+    with bed.lab as lab:
+        lab.power_off("n2")
+        lab.limit_disk("n2", DISK_MB)
+        lab.power_on("n2")
+        bed.start()
+        yield bed
+
+
+def connect(bed, address, timeout_s=3):
+    with bed.lab.network("c0"):
+        return closing(
+            smb.SmbConnection(
+                address, bed.share, bed.user, PASSWORD, connect_timeout_s=1, timeout_s=timeout_s
+            )
+        )
+
+
+def write(client, name="common", sharing=7):
+    handle = client.call(smb.create(name, smb.READ_AND_WRITE, smb.OPEN_IF, sharing=sharing)).handle
+    client.call(smb.write(handle, 0, b"x"))
+    return handle
+
+
+def serves(bed, name="common", addresses=()):
+    with suppress(OSError, LabError):
+        for address in addresses or bed.addresses:
+            with connect(bed, address) as client:
+                client.call(smb.close(write(client, name)))
+        return True
+    return False
+
+
+def status(bed):
+    return bed.ctl("status --check", "n1", check=False)
+
+
+def wait(bed, what, condition, timeout_s=CLIENT_TIMEOUT_S):
+    began_s = time.monotonic()
+    try:
+        wait_until(what, condition, timeout_s=timeout_s, pause_s=1)
+    finally:
+        print(f"{what}: {time.monotonic() - began_s:.0f} s", status(bed), sep="\n")
+
+
+def wait_served_without(bed, host):
+    wait(bed, f"the others serve for {host}", lambda: not bed.holders()[host] and serves(bed))
+
+
+@contextmanager
+def session_kept(bed, host):
+    with connect(bed, bed.holders()[host][0], CLIENT_TIMEOUT_S) as client:
+        yield
+        write(client)
+
+
+class TestOnOneCluster:
+    @pytest.fixture(autouse=True)
+    def whole(self, bed):
+        yield
+        bed.wait_balanced()
+        wait(bed, "all is well again", lambda: serves(bed) and status(bed).startswith("OK"), 120)
+
+    def test_a_damaged_copy_is_replaced_and_kept(self, bed):
+        dump = bed.ctl("dump")
+        password_hash = bytes.fromhex(bed.lab.shell("n0", f"pdbedit -Lw {bed.user}").split(":")[3])
+        with session_kept(bed, "n0"):
+            partial_faults.flip_bit(bed.lab, "n0", "ctdbpy_shares.tdb", b'"share/share"')
+            partial_faults.flip_bit(bed.lab, "n0", "passdb.tdb", password_hash)
+            wait(bed, "the copy is repaired", lambda: serves(bed) and "passdb.tdb" in status(bed))
+        assert [bed.ctl("dump", host) for host in bed.lab.nodes] == [dump] * 3
+        assert bed.ctl("db kept").count(".0.corrupted.") == 2
+        bed.ctl("db dismiss")
+
+    def test_an_unreadable_desired_state_stops_no_node_and_can_be_replaced(self, bed):
+        dump = bed.lab.shell("n0", "ctdbctl dump | tee /tmp/nas.yaml")
+        bed.lab.shell("n0", "ctdb pstore ctdbpy_shares.tdb nas broken")
+        bed.restart_daemon("n2")
+        bed.wait_balanced()
+        assert serves(bed) and "apply --force" in status(bed)
+        bed.ctl("apply /tmp/nas.yaml --force")
+        assert bed.ctl("dump", "n2") == dump
+
+    def test_a_stopped_smbd_is_named_and_does_not_hold_up_a_recovery(self, bed):
+        lab = bed.lab
+        with connect(bed, bed.holders()["n2"][0], 600) as client, session_kept(bed, "n2"):
+            write(client, "hot")
+            pid = lab.shell("n2", "smbstatus -L | awk -F'[: ]' '/ hot /{print $2}'").strip()
+
+            def open_and_close():
+                with suppress(OSError, LabError):
+                    while True:
+                        client.call(smb.close(client.call(smb.create("hot", 1, smb.OPEN)).handle))
+
+            def holds_the_record():
+                lab.shell("n2", f"kill -CONT {pid}; sleep 0.05; kill -STOP {pid}")
+                return not any(serves(bed, "hot", bed.holders()[host]) for host in ("n0", "n1"))
+
+            threading.Thread(target=open_and_close, daemon=True).start()
+            try:
+                wait_until("smbd is stopped inside a lock", holds_the_record, timeout_s=180)
+                wait(bed, "the process is named", lambda: f"locked by process {pid} (smbd" in status(bed))
+                wait(bed, "a recovery ends", lambda: lab.run("n0", ["ctdb", "recover"], timeout_s=45))
+                assert serves(bed, "hot")
+            finally:
+                lab.shell("n2", f"kill -KILL {pid} || true")
+
+    def test_a_dead_public_port_loses_its_address_and_gets_it_back(self, bed):
+        with session_kept(bed, "n0"):
+            bed.lab.cut("n2", "public", manner="silent")
+            try:
+                wait_served_without(bed, "n2")
+                assert "'pub0' has a link" in status(bed)
+            finally:
+                bed.lab.mend("n2")
+
+    def test_a_node_with_a_lossy_port_is_left_out_until_that_ends(self, bed):
+        with session_kept(bed, "n0"):
+            partial_faults.lose_packets(bed.lab, "n2", 20)
+            try:
+                wait_served_without(bed, "n2")
+                assert "its link fails" in status(bed)
+            finally:
+                partial_faults.lose_packets(bed.lab, "n2", 0)
+
+    def test_nothing_moves_for_a_fault_that_all_nodes_have(self, bed):
+        holders = bed.holders()
+        with session_kept(bed, "n0"), session_kept(bed, "n1"), session_kept(bed, "n2"):
+            for host in bed.lab.nodes:
+                partial_faults.lose_packets(bed.lab, host, 3)  # A packet passes two ports.
+                bed.lab.cut(host, "public", manner="silent")
+            time.sleep(CLIENT_TIMEOUT_S)
+            for host in bed.lab.nodes:
+                partial_faults.lose_packets(bed.lab, host, 0)
+                bed.lab.mend(host)
+        assert bed.holders() == holders
+
+    def test_a_node_with_a_dead_disk_is_left_out(self, bed):
+        with session_kept(bed, "n0"):
+            partial_faults.fail_disk(bed.lab, "n2")
+            try:
+                wait_served_without(bed, "n2")
+                assert "cannot write to '/var/lib/ctdb" in status(bed)
+            finally:
+                bed.lab.power_off("n2")
+                bed.boot("n2")
+
+
+def test_a_node_that_loses_its_storage_is_evicted_but_a_stall_of_all_moves_nothing():
+    with Bed(StackSpec(3, "4.25", "cephfs"), ["smb"]) as bed:
+        with session_kept(bed, "n0"), connect(bed, bed.holders()["n2"][0]) as client:
+            write(client, sharing=0)
+            bed.lab.silence("n2", "ceph")
+            wait_served_without(bed, "n2")
+            assert "'/cluster' does not answer" in status(bed)
+        bed.lab.mend("n2")
+        wait(bed, "the node is back", lambda: bed.is_balanced() and serves(bed), 180)
+        bed.wait_balanced()
+        with session_kept(bed, "n0"), session_kept(bed, "n1"), session_kept(bed, "n2"):
+            bed.storage.stall()
+            time.sleep(120)
+            bed.storage.resume()
+            wait(bed, "the stall is over", lambda: serves(bed) and status(bed).startswith("OK"), 120)

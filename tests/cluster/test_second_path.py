@@ -1,0 +1,85 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Links and heartbeats move to the second path, and back, without a recovery."""
+
+from __future__ import annotations
+
+import json
+import time
+
+import pytest
+
+from ctdbpy.config.yaml.text_edits import load_as_strings
+from ctdbpy.lab import Lab
+from ctdbpy.lab.services import Cluster
+from ctdbpy.wire.tunables import Tunables
+
+pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]
+
+FAULTS = {
+    "a dead switch": lambda lab: [lab.cut(host, "private", manner="silent") for host in lab.nodes],
+    "a pulled cable": lambda lab: lab.cut("n1", "private"),
+    "a one-way cut": lambda lab: lab.silence("n0", "n2", "private"),
+}
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    with Lab(None, 3, 0) as lab:
+        cluster = Cluster(
+            lab, "ctdbpy", cluster_lock=False, cluster_file=True, secure=True, tolerates_pauses=True
+        )
+        cluster.configure()
+        for host in lab.nodes:
+            path = lab.path(host, "/etc/ctdbpy/cluster.yaml")
+            document = load_as_strings(path.read_text())
+            for node, name in zip(document["nodes"], lab.nodes, strict=True):
+                node["settings"] = {"cluster": {"second address": lab.address(name, "public")}}
+            path.write_text(json.dumps(document))
+            cluster.start(host)
+        cluster.wait_healthy()
+        yield cluster
+
+
+def wait_for_status(cluster, text):
+    for host in cluster.lab.nodes:
+        cluster.lab.wait_for(host, f"ctdbctl status --check | tee /dev/stderr | grep '{text}'", timeout_s=60)
+
+
+def generations(cluster):
+    return {cluster.lab.shell(host, "ctdb status | grep Generation") for host in cluster.lab.nodes}
+
+
+@pytest.mark.parametrize("fault", FAULTS)
+def test_a_fault_of_the_private_network_causes_no_recovery(cluster, fault):
+    lab, before = cluster.lab, generations(cluster)
+    FAULTS[fault](lab)
+    try:
+        time.sleep(Tunables().pause_tolerance + 3)
+        wait_for_status(cluster, "the second path is in use")
+    finally:
+        for host in lab.nodes:
+            lab.mend(host)
+    wait_for_status(cluster, "^OK")
+    assert generations(cluster) == before
+
+
+def test_what_would_keep_the_second_path_from_working_is_named_beforehand(cluster):
+    lab = cluster.lab
+    chain = "chain in { type filter hook input priority 0; iifname pub0 tcp dport 4379 drop; }"
+    lab.run("n1", ["nft", f"table ip zones {{ {chain}; }}"], timeout_s=30)
+    wait_for_status(cluster, "the second path does not reach node 1")
+    lab.shell(
+        "n1", "nft delete table ip zones; sysctl net.ipv4.conf.all.rp_filter=1 net.ipv4.conf.pub0.rp_filter=1"
+    )
+    wait_for_status(cluster, "pub0/rp_filter=2")
+    lab.shell("n1", "sysctl net.ipv4.conf.all.rp_filter=2")
+    wait_for_status(cluster, "^OK")
+
+
+def test_a_daemon_removes_its_routes_and_can_join_by_the_second_path(cluster):
+    cluster.lab.cut("n2", "private")
+    cluster.stop("n2")
+    assert "4379" not in cluster.lab.shell("n2", "ip rule; ip route show table all")
+    cluster.start("n2")
+    cluster.wait_healthy()
+    cluster.lab.mend("n2")

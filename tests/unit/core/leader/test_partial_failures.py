@@ -1,0 +1,84 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""A node whose part fails is left out only while it is clearly worse than the others."""
+
+from __future__ import annotations
+
+import pytest
+
+from ctdbpy.conditions import codes
+from ctdbpy.core.inputs import HostProbed
+from ctdbpy.core.model.parts import Part, is_clearly_worse, parse_report
+from ctdbpy.wire.constants import NodeFlag
+from ctdbpy.wire.tunables import Tunables
+from tests.unit.core.addressed import Addressed
+
+WELL = HostProbed(knows_public=True)
+DEAD_DISK = HostProbed(codes.DATABASE_DISK_FAILING(path="/var", error="EIO"), None, True)
+DEAD_PORT = HostProbed(None, codes.PUBLIC_PORT_DEAD(interface="eth0"), True)
+
+
+@pytest.fixture
+def cluster():
+    cluster = Addressed(probes_parts=True, tunables=Tunables(pause_tolerance=0, recovery_ban_period=20))
+    for pnn in range(3):
+        cluster.give(pnn, WELL)
+    return cluster
+
+
+def banned(cluster):
+    return [pnn for pnn, each in enumerate(cluster.nodes) if each.node.state.own.flags & NodeFlag.BANNED]
+
+
+@pytest.mark.parametrize("is_leader", [False, True])
+@pytest.mark.parametrize(("fault", "is_banned"), [(DEAD_DISK, True), (DEAD_PORT, False)])
+def test_the_least_step_is_taken_and_ends_with_the_fault(cluster, is_leader, fault, is_banned):
+    pnn = cluster.leader if is_leader else (cluster.leader + 1) % 3
+    cluster.give(pnn, fault)
+    cluster.advance(4)
+    assert cluster.counts() == [4, 4, 4]
+    cluster.advance(8)
+    generation = cluster.nodes[cluster.leader].node.state.generation
+    for _ in range(2):
+        assert cluster.counts()[pnn] == 0 and banned(cluster) == [pnn] * is_banned
+        cluster.check_hosted()
+        cluster.advance(10)
+    assert cluster.nodes[cluster.leader].node.state.generation == generation
+    cluster.give(pnn, WELL)
+    cluster.advance(25)
+    assert cluster.counts() == [4, 4, 4]
+
+
+@pytest.mark.parametrize("fault", [DEAD_DISK, DEAD_PORT])
+def test_a_fault_of_all_nodes_moves_nothing(cluster, fault):
+    holders = cluster.holders()
+    for found in (fault, WELL):
+        for pnn, wait_s in enumerate((2, 2, 10)):
+            cluster.give(pnn, found)
+            cluster.advance(wait_s)
+            assert cluster.holders() == holders and not banned(cluster)
+
+
+def test_only_one_node_is_left_out(cluster):
+    first, second = {0, 1, 2} - {cluster.leader}
+    for pnn in (first, second):
+        cluster.give(pnn, DEAD_DISK)
+        cluster.advance(12)
+    assert banned(cluster) == [first] and cluster.counts()[cluster.leader] == 12
+
+
+@pytest.mark.parametrize(
+    ("part", "reports", "is_worse"),
+    [
+        (Part.LINK, "-1 -2, -0 +2, -0 +1", True),
+        (Part.LINK, "-1 +2, -0 +2, +0 +1", False),
+        (Part.LINK, "-1 -2, -0, -0 +1", False),
+        (Part.LINK, "-1, -0", False),
+        (Part.STORAGE, "-storage, +storage", True),
+        (Part.STORAGE, "-storage, ,", False),
+        (Part.CHECK, "-check, +check, +check", True),
+        (Part.CHECK, "-check, +check, +check -storage", False),
+    ],
+)
+def test_node_0_is_worse_only_if_the_others_are_known_to_be_better(part, reports, is_worse):
+    by_node = dict(enumerate(map(parse_report, reports.split(","))))
+    assert is_clearly_worse(0, part, by_node, range(1, len(by_node))) == is_worse
