@@ -121,7 +121,8 @@ class TestOnOneCluster:
 
             def holds_the_record():
                 lab.shell("n2", f"kill -CONT {pid}; sleep 0.05; kill -STOP {pid}")
-                return not any(serves(bed, "hot", bed.holders()[host]) for host in ("n0", "n1"))
+                is_locked = lab.shell("n2", "timeout 4 ctdb cattdb locking.tdb >/dev/null || echo yes")
+                return is_locked and not serves(bed, "hot", bed.holders()["n0"])
 
             threading.Thread(target=open_and_close, daemon=True).start()
             try:

@@ -290,7 +290,10 @@ def test_an_export_by_one_command_keeps_a_lock_against_smb_and_through_a_power_l
     said = ctl(lab, "export add /clusterfs/both 192.0.2.0/24 --no-root-squash")
     assert "byte-range locks hold" in said and "61.nlm-forward is enabled" in said
     assert works(lab, "both", USER, "put /etc/passwd file")
-    here, there = ADDRESSES[:2]
+    # The loss of any other node moves no lock, so no client would be told.
+    lab.nodes[0].wait_for(ask := "ctdb pfetch ctdb_nfs.tdb lock-node | grep -o '^[0-9]'")
+    lock_node = lab.nodes[int(lab.nodes[0].shell(ask))]
+    here, there, *_ = sorted(ADDRESSES, key=lambda each: node_of(lab, each) is not lock_node)
     with nfs_client(lab.client, "holder") as holder, nfs_client(lab.ceph, "thief") as thief:
         file = holder("create", here, holder("mount", here, "/clusterfs/both"), "held")
         wait_until(
