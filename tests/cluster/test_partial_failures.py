@@ -163,6 +163,13 @@ class TestOnOneCluster:
                 bed.lab.mend(host)
         assert bed.holders() == holders
 
+    def test_nothing_moves_if_one_node_is_much_busier_than_the_others(self, bed):
+        holders = bed.holders()
+        load = "for _ in $(seq 30); do timeout 150 sha256sum /dev/zero & done; wait"
+        with session_kept(bed, "n0"), session_kept(bed, "n2"):
+            bed.lab.shell("n2", load, timeout_s=300)
+        assert bed.holders() == holders
+
     def test_a_node_with_a_dead_disk_is_left_out(self, bed):
         with session_kept(bed, "n0"):
             partial_faults.fail_disk(bed.lab, "n2")

@@ -26,6 +26,7 @@ from ctdbpy.lab.soak.nas import Nas, NasSpec
 from ctdbpy.lab.soak.plan import ARBITER_KINDS, NFS_KINDS, Kind
 from ctdbpy.lab.soak.run import Campaign, Soak, clock_time
 from ctdbpy.lab.stack import spec
+from ctdbpy.lab.stack.storage import FILE_SYSTEMS
 
 _DEFAULT_FAULTS: Final = 40
 #: Longer than a ban, and than the time for which CephFS keeps the session of a dead client.
@@ -45,6 +46,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     nas_spec = NasSpec(args.nodes, stack, args.flavour, args.fencing, args.lock, args.tolerance, services)
     kinds = set(map(Kind, args.only or Kind)) - set(args.without)
     kinds -= set() if nas_spec.can_stall else {Kind.STORAGE_STALL}
+    kinds -= set() if stack and FILE_SYSTEMS[stack.fs].servers else {Kind.STORAGE_CUT}
     kinds -= set() if nas_spec.serves("nfs") else NFS_KINDS
     kinds -= set() if args.flavour == "ctdbpy" else {Kind.HELPER_KILL}
     kinds -= set() if args.arbiter else ARBITER_KINDS

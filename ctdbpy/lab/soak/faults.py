@@ -90,6 +90,11 @@ class Injector:
                 self._hold(fault.duration_s, hardware.cut(host, "private", manner))
             case Kind.PUBLIC_CUT:
                 self._hold(fault.duration_s, hardware.cut(host, "public", "pulled"))
+            case Kind.DEAD_PUBLIC_PORT:
+                self._hold(fault.duration_s, hardware.cut(host, "public", "silent"))
+            case Kind.STORAGE_CUT:
+                servers = nas.storage.servers if nas.storage else ()
+                self._hold(fault.duration_s, *(hardware.unheard(host, each) for each in servers))
             case Kind.ONE_WAY_CUT:
                 self._hold(fault.duration_s, hardware.unheard(host, fault.peer))
             case Kind.LINK_CUT:

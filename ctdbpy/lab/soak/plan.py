@@ -26,6 +26,8 @@ class Kind(StrEnum):
     FLAPPING = "flapping"
     SWITCH_OUTAGE = "switch-outage"
     STORAGE_STALL = "storage-stall"
+    STORAGE_CUT = "storage-cut"
+    DEAD_PUBLIC_PORT = "dead-public-port"
     FULL_DISK = "full-disk"
     CLOCK_JUMP = "clock-jump"
     DAEMON_KILL = "daemon-kill"
@@ -85,6 +87,8 @@ _INSTANT: Final = (
 SPARED_BURSTS: Final = 16
 #: Durations, as multiples of the time after which a silent node is lost.
 _SHORT, _LONG = (0.3, 0.7), (1.05, 1.3, 2.0)
+#: The cluster takes so much longer to act on the failure of a part.
+_STRETCH: Final = {Kind.STORAGE_CUT: 3, Kind.DEAD_PUBLIC_PORT: 3}
 
 
 @dataclass(frozen=True, slots=True)
@@ -126,8 +130,7 @@ def plan_burst(
         host = random.choice([each for each in hosts if each != spared or kind not in _ENDS_DAEMON])
         peer = random.choice([each for each in hosts if each != host])
         duration_s = lost_s * random.choice(_SHORT + _LONG if faults else _LONG) + random.random()
-        if kind in _INSTANT:
-            duration_s = 0
+        duration_s *= 0 if kind in _INSTANT else _STRETCH.get(kind, 1)
         recovery = random.choice((0, 0, 1, 1, 1, 2)) if faults else 0
         delay_s = (recovery + 0.3) * lost_s if recovery else random.uniform(0, lost_s) * bool(faults)
         faults.append(
