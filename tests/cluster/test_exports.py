@@ -58,7 +58,7 @@ def test_exports_change_on_all_nodes_and_one_that_was_off_catches_up() -> None:
             return done.returncode == 0
 
         said = nas.ctl(
-            "export add /cluster/a 10.78.0.0/24 fd00::/64 fd01::1 '*.lab.test' localhost --owner 4000"
+            "--json export add /cluster/a 10.78.0.0/24 fd00::/64 fd01::1 '*.lab.test' localhost --owner 4000"
         )
         assert "61.nlm-forward, which was not enabled: on node 0, the NFS server is not a newly" in said
         assert all(can_write(host, "/cluster/a", version) for host in lab.nodes for version in (3, 4))
