@@ -173,7 +173,8 @@ def test_a_share_that_goes_on_hanging_makes_the_node_unhealthy_and_blocks_only_o
     log = served.lab.path("n1", "/tmp/mount")
     server = served.lab.spawn("n1", mount, log, env={"PYTHONPATH": root})
     served.wait_sick("n1", "waiting for the share directory '/cluster/share'")
-    assert "(2 of 3 timeouts in a row" in served.cluster.log("n1").read_text()
+    daemon_log = served.cluster.log("n1")
+    wait_until("two checks have hung", lambda: "(2 of 3 timeouts" in daemon_log.read_text(), timeout_s=120)
     hanging = served.lab.run("n1", ["ps", "-eo", "stat="], timeout_s=10).stdout.split()
     assert [each[0] for each in hanging].count("D") == 1
     server.kill()

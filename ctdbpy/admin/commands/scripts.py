@@ -14,18 +14,19 @@ from ctdbpy.admin.commands.answers import Answer
 from ctdbpy.admin.commands.definition import Role, command
 from ctdbpy.admin.commands.targets import resolve_node
 from ctdbpy.client import event_socket
+from ctdbpy.client.connection import answer_of
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.core.events.events import EVENTS
 from ctdbpy.errors import ClientError, InvalidArgument, NotFound
 from ctdbpy.services.runtime.event_scripts import COMPONENT, event_paths, format_script_status
 from ctdbpy.wire.controls import Control, decode_reply
 from ctdbpy.wire.events import EventStatus, RunRequest, StatusRequest
+from ctdbpy.wire.extensions import CheckResult
 
 #: The default timeout for scripts.
 DEFAULT_TIMEOUT_S: Final = 60
 #: The daemon counts the seconds in 32 bits.
 _TIMEOUT_MAX_S: Final = 2**31 - 1
-_MONITOR_ATTEMPTS: Final = 3
 
 
 @dataclass(frozen=True, slots=True)
@@ -100,7 +101,7 @@ class ScriptsDone(Answer):
 
 @command("Scripts", Role.ADMINISTER)
 def run(
-    _cluster: Cluster, *, event: str, arguments: str = "", limit_s: int = DEFAULT_TIMEOUT_S
+    cluster: Cluster, *, event: str, arguments: str = "", limit_s: int = DEFAULT_TIMEOUT_S
 ) -> ScriptsDone:
     """Run the scripts of an event on this node now, one after the other, until one fails.
 
@@ -113,11 +114,9 @@ def run(
         )
     socket = event_paths().event_socket
     request = RunRequest(COMPONENT, event, arguments or None, limit_s)
-    # Any other event cancels a `monitor`, and so does a node that asks for a new health check.
-    for _ in range(_MONITOR_ATTEMPTS if event == "monitor" else 1):
-        result = event_socket.ask(socket, request, timeout_s=limit_s + 30.0 if limit_s else None).result
-        if abs(result) != errno.ECANCELED:
-            break
+    result = event_socket.ask(socket, request, timeout_s=limit_s + 30.0 if limit_s else None).result
+    if event == "monitor" and abs(result) == errno.ECANCELED:
+        result = _await_health_check(cluster, limit_s + 30.0)
     if result:
         reasons = {
             errno.ENOEXEC: "a script failed",
@@ -140,3 +139,16 @@ def require_event(name: str) -> None:
     """Raise ClientError if there is no such event."""
     if name not in EVENTS:
         raise NotFound(f"there is no event '{name}'; there are {', '.join(EVENTS)}")
+
+
+def _await_health_check(cluster: Cluster, timeout_s: float) -> int:
+    """Have the daemon run `monitor`. If this command retried, the two would keep cancelling each other."""
+    pnn = cluster.connection.pnn
+    reply = cluster.connection.controls(Control.CHECK_HEALTH, nodes=[pnn], timeout_s=timeout_s).get(pnn)
+    if (
+        reply is None
+        or reply.status
+        or (found := answer_of(Control.CHECK_HEALTH, reply)) == CheckResult.UNKNOWN
+    ):
+        return errno.ECANCELED
+    return errno.ENOEXEC if found == CheckResult.BAD else 0
