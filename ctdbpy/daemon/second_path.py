@@ -76,9 +76,7 @@ class SecondPath:
         await self._run_ip(routes.removal(self.address, self.port))
 
     def _is_in_doubt(self, pnn: int) -> bool:
-        choice = self._choices[pnn]
-        is_undecided = any(each.failures and not each.is_down for each in (choice.first, choice.second))
-        return choice.uses_second or is_undecided or not self.links.is_acknowledged(pnn)
+        return self._choices[pnn].is_in_doubt or not self.links.is_acknowledged(pnn)
 
     async def _prepare(self, peers: Mapping[int, tuple[str, str]]) -> None:
         try:

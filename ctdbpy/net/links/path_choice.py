@@ -3,13 +3,15 @@
 
 from __future__ import annotations
 
+from collections import deque
 from dataclasses import dataclass, field
 from typing import Final
 
 #: A path is down after so many failed probes in a row.
 FAILURES: Final = 3
-#: Traffic returns to the first path after so many good probes in a row, so a lossy one stays unused.
-SUCCESSES: Final = 20
+#: Traffic returns to the first path after so many good probes in a row. It also leaves that path if FAILURES
+#: of so many probes have failed there alone, and none on the second path.
+SUCCESSES: Final = 40
 
 
 @dataclass(slots=True)
@@ -34,13 +36,25 @@ class PathChoice:
     first: PathHealth = field(default_factory=PathHealth)
     second: PathHealth = field(default_factory=PathHealth)
     uses_second: bool = False
+    #: Whether the first path has lost each of the last probes, since the second path has lost one.
+    _losses: deque[bool] = field(default_factory=lambda: deque(maxlen=SUCCESSES))
+
+    @property
+    def is_in_doubt(self) -> bool:
+        """Whether the next probes may change the choice, so that they should follow soon."""
+        is_undecided = any(each.failures and not each.is_down for each in (self.first, self.second))
+        return self.uses_second or is_undecided or any(self._losses)
 
     def add(self, first_works: bool, second_works: bool) -> None:
         """Take the results of one probe of each path."""
         self.first.add(first_works)
         self.second.add(second_works)
+        self._losses.append(not first_works)
+        if not second_works:
+            self._losses.clear()
         if self.uses_second:
             self.uses_second = self.first.successes < SUCCESSES and not self.second.is_down
         else:
             # One answer is not enough: a daemon may have started between the two probes.
-            self.uses_second = self.first.is_down and self.second.successes > 1
+            is_cut = self.first.is_down and self.second.successes > 1
+            self.uses_second = is_cut or sum(self._losses) >= FAILURES

@@ -11,7 +11,10 @@ from ctdbpy.net.links.path_choice import SUCCESSES, PathChoice
 @pytest.mark.parametrize(
     ("answers", "uses_second"),
     [
-        ("b22b22", False),
+        ("b22bbb", False),
+        ("2bbbb2bbb2", True),
+        ("2bb1b2b-b2", False),
+        (("2" + "b" * SUCCESSES) * 3, False),
         ("222", True),
         ("-----", False),
         ("----2b", False),
