@@ -13,6 +13,7 @@ from ctdbpy.core.configuration.rollback import CommitConfirm
 from ctdbpy.core.diagnostics.memory import shallow_size, talloc_report
 from ctdbpy.core.diagnostics.statistics import StatisticsCollector
 from ctdbpy.core.effects import Disconnect, Exit, LogLevel, NotifyServiceManager
+from ctdbpy.core.events.absence import AbsenceEvents
 from ctdbpy.core.events.events import Events
 from ctdbpy.core.events.health import HealthMonitor
 from ctdbpy.core.failover.address_repair import AddressRepair
@@ -114,6 +115,7 @@ class Components:
             lambda: self.addresses.is_releasing,
             lambda is_healthy: self.addresses.relapses.on_checked(is_healthy),
         )
+        self.absence = AbsenceEvents(state, self.runner, self.events, self.health.require_check)
         self.profiles = NodeProfiles(state)
         self.older_releases = OlderReleases(state, self.runner, self.routing)
         self.keys = ClusterKeys(state, self.runner, self.routing)
@@ -247,6 +249,7 @@ class Components:
             self.histories,
             self.rollback,
             self.flags,
+            self.absence,
             self.health,
             self.lease,
             self.arbiter,
@@ -357,6 +360,7 @@ class Components:
         self.early_serving.reconcile()
         self.process_checks.reconcile()
         self.commits.reconcile()
+        self.absence.reconcile()
         self.health.reconcile()
         self.address_repair.reconcile()
         self.takeovers.reconcile()

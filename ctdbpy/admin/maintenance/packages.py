@@ -126,7 +126,8 @@ class Host:
         """Exclude other upgrades. The lock ends with this process, and the staged package is then removed.
 
         Yields a function that kills winbindd without a new login. On a drained node, winbindd waits for
-        frozen databases, and each login waits for winbindd.
+        frozen databases, and each login waits for winbindd. 49.winbind prevents that, but not in the
+        releases up to 0.3.0, which a node may still run when it is drained.
         """
         script = (
             f"exec 9>{_LOCK}; flock -w 5 9 || {{ echo 'another upgrade is running' >&2; exit 1; }}; "

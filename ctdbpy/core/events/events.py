@@ -40,6 +40,8 @@ EVENTS: Final = {
     "startrecovery": EventSpec(in_recovery=True, ignores_timeout=True),
     "startrelease": EventSpec(in_recovery=True),
     "storagelost": EventSpec(in_recovery=True),
+    "outofservice": EventSpec(in_recovery=True),
+    "inservice": EventSpec(),
     "recovered": EventSpec(ignores_timeout=True),
     "takeip": EventSpec(args=3, ignores_timeout=True),
     "releaseip": EventSpec(args=3, in_recovery=True, ignores_timeout=True),

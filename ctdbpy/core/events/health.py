@@ -101,6 +101,15 @@ class HealthMonitor:
             self._due_s = state.now_s
         return request
 
+    def require_check(self, reason: Condition) -> None:
+        """Be unhealthy, as after a start, until a check passes. That runs as soon as this node serves."""
+        state = self._state
+        self._interval_s, self.scripts_pass = CANCELLED_RETRY_S, False
+        if not state.own.flags & NodeFlag.UNHEALTHY:
+            self._change_flags(NodeFlag.UNHEALTHY, NodeFlag(0), reason)
+        if not self._is_busy:
+            self._due_s = state.now_s
+
     def _resolve_request(self, result: CheckResult) -> None:
         if self._request is not None:
             self._request.resolve(result)

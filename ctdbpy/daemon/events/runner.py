@@ -36,6 +36,9 @@ log = logging.getLogger("ctdbpy.daemon")
 #: The directory with the scripts for ctdb's own events.
 COMPONENT: Final = "legacy"
 MONITOR: Final = "monitor"
+OUT_OF_SERVICE: Final = "outofservice"
+#: Only scripts that contain the name of such an event take part in it. Those for ctdbd do not expect it.
+_OPT_IN_EVENTS: Final = (OUT_OF_SERVICE, "inservice")
 
 #: Last results are kept for this many events of a component: tools can run events of any name.
 RESULTS_MAX: Final = 100
@@ -79,6 +82,7 @@ class EventOutcome:
     status: 0, ENOEXEC (a script failed), ETIMEDOUT, ECANCELED, or the errno that kept all scripts from
     running. ENOENT means that this component has no directory of scripts. text: the reason.
     conditions: the reason as data; with status 0, what the scripts report, and which scripts were skipped.
+        After an `outofservice` in which a script took part: why the node is unhealthy when it returns.
     is_empty: no script is enabled.
     has_nfs: a script for NFS has run.
     """
@@ -290,7 +294,8 @@ class EventRunner:
                 scripts,
                 (request.event, *request.args),
                 timeout_s=request.timeout_s,
-                continue_on_error=request.continue_on_error or request.event == storage_lost.EVENT,
+                continue_on_error=request.continue_on_error
+                or request.event in (storage_lost.EVENT, *_OPT_IN_EVENTS),
             )
             if request.event == storage_lost.EVENT:
                 await asyncio.to_thread(storage_lost.correct_results, scripts, scripts_run.results)
@@ -306,6 +311,8 @@ class EventRunner:
             if outcome.status == 0 and request.event == MONITOR:
                 reports = (each for result in scripts_run.results for each in result.reports)
                 outcome = EventOutcome(0, is_empty=not ran, conditions=(*component.starts.warnings, *reports))
+            elif outcome.status == 0 and request.event == OUT_OF_SERVICE and ran:
+                outcome = EventOutcome(0, conditions=(codes.NODE_STARTING(),))
             outcome = replace(outcome, has_nfs=any("nfs" in name for name in ran))
         finally:
             if watch is not None:
@@ -333,9 +340,10 @@ class EventRunner:
                     EventOutcome(errno.ECANCELED, f"event '{event}' was cancelled: other events are waiting")
                 )
         skipped = SKIPPED_SCRIPTS.get(event)
-        return tuple(
+        chosen = tuple(
             each for each in component.starts.scripts_for_event(scripts, event) if each.name != skipped
         )
+        return await asyncio.to_thread(_scripts_naming, event, chosen) if event in _OPT_IN_EVENTS else chosen
 
     async def _start_script(self, component: _Component, script: Script, timeout_s: float) -> None:
         """Run the `startup` of one script, unless its service is already running well."""
@@ -444,6 +452,10 @@ class _Component:
         self.results[event] = last
         if len(self.results) > RESULTS_MAX:
             del self.results[next(iter(self.results))]
+
+
+def _scripts_naming(event: str, scripts: tuple[Script, ...]) -> tuple[Script, ...]:
+    return tuple(each for each in scripts if each.is_enabled and event.encode() in each.path.read_bytes())
 
 
 async def _report_hangs(request: EventRequest, scripts_run: ScriptsRun) -> None:

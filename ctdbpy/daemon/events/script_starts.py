@@ -24,6 +24,8 @@ _EVENTS_AFTER_STARTUP: Final = frozenset(
         "startrecovery",
         "startrelease",
         "storagelost",
+        "outofservice",
+        "inservice",
         "recovered",
         "takeip",
         "releaseip",

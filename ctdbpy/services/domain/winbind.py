@@ -29,6 +29,14 @@ def run(event: ScriptEvent) -> None:
             _restart(event, winbindd)
         case "shutdown":
             service_control.stop(event, winbindd)
+        case "outofservice":
+            # It handles no SIGTERM while it waits for a frozen database.
+            service_control.kill(event, winbindd)
+            event.output.append("stopped winbindd until this node serves again: logins would wait for it")
+        case "inservice":
+            if service_control.reported_pid(event, winbindd) is None:
+                _restart(event, winbindd)
+            supervisor.wait_ready(event, _supervised(event, winbindd))
         case "reload":
             service_control.reload(event, winbindd)
         case "monitor":

@@ -53,6 +53,7 @@ def test_in_a_recovery_only_some_events_run(state: State, name: str) -> None:
         "startrecovery",
         "startrelease",
         "storagelost",
+        "outofservice",
         "shutdown",
         "startipreallocate",
         "ipreallocated",

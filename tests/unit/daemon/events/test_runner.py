@@ -595,3 +595,15 @@ def test_notices_are_told_one_after_the_other_with_their_facts(tmp_path: Path) -
         await place.until(lambda: heard.exists() and heard.read_text() == "node-down 2\nnode-up 1\n")
 
     at(tmp_path, body)
+
+
+@pytest.mark.parametrize("winbind", ["true", "true # outofservice"])
+def test_only_scripts_that_name_outofservice_take_part_in_it(tmp_path, winbind):
+    script(tmp_path, "20.site.script", "false")
+    script(tmp_path, "49.winbind.script", winbind)
+
+    async def body(place):
+        return await place.run("outofservice")
+
+    outcome = at(tmp_path, body)
+    assert (outcome.status, bool(outcome.conditions)) == (0, "#" in winbind)
