@@ -39,6 +39,7 @@ from ctdbpy.daemon.addresses import AddressBackend, AddressHelper, FakeAddresses
 from ctdbpy.daemon.arbiter_socket import ArbiterSocket
 from ctdbpy.daemon.cluster_lock import ClusterLocks
 from ctdbpy.daemon.databases.forks import ForkServerClient
+from ctdbpy.daemon.databases.leftovers import end_leftovers
 from ctdbpy.daemon.databases.lock_waiters import LockWaiters
 from ctdbpy.daemon.databases.long_waits import LockWaitMonitor
 from ctdbpy.daemon.databases.records import FileLayout, LocalRecords
@@ -216,6 +217,7 @@ def _run(
         )
         stack.callback(node_listener.close)
         KnownAddresses(configuration, pnn).check_and_save()
+        end_leftovers(paths.volatile, pnn, mutexes=configuration.settings.tdb_mutexes)
     except (HostError, StoreError) as error:
         log.error("%s", error)
         sys.stderr.write(f"{error}\n")

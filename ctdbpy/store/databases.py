@@ -68,6 +68,10 @@ class CorruptDatabase(StoreError):
         self.moved_to = moved_to
 
 
+class DatabaseInUse(StoreError):
+    """Another process keeps the old records of a volatile database."""
+
+
 class DatabaseKind(Enum):
     """Kinds of databases: where their records are, and whether they survive a restart.
 
@@ -118,7 +122,8 @@ def open_database(
 
     Raises:
         CorruptDatabase: a persistent file is damaged. It has been renamed; the next call creates a new one.
-        StoreError: anything else, also if another process has a volatile file open.
+        DatabaseInUse: another process has a volatile file open.
+        StoreError: anything else.
     """
     path = Path(directory) / file_name(name, pnn)
     flags = open_flags(kind, mutexes=mutexes)
@@ -128,7 +133,7 @@ def open_database(
     tdb = Tdb.open(path, hash_size=hash_size, flags=flags)
     if not _is_empty(tdb):
         tdb.close()
-        raise StoreError(
+        raise DatabaseInUse(
             f"cannot start with {os.fspath(path)!r}: it is not empty, so another process has it open;"
             " stop Samba (smbd, winbindd, nmbd) before starting the daemon"
         )
@@ -251,6 +256,11 @@ def _files(directory: str | os.PathLike[str], pnn: int) -> Iterator[tuple[str, P
         name = path.name.removesuffix(suffix)
         if path.name.endswith(suffix) and name.endswith(".tdb") and path.is_file():
             yield name, path
+
+
+def has_health_database(directory: Path) -> bool:
+    """Whether a daemon has ever run with this state directory. Upstream's creates that file, too."""
+    return any(directory.glob(f"{_HEALTH_NAME}.*"))
 
 
 class HealthDatabase:

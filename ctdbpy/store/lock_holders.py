@@ -43,6 +43,8 @@ _FLAG: Final = struct.Struct("=h")
 _FLOCK: Final = struct.Struct("@hhqqi4x")
 #: Parts of the names of the kernel's functions in which a process sleeps, or waits for input.
 _IDLE_WAITS: Final = (b"poll", b"select", b"sleep", b"pause", b"sigsuspend", b"pipe_read")
+#: libtdb's ACTIVE_LOCK: each process that opens a file with CLEAR_IF_FIRST keeps a read lock on this byte.
+_ACTIVE_LOCK: Final = 4
 _END: Final = 1 << 62
 _QUERIES_MAX: Final = 1000
 #: Several keys, because a client may hold the chain of one.
@@ -59,6 +61,17 @@ def find_holders(tdb: Tdb, waiter_pid: int) -> LockHolders:
         return LockHolders()
     holders = dict.fromkeys(_process_of(each) for each in owners if each != waiter_pid)
     return LockHolders(tuple(holders)[:HOLDERS_MAX], is_exclusive)
+
+
+def find_opener(path: Path) -> int:
+    """A process that keeps libtdb from emptying a volatile file; 0 if none is visible. Raises OSError.
+
+    The caller must not have the file open, because it would lose its locks.
+    """
+    query = _FLOCK.pack(fcntl.F_WRLCK, os.SEEK_SET, _ACTIVE_LOCK, 1, 0)
+    with path.open("rb") as file:
+        kind, *_, pid = _FLOCK.unpack(fcntl.fcntl(file, fcntl.F_GETLK, query))
+    return 0 if kind == fcntl.F_UNLCK else max(int(pid), 0)
 
 
 def _refuses_chain_locks(tdb: Tdb) -> bool:

@@ -8,6 +8,7 @@ from collections.abc import Iterator
 import pytest
 
 from ctdbpy.lab import Lab, wait_until
+from ctdbpy.lab.services import Cluster, Samba
 from tests.cluster.test_checks import LIMIT_S, Node
 
 SCRIPTS = {"smbd": "50.samba", "winbindd": "49.winbind"}
@@ -123,3 +124,51 @@ def test_the_watcher_ends_with_a_killed_daemon_and_the_next_daemon_has_its_own(l
     assert service.monitor() == (0, "")
     service.kill()
     assert service.pid()
+
+
+@pytest.mark.long
+def test_no_lookup_waits_for_the_winbindd_of_a_node_that_is_out_of_service() -> None:
+    with Lab(nodes=3, clients=0) as lab:
+        addresses = [f"10.78.0.{200 + number}/24" for number in range(3)]
+        cluster = Cluster(lab, "ctdbpy", scripts=["49.winbind"], public_addresses=addresses, patient=True)
+        cluster.configure()
+        Samba(lab).configure()
+        for host in lab.nodes:
+            cluster.start(host)
+        cluster.wait_healthy()
+        for number, (leave, come_back) in enumerate([("stop", "continue"), ("ban 600", "unban")]):
+            cluster.tool("n2", *leave.split())
+            # No cache knows this id, so winbindd reads a database.
+            lookup = ["timeout", "30", "wbinfo", f"--gid-to-sid={4711 + number}"]
+            assert lab.run("n2", lookup, timeout_s=LIMIT_S, check=False).returncode != 124
+            lab.wait_for("n2", "! pgrep --runstates R,S,D winbindd")
+            # The node's first address must find winbindd running.
+            lab.shell(
+                "n2",
+                f"ctdb {come_back} & until ip -o addr | grep -q '10.78.0.20[0-2]'; do sleep 0.05; done; "
+                "pgrep --runstates R,S,D winbindd; wbinfo --ping; wait",
+            )
+            cluster.wait_healthy()
+        assert "has crashed" not in cluster.log("n2").read_text()
+
+
+@pytest.mark.long
+def test_an_smbd_that_outlives_the_daemon_does_not_keep_the_node_out(lab: Lab) -> None:
+    service = Service(lab)
+    lab.shell("n0", "ctdb writekey locking.tdb key value")
+    pid = service.pid()
+    lab.shell("n0", f"kill -STOP {pid}")
+    service.cluster.kill("n0")
+    service.start()
+    service.wait_logged(f"killed process {pid} (")
+
+
+@pytest.mark.long
+def test_the_first_start_leaves_the_host_its_own_address(lab: Lab) -> None:
+    own = f"{lab.address('n0')}/24"
+    cluster = Cluster(lab, "ctdbpy", public_addresses=[own])
+    cluster.configure()
+    for _ in range(2):
+        refused = cluster.start_second("n0")
+        assert refused.returncode == 1 and "is an address of this host itself" in refused.stderr
+    assert own in lab.shell("n0", "ip -o address")

@@ -17,12 +17,13 @@ from ctdbpy.config.schema.public_addresses import ConfiguredAddress
 from ctdbpy.config.validation.plausibility import static_address_conflicts
 from ctdbpy.errors import HostError
 from ctdbpy.host.files.atomic import replace_file
+from ctdbpy.store.databases import has_health_database
 
 _MODE: Final = 0o644
 
 
 class KnownAddresses:
-    """This node's file. Without one, as before the first start, any public address may be a leftover."""
+    """This node's file. Without one, as after a run of ctdbd, any public address may be a leftover."""
 
     def __init__(self, configuration: Configuration, pnn: int) -> None:
         self._configuration = configuration
@@ -31,13 +32,15 @@ class KnownAddresses:
 
     def check_and_save(self) -> None:
         """Record the addresses of this run. Raises HostError if the host would lose one of its own."""
+        previous: set[str] | None
         try:
             previous = set(self._path.read_text(errors="replace").split())
         except OSError:
-            previous = None
+            # If no daemon has ever run here, none has left an address.
+            previous = None if has_health_database(self._path.parent) else set()
         if previous is not None and (errors := static_address_conflicts(self._configuration, previous)):
             raise HostError(f"cannot start: {errors[0]}")
-        if previous != self._known:
+        if previous != self._known or not self._path.exists():
             self._write()
 
     def add(self, addresses: Iterable[ConfiguredAddress]) -> None:
