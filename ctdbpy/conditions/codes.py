@@ -652,6 +652,21 @@ DATABASES_STALE: Final = _code(
     "A node that is absent may have commits that all running nodes lack, so the leader does not recover.",
     "start ctdbpyd there; to continue without its last changes, run 'ctdbctl db accept-stale'",
 )
+DATABASES_LOST: Final = _code(
+    "databases_lost",
+    _WARNING,
+    "this cluster has served before, but no connected node has its persistent databases",
+    "The nodes have empty disks. They would serve without users and shares, so the leader does not recover.",
+    "start a node that has them, mount their disk and restart ctdbpyd, or use 'ctdbctl backup restore'; "
+    "to begin with empty databases, run 'ctdbctl db accept-stale'",
+)
+SITE_MAY_BE_PROMOTED: Final = _code(
+    "site_may_be_promoted",
+    _WARNING,
+    "waiting for site '{site}', which may have been promoted while the main site was down",
+    "The main site has started, and reaches no node of a remote site. Both might serve, so the leader waits.",
+    "repair the WAN link, or start a node there; if no site was promoted, run 'ctdbctl db accept-stale'",
+)
 DATABASE_COPIES_KEPT: Final = _code(
     "database_copies_kept",
     _WARNING,

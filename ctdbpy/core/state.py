@@ -84,7 +84,7 @@ class NodeConfig:
 
     wall_offset_s: Wall clock time at the start is the step's `now_s` plus this. New generations follow it.
     databases: The persistent databases found on disk, with what the health database says about them.
-    history: The text of the history file.
+    history: The text of the history file. is_formed: The cluster is known to have served before.
     moves_addresses: False ([failover] disabled): takeover runs move no address.
     manages_interfaces: False: another program assigns the addresses as this cluster decides. The node then
     changes nothing on this host, and ignores which addresses it sees there.
@@ -129,6 +129,7 @@ class NodeConfig:
     file_digest: str = ""
     databases: tuple[FoundDatabase, ...] = ()
     history: str = ""
+    is_formed: bool = False
     public_addresses: tuple[PublicAddressEntry, ...] = ()
     moves_addresses: bool = True
     manages_interfaces: bool = True

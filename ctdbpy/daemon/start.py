@@ -60,7 +60,7 @@ from ctdbpy.daemon.files.configuration import (
     write_script_options,
 )
 from ctdbpy.daemon.files.event_numbers import first_number
-from ctdbpy.daemon.files.history_file import HistoryFile
+from ctdbpy.daemon.files.history_file import HistoryFile, formed_marker
 from ctdbpy.daemon.files.key_file import KeyFile
 from ctdbpy.daemon.files.known_addresses import KnownAddresses
 from ctdbpy.daemon.files.quorum_file import QuorumFile
@@ -315,8 +315,10 @@ class _Daemon:
             )
         quorum_file = QuorumFile(paths.state, self.pnn, configuration.nodes[self.pnn].address)
         watchdog, watchdog_problem = self._arm_watchdog()
-        history = HistoryFile(paths.persistent, self.pnn, records.persistent_descriptors)
+        marker = formed_marker(paths.cluster) if configuration.cluster else None
+        history = HistoryFile(paths.persistent, self.pnn, records.persistent_descriptors, marker)
         config = replace(self._node_config(health, quorum_file.read(), loop.time()), history=history.read())
+        config = replace(config, is_formed=marker is not None and marker.exists())
         if watchdog is not None:
             config = replace(config, watchdog_ms=watchdog.timeout_s * 1000)
         node = Node(replace(config, watchdog_problem=watchdog_problem), records)

@@ -298,3 +298,37 @@ def test_a_cluster_gets_sites_while_it_serves(monkeypatch: pytest.MonkeyPatch) -
     cluster.heal_and_verify()
     assert [node.is_remote for node in cluster.nodes] == [False, False, False, True]
     assert cluster.nodes[3].node.state.lmasters == (0, 1, 2)
+
+
+@pytest.mark.parametrize("end", ["promoted", "link returns", "confirmed"])
+def test_a_main_site_that_starts_without_the_wan_link_waits(end: str) -> None:
+    cluster = SimCluster(1, nodes=4, remote=1)
+    *main, far = cluster.nodes
+    for node in cluster.nodes:
+        node.boot()
+    cluster.converge()
+    cluster.world.run(1.0)
+    for node in cluster.nodes:
+        node.power_off()
+    cluster.network.cut_wan()
+    far.boot()
+    cluster.world.run(3.0)
+    if end == "promoted":
+        cluster.send_control(far, Control.PROMOTE)
+        assert cluster.world.run_until(lambda: not far.node.state.is_recovering, 10.0)
+        # The old site elects a leader of its own, which the checkers forbid.
+        cluster.checkers = ()
+    for node in main:
+        node.boot()
+
+    def serving() -> list[bool]:
+        return [not node.node.state.is_recovering for node in main]
+
+    assert not cluster.world.run_until(lambda: any(serving()), 15.0)
+    if end == "confirmed":
+        cluster.send_control(next(each for each in main if each.node.state.is_leader), Control.ACCEPT_STALE)
+    else:
+        cluster.network.heal()
+    assert cluster.world.run_until(lambda: any(serving()), 20.0)
+    assert main[serving().index(True)].is_remote is (end == "promoted")
+    assert cluster.world.run_until(lambda: all(serving()), 20.0)

@@ -29,6 +29,7 @@ from ctdbpy.config.key_file import MODE
 from ctdbpy.config.paths import Paths
 from ctdbpy.config.validation.secrets import has_secrets
 from ctdbpy.config.yaml.reader import read_cluster
+from ctdbpy.daemon.files.history_file import formed_marker, mark_formed
 from ctdbpy.errors import ClientError, CtdbpyError, ProgramError
 from ctdbpy.host.files.atomic import replace_file
 from ctdbpy.programs import run_program
@@ -126,10 +127,13 @@ def store(
     paths.cluster.parent.mkdir(mode=0o755, parents=True, exist_ok=True)
     replace_file(host_facts.unfinished_marker(paths), _MARKER_TEXT.encode(), _FILE_MODE)
     write_files(map(_decode, files), paths.var / "before-node-add")
+    if joins:
+        mark_formed(formed_marker(paths.cluster))
     if is_stored:
         return
     _stop(paths)
     if not joins:
+        formed_marker(paths.cluster).unlink(missing_ok=True)
         # The quorum configuration of the unfinished cluster would otherwise apply to the new one.
         for old in (*paths.state.glob("quorum.*"), *paths.persistent.glob("ctdb.tdb.*")):
             old.unlink(missing_ok=True)

@@ -33,8 +33,10 @@ _FLAG_CODES: Final = {
     NodeFlag.PERMANENTLY_DISABLED: (codes.NODE_DISABLED, "disabled"),
     NodeFlag.UNHEALTHY: (codes.NODE_UNHEALTHY, "unhealthy"),
 }
+#: The leader waits, because the connected nodes may lack the cluster's data.
+DATA_WAITS: Final = (codes.DATABASES_STALE, codes.DATABASES_LOST, codes.SITE_MAY_BE_PROMOTED)
 #: The leader reports one of these while it does not begin a recovery.
-_RECOVERY_WAITS: Final = (codes.WAITING_FOR_FENCE, codes.DATABASES_STALE)
+_RECOVERY_WAITS: Final = (codes.WAITING_FOR_FENCE, *DATA_WAITS)
 _LOCK_IS_UNUSABLE: Final = (
     codes.LOCK_FAILING,
     codes.LOCK_TIMEOUT,
@@ -463,9 +465,7 @@ def _check_node_warnings(snapshot: Snapshot) -> Iterator[Finding]:
         if each.kind == TROUBLE and _is_relevant(snapshot, each.pnn, condition := condition_of(each)):
             by_condition.setdefault(condition, []).append(each)
     for condition, reasons in by_condition.items():
-        if condition.code == codes.DATABASES_STALE or (
-            condition.code in _RECOVERY_WAITS and condition in named
-        ):
+        if condition.code in DATA_WAITS or (condition.code in _RECOVERY_WAITS and condition in named):
             continue
         pnns = tuple(sorted({each.pnn for each in reasons}))
         found = finding(

@@ -17,7 +17,7 @@ from ctdbpy.admin.checks.findings import Level
 from ctdbpy.admin.commands.answers import Answer, format_timestamp
 from ctdbpy.admin.health.older_releases import condition_of
 from ctdbpy.admin.health.snapshot import collect
-from ctdbpy.admin.health.verdict import HealthVerdict, Snapshot, evaluate
+from ctdbpy.admin.health.verdict import DATA_WAITS, HealthVerdict, Snapshot, evaluate
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Code
@@ -231,7 +231,7 @@ class _History:
         is_blocked = any(
             each.fact("peer") in map(str, lost)
             if each.code == codes.WAITING_FOR_FENCE
-            else each.code in (codes.RECOVERIES_FAIL, codes.DATABASES_STALE)
+            else each.code in (codes.RECOVERIES_FAIL, *DATA_WAITS)
             for each in warnings
         )
         return Snapshot(

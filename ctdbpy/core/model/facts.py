@@ -84,6 +84,8 @@ class SiteFacts:
     #: The main site, and the nodes that are not there. They follow from the files and the quorum config.
     main: str = ""
     remote: frozenset[int] = frozenset()
+    #: This node's site has become the main one, and the node has not served since.
+    is_newly_promoted: bool = False
     #: Remote nodes that take part in the current generation.
     members: frozenset[int] = frozenset()
     #: A generation, and the nodes that were shut out of it. Their volatile copies of it do not count.

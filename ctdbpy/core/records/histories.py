@@ -402,7 +402,8 @@ class Histories:
 
     def _set_status(self, condition: DataCondition, roster: Roster | None) -> None:
         self._is_dirty |= self._has_served and roster != self._status.roster
-        self._status = DataStatus(condition, roster)
+        is_wiped = self._state.config.is_formed and not (roster or self._state.config.databases)
+        self._status = DataStatus(condition, roster, is_wiped)
         self._state.data_status = self._status.text
 
 

@@ -13,9 +13,13 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass, replace
 from enum import Enum
 from functools import lru_cache
+from typing import Final
 
 from ctdbpy.core.quorum import ARBITER, QuorumRule, format_ranges
 from ctdbpy.core.state import State
+
+#: Stands in place of the roster. Earlier releases read it as no roster.
+_WIPED: Final = "wiped"
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,14 +72,19 @@ class DataCondition(Enum):
 
 @dataclass(frozen=True, slots=True)
 class DataStatus:
-    """What a node reports about its persistent databases in its profile."""
+    """What a node reports about its persistent databases in its profile.
+
+    is_wiped: the node belongs to a cluster that has served, but has neither a roster nor a database.
+    """
 
     condition: DataCondition = DataCondition.UNKNOWN
     roster: Roster | None = None
+    is_wiped: bool = False
 
     @property
     def text(self) -> str:
-        return f"{self.condition.value} {self.roster.text}" if self.roster else self.condition.value
+        rest = self.roster.text if self.roster else _WIPED if self.is_wiped else ""
+        return f"{self.condition.value} {rest}".rstrip()
 
 
 @lru_cache(maxsize=256)
@@ -85,6 +94,7 @@ def parse_data_status(text: str) -> DataStatus:
     return DataStatus(
         next((each for each in DataCondition if each.value == word), DataCondition.UNKNOWN),
         parse_roster(roster),
+        is_wiped=roster == _WIPED,
     )
 
 
@@ -134,6 +144,20 @@ def up_to_date(present: Mapping[int, DataStatus]) -> set[int]:
             each.roster is None or (each.roster.cluster, each.roster.members) == (last.cluster, last.members)
         )
     }
+
+
+def are_databases_lost(present: Mapping[int, DataStatus]) -> bool:
+    """True if these nodes would begin a new cluster, although one of them knows that theirs has served."""
+    return any(each.is_wiped for each in present.values()) and all(
+        each.condition is DataCondition.LACKING and each.roster is None for each in present.values()
+    )
+
+
+def is_cold_start(present: Mapping[int, DataStatus]) -> bool:
+    """True if the cluster has served, but none of these nodes has since it was last started or stopped."""
+    return newest_roster(present) is not None and not any(
+        each.condition is DataCondition.RUNNING for each in present.values()
+    )
 
 
 def nodes_to_wait_for(

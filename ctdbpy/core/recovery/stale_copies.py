@@ -10,7 +10,7 @@ from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition
 from ctdbpy.core.effects import LogLevel
 from ctdbpy.core.quorum import QuorumRule
-from ctdbpy.core.records.rosters import data_statuses, nodes_to_wait_for
+from ctdbpy.core.records.rosters import are_databases_lost, data_statuses, is_cold_start, nodes_to_wait_for
 from ctdbpy.core.state import State
 
 
@@ -24,15 +24,14 @@ class StaleCopies:
 
     def why_wait(self) -> str:
         """Why this leader must not recover now, "" if it may. Ask after all connected nodes have answered."""
-        absent = self.awaited()
-        reason = codes.DATABASES_STALE(peers=absent) if absent else None
+        reason = self._find_reason() if self._needs_proof else None
         self._report(reason)
         return reason.text if reason else ""
 
     def awaited(self) -> list[int]:
         """The absent nodes that this node would have to wait for as leader."""
         state = self._state
-        if not state.is_recovering or state.membership.trusted_generations or self._is_accepted:
+        if not self._needs_proof:
             return []
         # Nodes that an administrator has deleted from the files are not waited for.
         rule = state.quorum_config.rule
@@ -58,6 +57,29 @@ class StaleCopies:
         self._is_accepted &= state.is_recovering
         if self._reason and not (state.is_leader and state.is_recovering):
             self._report(None)
+
+    @property
+    def _needs_proof(self) -> bool:
+        state = self._state
+        return state.is_recovering and not (state.membership.trusted_generations or self._is_accepted)
+
+    def _find_reason(self) -> Condition | None:
+        """The gravest reason to wait, since an administrator's override ends all of them."""
+        present = data_statuses(self._state)
+        if are_databases_lost(present):
+            return codes.DATABASES_LOST()
+        if (sites := self._sites_in_doubt()) and is_cold_start(present):
+            return codes.SITE_MAY_BE_PROMOTED(site=min(sites))
+        absent = self.awaited()
+        return codes.DATABASES_STALE(peers=absent) if absent else None
+
+    def _sites_in_doubt(self) -> set[str]:
+        """The remote sites of which no node has sent its profile, which would show a promotion."""
+        state = self._state
+        if state.sites.is_newly_promoted:
+            return set()
+        heard = {state.nodes[pnn].site for pnn in state.sites.remote if pnn in state.profiles}
+        return {state.nodes[pnn].site for pnn in state.sites.remote} - heard
 
     def _report(self, reason: Condition | None) -> None:
         if reason != self._reason:

@@ -81,7 +81,9 @@ class MainSite:
             self._profile_changes = state.profile_changes
             self._adopt_newer_configs()
         moved, self._remote = self._remote ^ state.sites.remote, state.sites.remote
+        state.sites.is_newly_promoted &= state.is_recovering
         if state.pnn in moved:
+            state.sites.is_newly_promoted = not state.own.is_remote
             state.record_event("quorum", state.pnn, f"the main site is '{state.sites.main}' now")
             self._lease.suspend(codes.MAIN_SITE_CHANGED(site=state.sites.main))
         if moved & {state.pnn, *state.membership.may_serve}:

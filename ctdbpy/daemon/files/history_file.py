@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from ctdbpy.core import effects, inputs
-from ctdbpy.host.files.atomic import replace_file
+from ctdbpy.host.files.atomic import replace_file, sync
 from ctdbpy.store.kept_copies import dismiss, kept_copies
 
 log = logging.getLogger("ctdbpy.daemon")
@@ -22,6 +22,21 @@ _MODE: Final = 0o600
 _HEADER: Final = (
     "# Kept by ctdbpyd: the history of the databases here. See docs/troubleshooting/databases.md.\n"
 )
+_FORMED_TEXT: Final = (
+    "This node's cluster has served. While this file exists, nodes with empty disks begin no new one.\n"
+)
+
+
+def formed_marker(cluster_file: Path) -> Path:
+    """The file that says that the cluster has served. It is with the configuration, to outlast the data."""
+    return cluster_file.with_name("cluster.formed")
+
+
+def mark_formed(marker: Path) -> None:
+    """Create that file. Only its existence counts. Raises OSError."""
+    if not marker.exists():
+        marker.write_text(_FORMED_TEXT, encoding="ascii")
+        sync(marker.parent)
 
 
 class HistoryFile:
@@ -29,9 +44,13 @@ class HistoryFile:
 
     databases: descriptors of the open database files, in a list that only grows. A second descriptor would
     not do, because closing it would release the daemon's locks.
+    marker: the `formed_marker`, which the first write creates.
     """
 
-    def __init__(self, directory: Path, pnn: int, databases: Sequence[int] = ()) -> None:
+    def __init__(
+        self, directory: Path, pnn: int, databases: Sequence[int] = (), marker: Path | None = None
+    ) -> None:
+        self._marker = marker
         self._databases = databases
         self._synced = 0
         # Hidden, because scripts treat each file in this directory as a database.
@@ -56,6 +75,16 @@ class HistoryFile:
             replace_file(self.path, f"{_HEADER}{effect.text}".encode(), _MODE)
         except OSError as error:
             return inputs.HistoryStored(effect.request_id, f"'{self.path}': {error.strerror}")
+        marker, self._marker = self._marker, None
+        if marker is not None:
+            try:
+                mark_formed(marker)
+            except OSError as error:
+                log.warning(
+                    "cannot write '%s': %s; without it, nodes with empty disks begin a new cluster",
+                    marker,
+                    error.strerror,
+                )
         return inputs.HistoryStored(effect.request_id)
 
     def list_kept(self, effect: effects.ListKeptCopies) -> inputs.KeptCopiesListed:

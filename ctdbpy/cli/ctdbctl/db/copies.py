@@ -27,8 +27,13 @@ def accept_stale(session: Session) -> None:
     """Let the cluster serve although an absent node may have newer persistent databases.
 
     If that node returns and its databases have diverged from the cluster's, its copies are kept as files.
+    This also lets nodes with empty disks begin a new cluster, and a main site start without its remote sites.
+    Make sure first that no site was promoted.
     """
-    session.confirm("users, passwords and shares that were changed last may be missing")
+    session.confirm(
+        "users, passwords and shares that were changed last may be missing; "
+        "if another site was promoted, both sites will serve and can damage files"
+    )
     with session.cluster() as cluster:
         if (leader := cluster.leader(_LEADER_WAIT_S)) is None:
             raise ClientError("cannot accept stale databases: no node leads; 'ctdbctl status' says why")

@@ -6,7 +6,7 @@ from __future__ import annotations
 import pytest
 
 from ctdbpy.core.quorum import QuorumRule
-from ctdbpy.core.records.rosters import nodes_to_wait_for, parse_data_status
+from ctdbpy.core.records.rosters import are_databases_lost, nodes_to_wait_for, parse_data_status
 
 TWO, THREE = "lock 0-1", "majority 0-2"
 
@@ -55,3 +55,18 @@ def test_a_holding_is_read_as_it_is_written(text: str) -> None:
 @pytest.mark.parametrize("text", ["", "new words", "stored 7 2", "stored 7 x 0", "stored 7 2 2-0"])
 def test_an_invalid_roster_counts_as_none(text: str) -> None:
     assert parse_data_status(text).roster is None
+
+
+@pytest.mark.parametrize(
+    ("texts", "are_lost"),
+    [
+        (["lacking", "lacking"], False),
+        (["lacking", "lacking wiped"], True),
+        (["lacking wiped", "stored 7 1 0-1"], False),
+        (["lacking wiped", "unknown"], False),
+    ],
+)
+def test_only_nodes_that_know_of_no_cluster_begin_a_new_one(texts, are_lost):
+    present = dict(enumerate(map(parse_data_status, texts)))
+    assert [each.text for each in present.values()] == texts
+    assert are_databases_lost(present) is are_lost
