@@ -4,7 +4,9 @@
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass
+import secrets
+import time
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
@@ -15,6 +17,9 @@ from ctdbpy.host.files.atomic import replace_file
 from ctdbpy.wire.cluster_keys import ID_LETTERS, ClusterKey, keys_text
 
 _ID: Final = re.compile(f"[0-9a-f]{{{ID_LETTERS}}}")
+_WRITTEN: Final = re.compile(r"^written (\d+)$", re.MULTILINE)
+#: Syncing and renaming a record may take this long. A file that was changed later is a copy.
+WRITE_S_MAX: Final = 10.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,19 +57,29 @@ class ClusterFiles:
         (self.state / key_id).unlink(missing_ok=True)
 
     def read_record(self, key_id: str) -> VoterRecord | None:
-        """What is stored about a cluster, None if nothing is."""
+        """What is stored about a cluster, None if nothing is.
+
+        A record from a backup loses its roster, because a node may have served alone since. Its ctime gives
+        it away: no program can restore that.
+        """
         path = self.state / key_id
         try:
-            return VoterRecord.parse(path.read_text(encoding="utf-8-sig"))
+            status, text = path.stat(), path.read_text(encoding="utf-8-sig")
+            record = VoterRecord.parse(text)
         except FileNotFoundError:
             return None
         except ValueError as reason:
             raise ConfigError(f"cannot read '{path}': {reason}") from None
+        # Earlier releases write no time.
+        written_s = int(found[1]) if (found := _WRITTEN.search(text)) else status.st_mtime
+        if status.st_ctime - written_s > WRITE_S_MAX:
+            return replace(record, term=secrets.randbits(64), members=frozenset())
+        return record
 
     def write_record(self, key_id: str, record: VoterRecord) -> None:
         """Store a record. It is on disk when this returns."""
         self.state.mkdir(mode=0o700, parents=True, exist_ok=True)
-        replace_file(self.state / key_id, record.text.encode(), 0o600)
+        replace_file(self.state / key_id, f"{record.text}written {int(time.time())}\n".encode(), 0o600)
 
     def try_write(self) -> None:
         """Do what `write_record` does, with a file that is no record."""

@@ -107,6 +107,8 @@ class ArbiterServer:
             except ConfigError as reason:
                 log.warning("%s; both nodes have to enroll this arbiter again", reason)
                 record = None
+            if record is not None and not record.members:
+                log.warning("cluster %s: %s", key_id, describe(record))
             store = partial(self._store, key_id)
             self._voters[key_id] = Voter(record, self._started_s, store, partial(secrets.randbits, 64))
         return self._voters[key_id]
@@ -120,6 +122,8 @@ def describe(record: VoterRecord | None) -> str:
     """What the arbiter knows about a cluster, for people."""
     if record is None or not record.is_enrolled:
         return "not enrolled; both nodes have to serve and reach this arbiter"
+    if not record.members:
+        return "the record was restored or copied; a node that starts alone waits for the other one"
     return f"the last commits are on {format_nodes(record.members)}"
 
 

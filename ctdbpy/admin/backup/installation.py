@@ -212,6 +212,8 @@ def _write_files(manifest: Manifest, contents: dict[str, Path], paths: Paths, ch
     files = [
         to_host_file(each, contents[each.member.name].read_bytes() if each.member else b"")
         for each in manifest.files
+        # The key is the cluster's identity. With it, a copy would take the vote of the original.
+        if each.path != str(paths.arbiter_key)
     ]
     wanted = {each.path for each in files}
     for disk_path in _auto_loaded_files(paths, change.root):
@@ -235,7 +237,7 @@ def _auto_loaded_files(paths: Paths, root: Path) -> Iterator[Path]:
     etc = _under_root(root, str(paths.etc))
     for pattern in _AUTO_LOADED:
         yield from (each for each in sorted(etc.glob(pattern)) if each.is_symlink() or each.is_file())
-    for path in (paths.cluster, paths.own_node):
+    for path in (paths.cluster, paths.own_node, paths.arbiter_key):
         if os.path.lexists(disk_path := _under_root(root, str(path))):
             yield disk_path
 
@@ -313,4 +315,9 @@ def _problems(paths: Paths) -> Sequence[str]:
         configuration = load(paths)
     except ConfigError as error:
         return str(error).splitlines()
-    return (*host_problems(configuration), *host_warnings(configuration))
+    problems = [*host_problems(configuration), *host_warnings(configuration)]
+    if arbiter := configuration.settings.arbiter:
+        problems.append(
+            f"the arbiter's key is not restored: when the nodes serve, run 'ctdbctl arbiter add {arbiter}' once"
+        )
+    return problems

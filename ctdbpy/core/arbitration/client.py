@@ -223,7 +223,7 @@ class ArbiterClient:
             self._term = reply.term
         if reply.flags & ReplyFlag.GRANTED and state.now_s < request.vote_until_s:
             self._take_vote(request)
-        if reply.flags & ReplyFlag.PEER_MEMBER:
+        if reply.flags & ReplyFlag.PEER_MEMBER or (facts.is_enrolled and not facts.is_member):
             # If this node is alone, the arbiter has returned with an older disk.
             self._alone_in = INVALID_GENERATION
         is_new = state.now_s - facts.reachable_since_s < UNREACHABLE_S

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import os
 import socket
 import subprocess
 import sys
@@ -14,6 +15,7 @@ from ctdbpy import __version__
 from ctdbpy.admin.configuration.arbiter import parse_host, probe
 from ctdbpy.arbiter.clusters import ClusterFiles
 from ctdbpy.arbiter.server import ArbiterServer
+from ctdbpy.core.arbitration.voter import VoterRecord
 from ctdbpy.errors import InvalidArgument, ProtocolError
 from ctdbpy.wire.arbiter import Kind, ReplyFlag, VoteReply, VoteRequest, seal, unseal
 from ctdbpy.wire.cluster_keys import ClusterKey, keys_text
@@ -111,3 +113,19 @@ def test_replies_say_that_the_disk_has_failed_before_a_failover_needs_it(tmp_pat
     assert is_unwritable()
     files.state.unlink()
     assert not is_unwritable()
+
+
+@pytest.mark.parametrize("has_time", [True, False])
+def test_a_record_from_a_backup_vouches_for_no_node(tmp_path, has_time):
+    files, both = ClusterFiles(tmp_path / "keys", tmp_path), frozenset({0, 1})
+    record, path = VoterRecord(7, both, 1, both, is_enrolled=True), tmp_path / "0000000a"
+    files.write_record(path.name, record)
+    if not has_time:
+        path.write_text(record.text)
+    assert files.read_record(path.name) == record
+    if has_time:
+        path.write_text(f"{record.text}written 1000\n")
+    else:
+        os.utime(path, (1000, 1000))
+    restored = files.read_record(path.name)
+    assert restored.is_enrolled and not restored.members and restored.term != record.term

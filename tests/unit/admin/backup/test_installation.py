@@ -200,3 +200,12 @@ def test_databases_in_the_backups_directory_count_too(tmp_path: Path, paths: Pat
     with pytest.raises(ClientError, match="it has databases already"):
         install(file, paths, overwrite=False, root=tmp_path)
     assert place.read_text() == "records"
+
+
+def test_a_restored_cluster_does_not_share_the_arbiter_key_of_its_original(tmp_path, paths):
+    key = tmp_path / "etc/ctdbpy/secrets/arbiter.key"
+    key.parent.mkdir(parents=True)
+    key.write_bytes(b"key")
+    backup = archive(HostFile(str(paths.arbiter_key), b"key", mode=0o400, is_secret=True))
+    assert install(backup, paths, overwrite=False, root=tmp_path).kept
+    assert not key.exists()
