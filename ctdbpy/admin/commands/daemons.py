@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from ctdbpy.admin.commands.answers import Answer
 from ctdbpy.admin.commands.definition import Role, command
 from ctdbpy.admin.commands.targets import resolve_node
+from ctdbpy.admin.configuration.rollout import check_reload_to_two_nodes
 from ctdbpy.client.nodes import Cluster, connected
 from ctdbpy.client.quorum import why_not_reload
 from ctdbpy.errors import ClientError
@@ -104,6 +105,9 @@ def reload(cluster: Cluster, *, dry_run: bool = False) -> Reloaded:
     members = [node.pnn for node in new_map.nodes if not node.flags & NodeFlag.DELETED]
     if problem := why_not_reload(cluster.connection, entries, members):
         raise ClientError(f"cannot reload the nodes, nothing was changed: {problem}")
+    if len(members) == 2:
+        was_alone = sum(not node.flags & NodeFlag.DELETED for node in entries) == 1
+        check_reload_to_two_nodes(cluster.connection, was_alone=was_alone)
     if dry_run:
         return Reloaded("nothing was changed", changes)
     seconds = 2 * int(cluster.connection.timeout_s)

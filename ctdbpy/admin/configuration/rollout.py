@@ -28,9 +28,12 @@ from ctdbpy.client.names import format_pnns
 from ctdbpy.client.nodes import Cluster, connected
 from ctdbpy.client.quorum import why_not_reload
 from ctdbpy.config import facts
+from ctdbpy.config.parsing.files import read_text
 from ctdbpy.config.parsing.loglevels import LOG_LEVELS
 from ctdbpy.config.parsing.quantities import format_quantity
+from ctdbpy.config.parsing.values import QuorumSetting
 from ctdbpy.config.schema.cluster_file import ClusterFile
+from ctdbpy.config.schema.settings import load_ctdb_conf
 from ctdbpy.config.schema.table import SETTINGS
 from ctdbpy.config.validation.plausibility import file_errors
 from ctdbpy.config.validation.secrets import has_secrets
@@ -51,11 +54,16 @@ from ctdbpy.wire.tunables import OWN_TUNABLES, TUNABLES
 _STORE_COMMAND: Final = "ctdbctl config apply --this-node --yes -"
 _LOG_LEVEL: Final = "[logging] log level"
 _LINK_SECURITY: Final = "[cluster] link security"
+_LOCK: Final = "[cluster] cluster lock"
+_SPLIT_BRAIN: Final = (
+    "two nodes without a cluster lock cannot prevent a split brain; set 'cluster lock' first, add an arbiter "
+    "('node add' has --arbiter), or accept that with 'quorum: none'"
+)
 _QUORUM_FACTS: Final = (facts.QUORUM, facts.ARBITER)
 #: Tunables that are only read when a database is opened.
 _READ_AT_OPEN: Final = frozenset({f"{facts.TUNABLE}DatabaseHashSize"})
 #: Nodes with different values of these cannot form one cluster, or form two.
-NEED_FULL_RESTART: Final = frozenset({"[cluster] cluster lock", "[cluster] port", "[cluster] transport"})
+NEED_FULL_RESTART: Final = frozenset({_LOCK, "[cluster] port", "[cluster] transport"})
 _UNITS: Final = {
     **{f"[{row.section}] {row.option}": row.unit for row in SETTINGS},
     **{
@@ -323,13 +331,33 @@ def _network_warnings(cluster: Cluster, new_file: ClusterFile, changed: _Changes
 def _check_split_brain(new_file: ClusterFile, changed: _Changes, source: Path, *, was_alone: bool) -> None:
     """Raise ClientError if adding or deleting a node would make a split brain possible."""
     is_new = any(name == facts.QUORUM for each in changed.values() for name, _before, _after in each)
-    is_chosen = any(each.option == "quorum" and each.text.lower() == "none" for each in new_file.settings)
-    if (is_new or was_alone) and not is_chosen:
-        raise ClientError(
-            f"cannot apply '{source}', nothing was changed: two nodes without a cluster lock cannot prevent "
-            "a split brain; set 'cluster lock' first, add an arbiter ('node add' has --arbiter), "
-            "or accept that with 'quorum: none'"
-        )
+    if (is_new or was_alone) and not _chooses_no_quorum(new_file):
+        raise ClientError(f"cannot apply '{source}', nothing was changed: {_SPLIT_BRAIN}")
+
+
+def check_reload_to_two_nodes(connection: Connection, *, was_alone: bool) -> None:
+    """The same check for stored files that list two nodes, also upstream's. Raises ClientError, ConfigError."""
+    reports, _findings = request_reports(
+        connection, ConfigurationRequest(ConfigurationAction.READ), [connection.pnn]
+    )
+    if (report := reports.get(connection.pnn)) is None:
+        return  # ctdbd has no quorum to lose.
+    running, found = facts.parse_facts(report.running), facts.parse_facts(report.found)
+    # A lock that is only in the files protects nothing before a restart.
+    if running[_LOCK] != "none" or found.get(facts.QUORUM) == Quorum.MAJORITY.value:
+        return
+    if running[facts.QUORUM] == Quorum.NONE.value and not was_alone:
+        return
+    if (source := Path(report.source)).is_dir():
+        is_chosen = load_ctdb_conf(source / "ctdb.conf")[0].quorum is QuorumSetting.NONE
+    else:
+        is_chosen = _chooses_no_quorum(read_cluster(read_text(source) or "", report.source))
+    if not is_chosen:
+        raise ClientError(f"cannot reload the nodes, nothing was changed: {_SPLIT_BRAIN}")
+
+
+def _chooses_no_quorum(file: ClusterFile) -> bool:
+    return any(each.option == "quorum" and each.text.lower() == "none" for each in file.settings)
 
 
 def _dry_run(cluster: Cluster, text: str, source: Path, nodes: Collection[int]) -> tuple[_Changes, Quorum]:

@@ -209,6 +209,10 @@ def test_the_nodes_are_reloaded_only_without_dry_run(daemon):
     file.write_text(f"{own}\n{own.rpartition('.')[0]}.2\n")
     with daemon.connect() as connection:
         asked = Nodes(connection)
+        with pytest.raises(ClientError, match="split brain"):
+            daemons.reload(asked)
+        with (daemon.base / "ctdb.conf").open("a") as settings:
+            settings.write("[cluster]\nquorum = none\n")
         (change,) = daemons.reload(asked, dry_run=True).changes
         assert change.endswith("is new") and len(asked.nodes()) == 1
         assert daemons.reload(asked).changes == (change,)
