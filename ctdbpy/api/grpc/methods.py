@@ -15,6 +15,7 @@ from google.protobuf.message import Message
 
 from ctdbpy.admin.commands.answers import Answer
 from ctdbpy.admin.commands.definition import Command, Role, loggable
+from ctdbpy.admin.commands.nodes import confirm_off
 from ctdbpy.admin.commands.table import COMMANDS, is_change, method_name
 from ctdbpy.admin.remote import messages
 from ctdbpy.admin.remote.channels import POSITION_KEY
@@ -26,8 +27,10 @@ from ctdbpy.api.grpc.errors import abort_call
 from ctdbpy.api.grpc.requests import read_request, unpack_request
 from ctdbpy.api.grpc.traverse import traverse
 from ctdbpy.api.idempotency import Deduplicator
-from ctdbpy.errors import ClientError, CtdbpyError
+from ctdbpy.client.nodes import Cluster
+from ctdbpy.errors import ClientError, CtdbpyError, InvalidArgument
 from ctdbpy.services.system.api_database import DATABASE
+from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.records import db_id_of
 
 log = logging.getLogger("ctdbpy.api")
@@ -147,6 +150,8 @@ class Methods:
             CALLER.set(caller)
             audit.info("%s: begins", audit_prefix)
             try:
+                if command is confirm_off and messages.lacks_node(command, request):
+                    await self._runner.run_uncached(_check_only_node_0_can_be_meant)
                 done = await self._runner.run(command, **arguments)
             except Exception as error:
                 audit.info("%s: %s", audit_prefix, _one_line(error))
@@ -209,6 +214,20 @@ class Methods:
                     await self._authorize(context, Role.ADMINISTER, "Databases.Traverse")
         except (CtdbpyError, ValueError) as error:
             await abort_call(context, error)
+
+
+def _check_only_node_0_can_be_meant(cluster: Cluster) -> None:
+    """An old client's 0 looks like a forgotten node. A wrong guess would skip the fence of a running node."""
+    lost = [
+        each.pnn
+        for each in cluster.nodes()
+        if each.flags & NodeFlag.DISCONNECTED and not each.flags & NodeFlag.DELETED
+    ]
+    if lost != [0]:
+        raise InvalidArgument(
+            "cannot use the request: 'node' is missing, which means node 0 only if that node alone is lost; "
+            "set it, or run 'ctdbctl node confirm-off' on a node"
+        )
 
 
 def _stream(method: Any) -> grpc.RpcMethodHandler[Any, Any]:

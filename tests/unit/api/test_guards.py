@@ -214,7 +214,7 @@ def test_an_omitted_node_is_node_0_only_for_old_clients_and_is_logged(api):
         assert decode_arguments(command, request_class(command)())["node"] == 0
         with pytest.raises(InvalidArgument, match="'node' is missing"):
             encode_request(command, {})
-    with grpc.insecure_channel(api.unix) as channel, pytest.raises(grpc.RpcError, match="node 0"):
+    with grpc.insecure_channel(api.unix) as channel, pytest.raises(grpc.RpcError, match="is missing.*node 0"):
         channel.unary_unary(PATHS[nodes.confirm_off])(b"", timeout=LIMIT_S)
     assert "Nodes.ConfirmOff node=0 (the request has no node" in api.audit_log.read_text()
 
