@@ -3,7 +3,7 @@
 
 No daemon runs there yet, so they arrive by ssh (`admin.ssh.run_action`). They write any file as root, so a
 daemon must never offer them. Each is idempotent. The "unfinished" marker tells a later run that it may
-replace the files of an earlier one.
+replace the files of an earlier one. `cluster force-quorum` sends its steps in the same way.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from typing import Any, Final, TypedDict
 
 from ctdbpy.admin.backup.collection import HostFile
 from ctdbpy.admin.backup.installation import write_files
-from ctdbpy.admin.bootstrap import host_facts, nas_needs
+from ctdbpy.admin.bootstrap import host_facts, lost_majority, nas_needs
 from ctdbpy.admin.bootstrap.plan import SOURCE
 from ctdbpy.admin.checks.programs import output_of
 from ctdbpy.admin.configuration.storage_driver import probe_driver
@@ -30,6 +30,7 @@ from ctdbpy.config.paths import Paths
 from ctdbpy.config.validation.secrets import has_secrets
 from ctdbpy.config.yaml.reader import read_cluster
 from ctdbpy.daemon.files.history_file import formed_marker, mark_formed
+from ctdbpy.daemon.files.rollback_file import restore_at_start
 from ctdbpy.errors import ClientError, CtdbpyError, ProgramError
 from ctdbpy.host.files.atomic import replace_file
 from ctdbpy.programs import run_program
@@ -159,6 +160,31 @@ def finish(event: ScriptEvent) -> None:
     host_facts.unfinished_marker(_paths(event)).unlink(missing_ok=True)
 
 
+@action("bootstrap.force_quorum", script="00.ctdb")
+def force_quorum(event: ScriptEvent, *, lost: list[int], dry_run: bool) -> dict[str, Any]:
+    """Stop the daemon, and delete the lost nodes from this host's files. Returns the new quorum rule."""
+    paths = _paths(event)
+    forced = lost_majority.plan(paths, lost)
+    if not (dry_run or forced.is_stored):
+        if _SYSTEMD.is_dir():
+            _run(["systemctl", "stop", "ctdbpyd"], "stop")
+        _stop(paths)
+        # An edit would make a change permanent that was never confirmed.
+        restore_at_start(paths.cluster)
+        forced = lost_majority.plan(paths, lost)
+        forced.store()
+    return {"rule": forced.config.rule.text}
+
+
+@action("bootstrap.start_daemon", script="00.ctdb")
+def start_daemon(event: ScriptEvent) -> None:
+    """Start the daemon, without a change of what starts at boot."""
+    if _SYSTEMD.is_dir():
+        _run(["systemctl", "start", "ctdbpyd"])
+    else:
+        _start(_paths(event))
+
+
 def _decode(file: CopiedFile) -> HostFile:
     fields: dict[str, Any] = {**file, "content": base64.b64decode(file["content"])}
     return HostFile(**fields)
@@ -205,10 +231,10 @@ def _journal_tail() -> str:
     return output_of(argv, _STOP_TIMEOUT_S).strip()
 
 
-def _run(args: list[str]) -> None:
+def _run(args: list[str], verb: str = "start") -> None:
     try:
         result = run_program(args, timeout_s=_START_TIMEOUT_S)
     except ProgramError as error:
-        raise ClientError(f"cannot start the daemon: {error}") from error
+        raise ClientError(f"cannot {verb} the daemon: {error}") from error
     if result.status:
-        raise ClientError(f"cannot start the daemon: {result.errors.strip() or result.failure}")
+        raise ClientError(f"cannot {verb} the daemon: {result.errors.strip() or result.failure}")

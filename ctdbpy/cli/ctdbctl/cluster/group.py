@@ -12,6 +12,7 @@ from ctdbpy.cli.ctdbctl.framework.session import Session
 
 cluster = group(
     "Create and upgrade a cluster; its key, lock and sites.",
+    "ctdbpy.cli.ctdbctl.cluster.force_quorum",
     "ctdbpy.cli.ctdbctl.cluster.init",
     "ctdbpy.cli.ctdbctl.cluster.key",
     "ctdbpy.cli.ctdbctl.cluster.sites",
