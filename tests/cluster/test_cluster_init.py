@@ -81,6 +81,7 @@ def test_one_command_makes_a_healthy_cluster(lab: Lab) -> None:
     assert {name: mode for name, (mode, _content) in before[0].items()} == {
         "cluster.yaml": 0o644,
         "cluster.key": 0o400,
+        "cluster.formed": 0o644,
     }
     again = init(lab, *OPTIONS, host="n1")
     assert again.returncode == 1 and "its daemon runs already, as node 1" in again.stderr

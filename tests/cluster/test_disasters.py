@@ -11,6 +11,7 @@ import pytest
 
 from ctdbpy.arbiter.clusters import WRITE_S_MAX
 from ctdbpy.lab import Lab, arbiter, wait_until
+from ctdbpy.lab.logins import allow_logins
 from ctdbpy.lab.services import Cluster
 
 pytestmark = pytest.mark.long
@@ -72,8 +73,9 @@ def test_the_last_of_three_nodes_goes_on_with_upstreams_files():
         assert len(pids) == 1
 
 
-def test_two_of_four_nodes_go_on_and_keep_a_quorum():
+def test_two_of_four_nodes_go_on_and_keep_a_quorum(tmp_path):
     with Lab(nodes=4, clients=0) as lab:
+        allow_logins(lab, tmp_path)
         stage = Stage(lab, cluster_file=True)
         lab.power_off("n0")
         lab.power_off("n2")
@@ -83,10 +85,7 @@ def test_two_of_four_nodes_go_on_and_keep_a_quorum():
                 lambda host=host: stage.ctdbctl(host, "node list").count("DISCONNECTED") == 2,
                 timeout_s=60,
             )
-        for host in ("n1", "n3"):
-            assert "add a node" in stage.ctdbctl(
-                host, "cluster force-quorum --lost 0 --lost 2 --this-node --yes"
-            )
+        assert "add a node" in stage.ctdbctl("n1", "cluster force-quorum --lost 0 --lost 2 --yes")
         assert stage.record("n3") == "all"
         stage.shows("n1", "a majority of nodes 1, 3")
 

@@ -318,6 +318,6 @@ def _problems(paths: Paths) -> Sequence[str]:
     problems = [*host_problems(configuration), *host_warnings(configuration)]
     if arbiter := configuration.settings.arbiter:
         problems.append(
-            f"the arbiter's key is not restored: when the nodes serve, run 'ctdbctl arbiter add {arbiter}' once"
+            f"the arbiter's key is not restored: when the nodes serve, run 'ctdbctl arbiter add {arbiter}'"
         )
     return problems

@@ -336,7 +336,7 @@ def _check_split_brain(new_file: ClusterFile, changed: _Changes, source: Path, *
 
 
 def check_reload_to_two_nodes(connection: Connection, *, was_alone: bool) -> None:
-    """The same check for stored files that list two nodes, also upstream's. Raises ClientError, ConfigError."""
+    """The same check for stored files that list two nodes. Raises ClientError, ConfigError."""
     reports, _findings = request_reports(
         connection, ConfigurationRequest(ConfigurationAction.READ), [connection.pnn]
     )

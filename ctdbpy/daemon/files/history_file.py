@@ -36,6 +36,7 @@ def mark_formed(marker: Path) -> None:
     """Create that file. Only its existence counts. Raises OSError."""
     if not marker.exists():
         marker.write_text(_FORMED_TEXT, encoding="ascii")
+        marker.chmod(0o644)
         sync(marker.parent)
 
 

@@ -24,6 +24,7 @@ from ctdbpy.admin.commands.definition import Role
 from ctdbpy.admin.remote.channels import tls_settings
 from ctdbpy.admin.remote.messages import PATHS, decode_arguments, encode_request, new_message, request_class
 from ctdbpy.api.client import Client, Credentials
+from ctdbpy.api.grpc.methods import _check_only_node_0_can_be_meant
 from ctdbpy.api.tls_proxy import SiteCertificate
 from ctdbpy.api.web.server import KEY_HEADER
 from ctdbpy.cli.ctdbctl.framework.session import print_note
@@ -214,9 +215,21 @@ def test_an_omitted_node_is_node_0_only_for_old_clients_and_is_logged(api):
         assert decode_arguments(command, request_class(command)())["node"] == 0
         with pytest.raises(InvalidArgument, match="'node' is missing"):
             encode_request(command, {})
-    with grpc.insecure_channel(api.unix) as channel, pytest.raises(grpc.RpcError, match="is missing.*node 0"):
+    with (
+        grpc.insecure_channel(api.unix) as channel,
+        pytest.raises(grpc.RpcError, match=r"is missing.*node 0"),
+    ):
         channel.unary_unary(PATHS[nodes.confirm_off])(b"", timeout=LIMIT_S)
     assert "Nodes.ConfirmOff node=0 (the request has no node" in api.audit_log.read_text()
+
+
+@pytest.mark.parametrize("count", [2, 3])
+def test_an_omitted_node_is_confirmed_off_only_if_node_0_alone_is_lost(make, count):
+    with (
+        make(count, conf="[cluster]\nquorum = none\n")[1].start().connect() as connection,
+        pytest.raises(InvalidArgument) if count > 2 else ExitStack(),
+    ):
+        _check_only_node_0_can_be_meant(Cluster(connection))
 
 
 def test_the_logs_have_all_arguments_and_refusals_but_no_trace_of_a_password(api):

@@ -64,7 +64,8 @@ def force_quorum(session: Session, names: tuple[str, ...], this_node: bool) -> N
         "be missing. If such a node runs or starts again, both sides can serve and damage files"
     )
     # Deleted nodes have no names.
-    retry = f"cannot force the quorum; after the repair repeat this with --lost {' --lost '.join(map(str, lost))}: "
+    options = " ".join(f"--lost {pnn}" for pnn in lost)
+    retry = f"cannot force the quorum; after the repair repeat this with {options}: "
     request_all(hosts, retry, host_steps.force_quorum, lost=lost, dry_run=False)
     request_all(hosts, retry, host_steps.start_daemon)
     needs_both = rule.votes_needed == len(rule.members) == 2 and not rule.arbiter
