@@ -738,9 +738,15 @@ SECOND_PATH_IN_USE: Final = _code(
     "second_path_in_use",
     _WARNING,
     "the private network does not reach {peers:nodes}, so the second path is in use",
-    "Links and heartbeats have moved. Other traffic of the private network, such as forwarded NFSv3 locks, "
-    "has not.",
+    "Links and heartbeats have moved. Other traffic of the private network, such as the storage's, has not.",
     "check the private switch, ports and cables",
+)
+SECOND_PATH_MISSING: Final = _code(
+    "second_path_missing",
+    _OK,
+    "the nodes lose each other if the private switch fails; this one could have the 'second address' "
+    "{addresses} (docs/how-to/nodes.md)",
+    "With a second path, links and heartbeats move to another network. It needs secure links.",
 )
 SECOND_PATH_DOWN: Final = _code(
     "second_path_down",
@@ -1146,6 +1152,14 @@ DIRECTORY_HANGS: Final = _code(
     "the file system does not answer: check its servers and their network",
     subject="path",
     cause=Cause.STORAGE,
+)
+CHECK_CANNOT_RUN: Final = _code(
+    "check_cannot_run",
+    _WARNING,
+    "{error}",
+    "An I/O error, or a lack of memory or files, keeps a health check from running. If that lasts, and the "
+    "checks of the other nodes run, this node gives up its addresses until its own do again.",
+    "read the kernel's log on that node",
 )
 CHECK_FAILED: Final = _code(
     "check_failed",

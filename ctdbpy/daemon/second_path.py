@@ -60,6 +60,8 @@ class SecondPath:
         await self.remove_routes()
         while True:
             began_s, peers = loop.time(), self.peers()
+            if peers.keys() != self._choices.keys():
+                self._routes, rehearsal_s = [], began_s
             self._choices = {pnn: self._choices.get(pnn, PathChoice()) for pnn in peers}
             if is_rehearsal := began_s >= rehearsal_s:
                 rehearsal_s = began_s + REHEARSAL_INTERVAL_S
@@ -86,14 +88,12 @@ class SecondPath:
         # The kernel drops the routes of an interface that goes down.
         if self._error or not self._routes or any(each.second.failures for each in self._choices.values()):
             self._routes = []
-            await self._run_ip(routes.rules("add", self.address, self.port))  # It fails if they exist.
+            await self._run_ip(routes.rules("add", self.address, self.port, peers))  # It fails if they exist.
             await self._set_routes(peers)
 
     def _find_obstacle(self) -> str:
         if not self.links.is_security_required:
             return "it needs a cluster key and 'link security: require'"
-        if not self.peers():
-            return "no other node has a second address in cluster.yaml"
         with closing(netlink.Netlink()) as kernel:
             links, indexes = netlink.links(kernel), {e.address: e.index for e in netlink.addresses(kernel)}
         for address in (self.second_address, self.address):
@@ -125,14 +125,11 @@ class SecondPath:
         return False
 
     async def _set_routes(self, peers: Mapping[int, tuple[str, str]]) -> None:
-        wanted = []
-        for pnn, (address, second) in peers.items():
-            wanted += [
-                routes.route(routes.PROBE_TABLE, address, second),
-                routes.route(
-                    routes.TRAFFIC_TABLE, address, second if self._choices[pnn].uses_second else None
-                ),
-            ]
+        wanted = [
+            line
+            for pnn, addresses in peers.items()
+            for line in routes.routes_to(pnn, *addresses, has_moved=self._choices[pnn].uses_second)
+        ]
         if wanted != self._routes:
             self._routes, self._error = wanted, await self._run_ip(wanted)
 

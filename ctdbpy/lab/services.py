@@ -58,6 +58,7 @@ class Cluster:
     - cluster_lock: True for a file on /cluster, or the setting `cluster lock`.
     - cluster_file: ctdbpyd reads its settings from cluster.yaml, as after `ctdbctl cluster init`.
     - secure: all nodes have a cluster key, and refuse unencrypted links.
+    - second_path: with `secure` and `cluster_file`, each node's fixed public address is its second address.
     - remote: these hosts are at the site `branch`, all others at `home`. `Lab.delay` adds the latency.
     - priority: the daemons run with high scheduling priority, as they do in production. Most tests go
       without, because several clusters share a test machine.
@@ -90,6 +91,7 @@ class Cluster:
         patient: bool = False,
         tolerates_pauses: bool = False,
         secure: bool = False,
+        second_path: bool = False,
         remote: Sequence[str] = (),
     ) -> None:
         if flavour not in FLAVOURS:
@@ -119,6 +121,7 @@ class Cluster:
         self._fencing = fencing
         self._storage_driver = storage_driver
         self._secure = secure
+        self._has_second_path = second_path
         self._remote = list(remote)
         self._priority = priority and _is_realtime_allowed()
         self._is_packaged = lab.layout.image != "/"
@@ -180,6 +183,11 @@ class Cluster:
                     "address": self.lab.address(node, "private"),
                     **({"site": "branch" if node in self._remote else "home"} if self._remote else {}),
                     **({"fence": [FENCE_DEVICE]} if has_switch else {}),
+                    **(
+                        {"settings": {"cluster": {"second address": self.lab.address(node, "public")}}}
+                        if self._has_second_path
+                        else {}
+                    ),
                 }
                 for number, node in enumerate(self.hosts)
             ],

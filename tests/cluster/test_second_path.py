@@ -3,13 +3,13 @@
 
 from __future__ import annotations
 
-import json
 import time
 
 import pytest
 
-from ctdbpy.config.yaml.text_edits import load_as_strings
-from ctdbpy.lab import Lab
+from ctdbpy.lab import Lab, logins
+from ctdbpy.lab.bed import EXPORT, Bed
+from ctdbpy.lab.clients.nfs import Nfs3Mount, NfsHost
 from ctdbpy.lab.services import Cluster
 from ctdbpy.wire.tunables import Tunables
 
@@ -26,15 +26,16 @@ FAULTS = {
 def cluster():
     with Lab(None, 3, 0) as lab:
         cluster = Cluster(
-            lab, "ctdbpy", cluster_lock=False, cluster_file=True, secure=True, tolerates_pauses=True
+            lab,
+            "ctdbpy",
+            cluster_lock=False,
+            cluster_file=True,
+            secure=True,
+            second_path=True,
+            tolerates_pauses=True,
         )
         cluster.configure()
         for host in lab.nodes:
-            path = lab.path(host, "/etc/ctdbpy/cluster.yaml")
-            document = load_as_strings(path.read_text())
-            for node, name in zip(document["nodes"], lab.nodes, strict=True):
-                node["settings"] = {"cluster": {"second address": lab.address(name, "public")}}
-            path.write_text(json.dumps(document))
             cluster.start(host)
         cluster.wait_healthy()
         yield cluster
@@ -83,3 +84,37 @@ def test_a_daemon_removes_its_routes_and_can_join_by_the_second_path(cluster):
     cluster.start("n2")
     cluster.wait_healthy()
     cluster.lab.mend("n2")
+
+
+def test_a_new_cluster_serves_nfs_locks_without_its_private_switch():
+    with Bed(3, ["nfs"]) as bed:
+        bed.wait_no_grace()
+        before = generations(bed.cluster)
+        FAULTS["a dead switch"](bed.lab)
+        wait_for_status(bed.cluster, "the second path is in use")
+        for address in bed.addresses:
+            with NfsHost(bed.lab, patience_s=30) as host:
+                mount = Nfs3Mount(host, address, EXPORT)
+                file = mount.open("locked")
+                assert mount.lock(file)
+                mount.unlock(file)
+        assert generations(bed.cluster) == before
+
+
+def test_cluster_init_sets_no_second_path_that_would_not_work(tmp_path):
+    with Lab(None, 3, 0) as lab:
+        logins.allow_logins(lab, tmp_path)
+        nodes = " ".join(f"--node {lab.address(host, 'private')}" for host in lab.nodes)
+        init = f"ctdbctl cluster init --dry-run --yes --lock none {nodes} 2>&1"
+        assert "second address: 10.78.0.2" in lab.shell("n0", init)
+        assert "second" not in lab.shell("n0", f"{init} --no-second-path")
+        for change, reason in (
+            (
+                "ip address change 10.78.0.2/24 dev pub0 valid_lft 999 preferred_lft 999",
+                "not a fixed address",
+            ),
+            ("sysctl net.ipv4.conf.all.rp_filter=1 net.ipv4.conf.pub0.rp_filter=1", "strict rp_filter"),
+        ):
+            lab.shell("n1", change)
+            output = lab.shell("n0", init)
+            assert reason in output and "second address" not in output

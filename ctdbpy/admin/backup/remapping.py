@@ -19,7 +19,7 @@ from ctdbpy.config.parsing.files import decode_text
 from ctdbpy.config.paths import Paths
 from ctdbpy.config.schema.cluster_file import ClusterAddress, ClusterNode
 from ctdbpy.config.schema.nodes import parse_nodes
-from ctdbpy.config.yaml.reader import read_cluster
+from ctdbpy.config.yaml.reader import read_cluster, read_cluster_leniently
 from ctdbpy.config.yaml.writer import format_cluster
 from ctdbpy.errors import ClientError
 from ctdbpy.wire.names import why_not_interface
@@ -149,7 +149,24 @@ def _remap_file(file: HostFile, node: NodeEntry, remapping: Remapping, paths: Pa
             gone = {str(number) for number in remapping.gone}
             kept = [line for line in lines if line.startswith("#") or not gone & set(line.split()[1:])]
             content = "".join(kept).encode(errors="surrogateescape")
+    if file.path == node.nodes and file.path.endswith(_CLUSTER_FILE) and content != file.content:
+        content = _drop_second_addresses(file, content)
     return replace(file, content=content)
+
+
+def _drop_second_addresses(original: HostFile, content: bytes) -> bytes:
+    """A node with a new address loses its second one, which is its old host's, unless that was replaced."""
+    old, new = (
+        read_cluster_leniently(decode_text(each, original.path), original.path)[0]
+        for each in (original.content, content)
+    )
+    owners = {node.second_address: node.address for node in old.nodes if node.second_address}
+    stale = {node.number for node in new.nodes if owners.get(node.second_address) not in (None, node.address)}
+    if not stale:
+        return content
+    new = read_cluster(new.text, original.path)
+    nodes = tuple(node.with_second_address("") if node.number in stale else node for node in new.nodes)
+    return format_cluster(replace(new, nodes=nodes)).encode()
 
 
 def _count_node_numbers(part: NodePart) -> int:

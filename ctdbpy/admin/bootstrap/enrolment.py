@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Final
 
 from ctdbpy.admin.backup.collection import collect_files
-from ctdbpy.admin.bootstrap import host_steps, nas_needs, setup
+from ctdbpy.admin.bootstrap import host_steps, nas_needs, second_addresses, setup
 from ctdbpy.admin.bootstrap.host_steps import CopiedFile
 from ctdbpy.admin.bootstrap.plan import HostReport, NewNode, missing_mounts
 from ctdbpy.admin.configuration import arbiter, edits
@@ -24,6 +24,7 @@ from ctdbpy.admin.maintenance import drain, records
 from ctdbpy.admin.nas import change
 from ctdbpy.client.connection import Refused, TimeUp
 from ctdbpy.client.nodes import Cluster, connected
+from ctdbpy.config.configuration import load
 from ctdbpy.config.key_file import read_keys
 from ctdbpy.config.paths import Paths
 from ctdbpy.config.schema.cluster_file import ClusterFile, ClusterNode
@@ -61,7 +62,7 @@ def prepare_new(
     node = next((each for each in file.nodes if each.address == new.address and not each.deleted), None)
     if node and node.number in connected(cluster.nodes()) and _is_finished(node):
         raise InvalidArgument(f"cannot add {new.address}: it is {node.title} already")
-    report = _look(cluster, file, new)
+    own, ours, report = _look(cluster, file, new)
     if node and not report.is_unfinished:
         raise InvalidArgument(
             f"cannot add {new.address}: it is {node.title} already; see 'ctdbctl node replace'"
@@ -72,12 +73,15 @@ def prepare_new(
     name = new.name or (report.name if is_name_free else "")
     number = max(each.number for each in file.nodes) + 1
     node = ClusterNode(number, new.address, name, site=site or file.effective_main_site)
+    node, note = second_addresses.add_to_node(file, own, node, (ours, report), load(paths).port)
     text = edits.with_node(file, node)
     if new_arbiter:
         grown = read_cluster(text, file.source)
         arbiter.check_host(new_arbiter, grown)
         text = arbiter.with_arbiter(grown, new_arbiter)
     enrolment = Enrolment(node, text, edits.plan(cluster, file, text, skip_unreachable=False), new_arbiter)
+    if note:
+        enrolment.warnings.append(note)
     if any(each.fences for each in file.nodes):
         enrolment.warnings.append(f"{node.title} has no fence device: add one to cluster.yaml")
     if file.addresses and all(each.nodes is not None and each.site != node.site for each in file.addresses):
@@ -141,8 +145,8 @@ def _is_finished(node: ClusterNode) -> bool:
         return True
 
 
-def _look(cluster: Cluster, file: ClusterFile, new: NewNode) -> HostReport:
-    """Compare the host's releases, clock and mounts with those of this one."""
+def _look(cluster: Cluster, file: ClusterFile, new: NewNode) -> tuple[ClusterNode, HostReport, HostReport]:
+    """Compare the host's releases, clock and mounts with this one's. Returns this node, and both reports."""
     own = file.node(cluster.connection.pnn)
     assert own is not None, "a daemon does not run with a file that lacks its node"
     ours, theirs = setup.compare_hosts([own, new], _prefix(new.address))
@@ -150,7 +154,7 @@ def _look(cluster: Cluster, file: ClusterFile, new: NewNode) -> HostReport:
         for text in missing_mounts({new.address: theirs, "this host": ours}):
             if set(ours.mounts) - set(theirs.mounts):
                 raise ClientError(_prefix(new.address) + text)
-    return theirs
+    return own, ours, theirs
 
 
 def _checked(cluster: Cluster, paths: Paths, enrolment: Enrolment, lock: str, *, copies: bool) -> Enrolment:

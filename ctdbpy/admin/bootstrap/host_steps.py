@@ -23,9 +23,11 @@ from ctdbpy.admin.backup.installation import write_files
 from ctdbpy.admin.bootstrap import host_facts, lost_majority, nas_needs
 from ctdbpy.admin.bootstrap.plan import SOURCE
 from ctdbpy.admin.checks.programs import output_of
+from ctdbpy.admin.checks.second_path import find_obstacle
 from ctdbpy.admin.configuration.storage_driver import probe_driver
 from ctdbpy.client.connection import Connection, NoDaemon
 from ctdbpy.config.key_file import MODE
+from ctdbpy.config.parsing.addresses import is_local_address
 from ctdbpy.config.paths import Paths
 from ctdbpy.config.validation.secrets import has_secrets
 from ctdbpy.config.yaml.reader import read_cluster
@@ -87,6 +89,12 @@ def look(event: ScriptEvent) -> dict[str, Any]:
 def storage(_event: ScriptEvent) -> dict[str, Any]:
     """Try the storage driver for the host's mounts."""
     return probe_driver()
+
+
+@action("bootstrap.second_path", script="00.ctdb")
+def second_path(_event: ScriptEvent, *, addresses: dict[str, str], port: int) -> dict[str, Any]:
+    """Try these second addresses, which are given by the nodes' private ones."""
+    return {"obstacle": find_obstacle(next(filter(is_local_address, addresses)), addresses, port)}
 
 
 @action("bootstrap.check", script="00.ctdb")

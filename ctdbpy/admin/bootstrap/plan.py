@@ -15,6 +15,7 @@ from typing import Any, Final
 from ctdbpy.admin.configuration.interfaces import HostInterface, public_addresses
 from ctdbpy.config.parsing.addresses import parse_address, why_not_an_address
 from ctdbpy.config.schema.cluster_file import ClusterFile, ClusterNode, RawSetting
+from ctdbpy.config.schema.storage import file_system_of
 from ctdbpy.errors import ConfigError
 
 #: The file's name in messages about answers.
@@ -67,6 +68,7 @@ class InitAnswers:
     """What an administrator decides. interfaces: for the public addresses; empty to detect them.
 
     lock: "" for none. quorum: "" for the default. pause_tolerance_s: None to leave it out of the file.
+    second_addresses: one for each node, or none.
     """
 
     addresses: tuple[str, ...] = ()
@@ -76,6 +78,7 @@ class InitAnswers:
     pause_tolerance_s: int | None = None
     storage_driver: str = ""
     arbiter: str = ""
+    second_addresses: tuple[str, ...] = ()
 
 
 # -- proposals ----------------------------------------------------------------------------------------
@@ -118,6 +121,28 @@ def propose_lock(reports: Iterable[HostReport]) -> str:
     mounts = [report.mounts for report in reports]
     common = [mount_point for mount_point in mounts[0] if all(mount_point in each for each in mounts)]
     return f"{common[0].rstrip('/')}/{DEFAULT_LOCK_PATH}" if common else ""
+
+
+def propose_second_addresses(
+    private: Sequence[str], reports: Sequence[HostReport], public: Iterable[str]
+) -> Iterator[tuple[str, ...]]:
+    """For each further subnet that all hosts are in, the address of each. public: these addresses move."""
+    moving = {parse_address(each.partition("/")[0]) for each in public}
+    hosts = [
+        {
+            cidr.network: str(cidr.ip)
+            for interface, cidr in reversed(report.networks())
+            if cidr.version == ip_address(own).version
+            and str(cidr.ip) not in moving
+            and all(str(each.ip) != own for each in interface.networks())
+        }
+        for own, report in zip(private, reports, strict=True)
+    ]
+    for network in reversed(hosts[0]):
+        found = tuple(each[network] for each in hosts if network in each)
+        # The bridges for containers and virtual machines have the same address on each host.
+        if len(set(found)) == len(hosts):
+            yield found
 
 
 def missing_mounts(reports: Mapping[str, HostReport]) -> Iterator[str]:
@@ -172,11 +197,15 @@ def cluster_file(
         ClusterNode(number, node.address, name if node.name or names.count(name) == 1 else "")
         for number, (node, name) in enumerate(zip(nodes, names, strict=True))
     )
+    if answers.second_addresses:
+        members = tuple(map(ClusterNode.with_second_address, members, answers.second_addresses))
+    file_system = file_system_of(answers.storage_driver.strip() or None)
     cluster_settings = (
         ("cluster lock", answers.lock),
         ("quorum", answers.quorum),
         ("arbiter", answers.arbiter),
         ("storage driver", answers.storage_driver),
+        ("fence by eviction", "yes" if file_system and file_system.evicts else ""),
     )
     return ClusterFile(
         SOURCE,

@@ -18,6 +18,7 @@ from ctdbpy.admin.checks.o2cb import check_ocfs2
 from ctdbpy.admin.checks.pacemaker import check_fencing_owner, is_stonith_enabled
 from ctdbpy.admin.checks.pause_tolerance import pause_warnings
 from ctdbpy.admin.checks.registry import Scope, check, run_checks
+from ctdbpy.admin.checks.second_path import fixed_addresses
 from ctdbpy.conditions import codes
 from ctdbpy.config.configuration import (
     Configuration,
@@ -218,6 +219,18 @@ def _propose_eviction(host: Host) -> Iterator[Finding]:
     settings = host.configuration.settings
     if not settings.watchdog and any(lacks_eviction(each, settings) for _, each in host.configuration.fences):
         yield finding(codes.EVICTION_IS_NO_FENCE())
+
+
+@check(Host, Scope.CONFIG_IN_USE)
+def _propose_second_path(host: Host) -> Iterator[Finding]:
+    configuration, private = host.configuration, host.private_address
+    settings, file = configuration.settings, configuration.cluster
+    if file is None or settings.second_address or not private or configuration.paths.test_mode:
+        return
+    public = {each.address for each in file.addresses}
+    found = [each for each in fixed_addresses(private) if each not in public]
+    if found and len(file.at_site(file.effective_main_site)) > 1:
+        yield finding(codes.SECOND_PATH_MISSING(addresses=" or ".join(found)))
 
 
 @check(Host, Scope.CONFIG)

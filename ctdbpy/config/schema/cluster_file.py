@@ -6,7 +6,7 @@ These classes hold the settings as written. `cluster_settings` works out what th
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Final
 
 from ctdbpy.config.schema.fence_devices import FenceLevels
@@ -45,6 +45,12 @@ class ClusterNode:
     def second_address(self) -> str:
         """As written, "" for none."""
         return next((each.text for each in self.settings if each.option == "second address"), "")
+
+    def with_second_address(self, address: str) -> ClusterNode:
+        """This node with that setting, or without it for ""."""
+        others = tuple(each for each in self.settings if each.option != "second address")
+        added = (RawSetting("cluster", "second address", address),) if address else ()
+        return replace(self, settings=others + added)
 
     @property
     def title(self) -> str:

@@ -56,6 +56,7 @@ _IFLA_ADDRESS: Final = 1
 _IFLA_BROADCAST: Final = 2
 _IFLA_IFNAME: Final = 3
 _IFA_ADDRESS: Final = 1
+_IFA_F_SECONDARY, _IFA_F_PERMANENT = 0x01, 0x80
 _IFA_LOCAL: Final = 2
 _IFA_BROADCAST: Final = 4
 _IFA_CACHEINFO: Final = 6
@@ -205,13 +206,18 @@ def links(netlink: Netlink) -> dict[int, Link]:
     return found
 
 
-def addresses(netlink: Netlink) -> list[InterfaceAddress]:
-    """Return all addresses of all interfaces. Raises OSError."""
+def addresses(netlink: Netlink, *, only_fixed: bool = False) -> list[InterfaceAddress]:
+    """Return all addresses of all interfaces. Raises OSError.
+
+    only_fixed: none that expires, as those of DHCP do, and only the first of each subnet.
+    """
     found: list[InterfaceAddress] = []
     for kind, body in netlink.dump(_RTM_GETADDR, _ADDRESS.pack(socket.AF_UNSPEC, 0, 0, 0, 0)):
         if kind != _RTM_NEWADDR:
             continue
-        _family, prefix, _flags, _scope, index = _ADDRESS.unpack_from(body)
+        _family, prefix, flags, _scope, index = _ADDRESS.unpack_from(body)
+        if only_fixed and flags & (_IFA_F_SECONDARY | _IFA_F_PERMANENT) != _IFA_F_PERMANENT:
+            continue
         attributes = dict(parse_attributes(body, _ADDRESS.size))
         # On a point-to-point interface, IFA_ADDRESS is the address of the other end.
         address = attributes.get(_IFA_LOCAL) or attributes.get(_IFA_ADDRESS)

@@ -51,8 +51,8 @@ class Stack:
     """Nodes with a public address each, which serve one share to one user.
 
     Making the object downloads and builds what is missing (`images.prepare`). As a context manager, the NAS
-    serves inside the block. `flavour`, `tunables`, `fencing`, `cluster_lock`, `cluster_file` and `environ`
-    are those of `Cluster`, and `on_disk` and `disk` those of `Lab`. With ctdbpyd the
+    serves inside the block. `flavour`, `tunables`, `fencing`, `cluster_lock`, `cluster_file`, `second_path`
+    and `environ` are those of `Cluster`, and `on_disk` and `disk` those of `Lab`. With ctdbpyd the
     links between nodes use TLS, as after `ctdbctl cluster init`. `storage_driver`: ctdbpyd uses the one for
     the file system. `smb_options` are added to smb.conf's global section, and `packages` to the nodes.
     `continuous`: the share is continuously available from the start, which needs Samba 4.25.
@@ -78,6 +78,7 @@ class Stack:
         disk: DiskKind = "ext4",
         cluster_lock: bool | str = True,
         cluster_file: bool = False,
+        second_path: bool = False,
         environ: Mapping[str, str] | None = None,
         can_stall: bool = True,
     ) -> None:
@@ -117,6 +118,7 @@ class Stack:
             fencing=fencing,
             cluster_lock=cluster_lock,
             cluster_file=cluster_file,
+            second_path=second_path,
             environ=environ,
             storage_driver=kind.driver if storage_driver else "",
             priority=True,

@@ -4,32 +4,50 @@
 Only packets from this node's private address, and from or to the nodes' port, are routed. Each path has a
 source port for its probes, which stay on it whichever path is in use.
 
+NFSv3 lock traffic that one node forwards to another moves, too. It has come from the clients' network.
+
 Source: ip-rule(8).
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Final
 
 #: Privileged, and below those of `source_ports`.
 FIRST_PROBE_PORT, SECOND_PROBE_PORT = 598, 599
 #: One table has a route to each node, and the other only to those whose traffic has moved.
 PROBE_TABLE, TRAFFIC_TABLE = 43790000, 43790001
+#: For node 0, and counting up: the mark of the lock node's answers through that node, and their table.
+ANSWERS_MARK, _ANSWERS_TABLE = 0x4E4C_4D01, 43790002
+_FORWARDERS_MAX: Final = 63
 _PREFERENCE: Final = 8990
 #: systemd-networkd removes the rules and routes of other programs, except those with this protocol.
 _PROTOCOL: Final = "protocol kernel"
 
 
-def rules(verb: str, own_address: str, port: int) -> Iterator[str]:
+def rules(verb: str, own_address: str, port: int, peers: Iterable[int]) -> Iterator[str]:
     """verb: "add" or "del"."""
     tables = {FIRST_PROBE_PORT: "main", SECOND_PROBE_PORT: PROBE_TABLE, port: TRAFFIC_TABLE}
     for preference, (number, table) in enumerate(tables.items(), _PREFERENCE):
         for end in ("sport", "dport"):
             yield f"rule {verb} pref {preference} from {own_address} {end} {number} table {table} {_PROTOCOL}"
+    yield f"rule {verb} pref {_PREFERENCE + 3} not iif lo table {TRAFFIC_TABLE} {_PROTOCOL}"
+    for pnn in (each for each in peers if each < _FORWARDERS_MAX):
+        answers = f"fwmark {ANSWERS_MARK + pnn} table {_ANSWERS_TABLE + pnn}"
+        yield f"rule {verb} pref {_PREFERENCE + 4} {answers} {_PROTOCOL}"
 
 
-def route(table: int, address: str, gateway: str | None) -> str:
+def routes_to(pnn: int, address: str, second_address: str, *, has_moved: bool) -> Iterator[str]:
+    """The routes for one other node."""
+    gateway = second_address if has_moved else None
+    yield _route(PROBE_TABLE, address, second_address)
+    yield _route(TRAFFIC_TABLE, address, gateway)
+    if pnn < _FORWARDERS_MAX:
+        yield _route(_ANSWERS_TABLE + pnn, "default", gateway)
+
+
+def _route(table: int, address: str, gateway: str | None) -> str:
     """Without a gateway, the host's own routes apply."""
     target = f"{address} via {gateway}" if gateway else f"throw {address}"
     return f"route replace {target} table {table} {_PROTOCOL}"
@@ -37,6 +55,6 @@ def route(table: int, address: str, gateway: str | None) -> str:
 
 def removal(own_address: str, port: int) -> Iterator[str]:
     """Lines that fail for what does not exist."""
-    yield from rules("del", own_address, port)
-    for table in (PROBE_TABLE, TRAFFIC_TABLE):
+    yield from rules("del", own_address, port, range(_FORWARDERS_MAX))
+    for table in range(PROBE_TABLE, _ANSWERS_TABLE + _FORWARDERS_MAX):
         yield f"route flush table {table}"

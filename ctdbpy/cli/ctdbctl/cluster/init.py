@@ -11,6 +11,7 @@ from typing import Any, Final
 
 import click
 
+from ctdbpy.admin.bootstrap import second_addresses
 from ctdbpy.admin.bootstrap import setup as bootstrap
 from ctdbpy.admin.bootstrap.host_facts import collect_report
 from ctdbpy.admin.bootstrap.host_steps import handle_request
@@ -89,6 +90,11 @@ _UNHEALTHY_HINT: Final = (
     help=storage.OPTION_HELP,
 )
 @click.option(
+    "--no-second-path",
+    is_flag=True,
+    help="Do not let links and heartbeats move to another network while the private one fails.",
+)
+@click.option(
     "--share",
     metavar="NAME=PATH",
     help="End with a first SMB share, as 'ctdbctl share add NAME PATH' makes it for local users.",
@@ -130,9 +136,12 @@ def init(session: Session, /, dry_run: bool, share: str | None, **presets: Any) 
             reports = bootstrap.collect_reports(hosts, session.progress)
             answers = questions.answers(hosts, reports)
             answers, note = bootstrap.add_storage_driver(hosts, answers, session.progress)
-            if note:
+            path_note = ""
+            if not options.no_second_path:
+                answers, path_note = second_addresses.add_to_cluster(hosts, reports, answers)
+            for each in filter(None, (note, path_note)):
                 session.clear_progress()
-                print_note(f"note: {note}")
+                print_note(f"note: {each}")
             setup = bootstrap.plan_setup(paths, hosts, reports, answers, questions.key())
         else:
             click.echo("continuing an earlier run, with its answers", err=True)

@@ -43,6 +43,7 @@ class InitOptions:
     pause_tolerance: str | None = None
     storage_driver: str | None = None
     arbiter: str | None = None
+    no_second_path: bool = False
 
 
 class Questions:
@@ -117,6 +118,8 @@ class Questions:
         arbiter = "" if self._preset.arbiter in (None, NONE) else parse_host(str(self._preset.arbiter))
         if arbiter:
             self._options += ["--arbiter", arbiter]
+        if self._preset.no_second_path:
+            self._options.append("--no-second-path")
         return InitAnswers(
             addresses, interfaces, lock, self._preset.quorum or "", tolerance_s, driver, arbiter
         )

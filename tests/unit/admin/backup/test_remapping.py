@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import re
 from dataclasses import replace
 
 import pytest
@@ -138,3 +139,14 @@ def test_words_are_addresses_or_interfaces(word: str) -> None:
 def test_addresses_of_nodes_are_numbers_and_differ(addresses: str) -> None:
     with pytest.raises(ClientError, match="give each node one numeric address"):
         texts(parts("/etc/ctdb/nodes", NODES), addresses)
+
+
+def test_a_node_on_another_host_keeps_only_a_second_address_that_was_replaced():
+    text = re.sub(
+        r"address: 10.0.0.(\d)", r"\g<0>, settings: {cluster: {second address: 192.0.2.\1}}", CLUSTER
+    )
+    found = texts(
+        parts("/etc/ctdbpy/cluster.yaml", text), "10.0.0.1 10.0.0.8 10.0.0.9", "192.0.2.3=192.0.2.9"
+    )
+    nodes = read_cluster(found[0]["/etc/ctdbpy/cluster.yaml"], "it").nodes
+    assert [node.second_address for node in nodes] == ["192.0.2.1", "", "192.0.2.9"]

@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import json
+import re
 from dataclasses import asdict, replace
 
 import pytest
@@ -18,6 +19,7 @@ from ctdbpy.admin.bootstrap.plan import (
     parse_node,
     private_addresses,
     propose_lock,
+    propose_second_addresses,
 )
 from ctdbpy.admin.configuration.interfaces import HostInterface
 from ctdbpy.config.yaml.reader import read_cluster
@@ -117,3 +119,26 @@ def test_a_node_is_given_by_name_and_address_or_one_of_them() -> None:
     }.items():
         with pytest.raises(ConfigError, match=said):
             parse_node(text, "")
+
+
+def test_second_addresses_are_in_a_common_subnet_and_do_not_move():
+    def report(number):
+        more = (
+            HostInterface("docker0", ("172.17.0.1/16",)),
+            HostInterface("eth2", (f"10.{number}.0.1/24", f"2001:db8::{number}/64")),
+            HostInterface("eth3", (f"10.9.0.{number}/24",)),
+        )
+        return host(number, interfaces=(*more, *host(number).interfaces))
+
+    found = propose_second_addresses(["10.0.0.1", "10.0.0.2"], [report(1), report(2)], ["10.9.0.2/24"])
+    assert list(found) == [("192.0.2.1", "192.0.2.2")]
+
+
+@pytest.mark.parametrize(("driver", "evicts"), [("cephfs", True), ("glusterfs", False), ("", False)])
+def test_a_new_cluster_gets_the_second_path_and_the_eviction_as_its_last_fence(driver, evicts):
+    answers = InitAnswers(storage_driver=driver, second_addresses=("192.0.2.1", "192.0.2.2"))
+    text = format_cluster(cluster_file(TWO, [host(1), host(2)], answers))
+    assert tuple(node.second_address for node in read_cluster(text, "new").nodes) == answers.second_addresses
+    assert ("fence by eviction: yes" in text) == evicts
+    # The changelog's step for going back leaves a valid file.
+    assert read_cluster(re.sub(".*(second address|fence by eviction).*\n", "", text), "old").nodes

@@ -7,6 +7,8 @@ from dataclasses import dataclass
 from ipaddress import IPv4Address, IPv6Network, ip_address
 from typing import Final
 
+from ctdbpy.net.links.second_routes import ANSWERS_MARK
+
 #: DSCP has six bits, and 0 means that the packet was not forwarded.
 NODES_MAX: Final = 63
 #: NAT cannot change the IP version. So each node gets a unique local address that ends in its IPv4 address.
@@ -14,7 +16,7 @@ NODES_NETWORK: Final = IPv6Network("fd6e:6c6d:4e4c:4d00::/96")
 #: The client that a probe claims to be, by IP version. No host has these; RFC 7600 reserves the first.
 PROBE_CLIENTS: Final = {4: "192.0.0.8", 6: "fd6e:6c6d:4e4c:4d01::8"}
 #: The mark of a probe's socket. The marks of the forwarders follow it.
-PROBE_MARK: Final = 0x4E4C_4D00
+PROBE_MARK: Final = ANSWERS_MARK - 1
 #: The mark of packets to the clients of the first public address. Those of the others follow it.
 CLIENTS_MARK: Final = 0x4E4D_0000
 #: A node asks with this TTL whether the lock node answers probes.
@@ -74,4 +76,4 @@ def dscp(pnn: int) -> int:
 
 def mark(pnn: int) -> int:
     """The lock node's mark for the connections of a forwarder."""
-    return PROBE_MARK | dscp(pnn)
+    return ANSWERS_MARK + pnn
