@@ -671,11 +671,17 @@ class ProbedMount:
 
 @dataclass(frozen=True, slots=True)
 class HostProbed:
-    """What the probes of `effects.ProbeHost` find has changed."""
+    """What the probes of `effects.ProbeHost` find has changed.
+
+    has_disk_error: the disk has failed a write, and does not merely hang. never_answered: no public interface
+    has ever had an answer, as in a network that keeps its hosts apart.
+    """
 
     disk_fault: Condition | None = None
     public_fault: Condition | None = None
     knows_public: bool = False
+    has_disk_error: bool = False
+    never_answered: Condition | None = None
 
 
 @dataclass(frozen=True, slots=True)

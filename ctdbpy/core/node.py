@@ -16,6 +16,7 @@ from ctdbpy.core.components import Components
 from ctdbpy.core.controls import LOGIN, QUIET, TABLE, UNDECODED, messages
 from ctdbpy.core.deadlines import earliest
 from ctdbpy.core.effects import LogLevel
+from ctdbpy.core.failover.announcement_refresh import refresh_announcements
 from ctdbpy.core.messaging.requests import ControlReply, ControlRequest, HandlerResult, refuse
 from ctdbpy.core.ports import RecordEngine
 from ctdbpy.core.records.revokes import revoke
@@ -326,6 +327,9 @@ class Node:
         components.mounts.begin()
         if state.config.probes_parts:
             components.runner.spawn("compare the nodes' parts", components.partial_failures.run())
+            components.runner.spawn(
+                "announce again", refresh_announcements(components.runner, components.addresses)
+            )
             components.runner.spawn("scrub", components.scrub.run())
         self._has_joined = True
         state.runstate = RunState.FIRST_RECOVERY

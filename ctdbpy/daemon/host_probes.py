@@ -9,6 +9,7 @@ import os
 import threading
 import time
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
@@ -16,12 +17,11 @@ from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition
 from ctdbpy.core.effects import ProbeHost
 from ctdbpy.core.inputs import HostProbed
-from ctdbpy.host.ip.port_probe import PortProbe
+from ctdbpy.host.ip.port_probe import PortProbe, PortState
 
 INTERVAL_S: Final = 2.0
 #: A busy disk can take seconds to sync.
 _HANG_S: Final = 12.0
-_DISK_INTERVAL_S: Final = 5.0
 #: A full disk has conditions of its own, and a lack of memory or descriptors says nothing about the disk.
 _DISK_ERRNOS: Final = (errno.EIO, errno.EROFS, errno.EUCLEAN, errno.EBADMSG, errno.ENXIO)
 
@@ -34,6 +34,7 @@ class HostProbes:
         self._step = step
         self._ports: dict[str, PortProbe] = {}
         self._due_s = 0.0
+        self._of_ports = HostProbed()
         self._reported: HostProbed | None = None
         #: Since when the thread has been writing, and where.
         self._write: tuple[float, Path] | None = None
@@ -48,20 +49,18 @@ class HostProbes:
             each.close()
 
     def run(self, effect: ProbeHost) -> None:
-        if (now_s := time.monotonic()) < self._due_s:
-            return
-        self._due_s = now_s + INTERVAL_S
-        disk_fault = self._disk_fault
-        if (write := self._write) and now_s - write[0] > _HANG_S:
+        if (now_s := time.monotonic()) >= self._due_s:
+            self._due_s = now_s + INTERVAL_S
+            self._of_ports = _sum_up(self._probe_ports(effect))
+        disk_fault = error = self._disk_fault
+        if not error and (write := self._write) and now_s - write[0] > _HANG_S:
             disk_fault = codes.DATABASE_DISK_FAILING(path=write[1], error="the disk does not answer")
-        ports = self._probe_ports(effect)
-        dead = [codes.PUBLIC_PORT_DEAD(interface=name) for name, works in ports.items() if works is False]
-        found = HostProbed(disk_fault, next(iter(dead), None), bool(dead) or any(ports.values()))
+        found = replace(self._of_ports, disk_fault=disk_fault, has_disk_error=error is not None)
         if found != self._reported:
             self._reported = found
             asyncio.get_running_loop().call_soon(self._step, found)
 
-    def _probe_ports(self, effect: ProbeHost) -> dict[str, bool | None]:
+    def _probe_ports(self, effect: ProbeHost) -> dict[str, PortState]:
         ports = {name: self._ports.get(name) or PortProbe(name) for name, _ in effect.targets}
         for name in self._ports.keys() - ports.keys():
             self._ports[name].close()
@@ -75,7 +74,7 @@ class HostProbes:
         while not self._stopping.is_set():
             self._disk_fault = next(filter(None, map(self._write_to, self._directories)), None)
             self._write = None
-            self._stopping.wait(_DISK_INTERVAL_S)
+            self._stopping.wait(INTERVAL_S)
 
     def _write_to(self, directory: Path) -> Condition | None:
         self._write = time.monotonic(), directory
@@ -90,3 +89,15 @@ class HostProbes:
             if error.errno in _DISK_ERRNOS:
                 return codes.DATABASE_DISK_FAILING(path=directory, error=error.strerror)
         return None
+
+
+def _sum_up(ports: dict[str, PortState]) -> HostProbed:
+    def fault(state: PortState) -> Condition | None:
+        return next((codes.PUBLIC_PORT_DEAD(interface=name) for name in ports if ports[name] is state), None)
+
+    is_known = bool(set(ports.values()) - {PortState.UNKNOWN, PortState.NEVER_ANSWERED})
+    return HostProbed(
+        public_fault=fault(PortState.DEAD),
+        knows_public=is_known,
+        never_answered=None if is_known else fault(PortState.NEVER_ANSWERED),
+    )

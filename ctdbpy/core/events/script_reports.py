@@ -22,6 +22,8 @@ class ScriptReports:
         self._state = state
         self._reports: list[Condition] = []
         self._hang: Condition | None = None
+        #: Why each of the last two checks could not run.
+        self._obstacles: tuple[Condition | None, Condition | None] = (None, None)
 
     def on_hang(self, hang: Condition) -> None:
         """A script hangs. If its last run has said what it waits for, that stays known."""
@@ -33,6 +35,8 @@ class ScriptReports:
         if result.timed_out:
             self._set_hang(self._hang or result.failure)
             return
+        obstacle = next((each for each in result.conditions if each.code == codes.CHECK_CANNOT_RUN), None)
+        self._obstacles = (self._obstacles[1], obstacle)
         self._set_hang(None)
         reports = sorted(
             result.conditions if result.is_good else (), key=lambda each: (-each.level, bool(each.code.risk))
@@ -47,8 +51,13 @@ class ScriptReports:
         self._reports = reports
 
     def _set_hang(self, hang: Condition | None) -> None:
-        # A script that does not say what it waits for may only be slow.
-        self._state.parts.probes[Part.CHECK] = hang if hang and hang.because else None
+        probes, (earlier, last) = self._state.parts.probes, self._obstacles
+        if hang and hang.because:  # A script that does not say what it waits for may only be slow.
+            probes[Part.CHECK] = hang
+        elif last and not earlier:
+            probes.pop(Part.CHECK, None)  # Other nodes with the same fault have not run their checks yet.
+        else:
+            probes[Part.CHECK] = last
         if hang != self._hang:
             self._state.set_warning(f"hang {hang!r}", hang, is_urgent=True)
             self._state.set_warning(f"hang {self._hang!r}", None)

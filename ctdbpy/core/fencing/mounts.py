@@ -33,6 +33,8 @@ from ctdbpy.wire.constants import NodeFlag, RunState
 #: The mounts are probed at this interval, and sooner while this node may have been released.
 PROBE_INTERVAL_S: Final = 5.0
 RETRY_S: Final = 1.0
+#: A mount that has not answered its probe hangs if it has not done so after this further time.
+SLOW_RETRY_S: Final = 2.0
 #: A release that the leader has cancelled may still happen, up to this time after this node's suspension.
 LATE_RELEASE_S: Final = 10.0
 #: After a suspension, clients wait at most this long for a probe. An evicted mount answers at once.
@@ -73,6 +75,7 @@ class MountMonitor:
         #: Done when there is a reason to probe before the interval has passed.
         self._wake: Promise[None] = Promise()
         self._facts = (False, False)
+        self._is_slow = False
         self._attempts = 0
         self._retry_s = 0.0
         self._failure = ""
@@ -129,7 +132,8 @@ class MountMonitor:
             self._wake = Promise()
             await self._check()
             is_urgent = self._is_suspect and not self._state.storage.keeps_dead_mount
-            await self._runner.with_timeout(self._wake, RETRY_S if is_urgent else PROBE_INTERVAL_S, None)
+            interval_s = SLOW_RETRY_S if self._is_slow else PROBE_INTERVAL_S
+            await self._runner.with_timeout(self._wake, RETRY_S if is_urgent else interval_s, None)
 
     async def _check(self) -> None:
         state, storage = self._state, self._state.storage
@@ -170,6 +174,7 @@ class MountMonitor:
         """A probe that is only slow shows neither that the storage works, nor that it hangs."""
         probes = self._state.parts.probes
         probes.pop(Part.STORAGE, None)
+        self._is_slow = any(each.state is MountState.SILENT for each in mounts)
         if hung := [each.mount_point for each in mounts if each.is_hung]:
             probes[Part.STORAGE] = codes.STORAGE_HANGS(mount_point=hung[0])
         elif mounts and all(each.state is MountState.WORKS for each in mounts):

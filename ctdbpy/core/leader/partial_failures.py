@@ -31,6 +31,8 @@ from ctdbpy.wire.constants import NodeFlag
 INTERVAL_S: Final = 0.5
 #: Another node with the same fault reports it within this time. PauseTolerance is added.
 CONFIRM_S: Final = 6.0
+#: The same for an I/O error of this node's disk, which no pause explains. It only makes the node unhealthy.
+ERROR_CONFIRM_S: Final = 3.0
 #: A ban ends when the part has worked for this time, and twice as long after each relapse.
 RECOVERED_S: Final = 10.0
 #: With these, the node holds up the records or the files of all nodes.
@@ -59,6 +61,7 @@ class PartialFailures:
     _storage: StorageRelease
 
     def __post_init__(self) -> None:
+        self._probed = HostProbed()
         self._reports: dict[int, Report] = {}
         #: By node and part: since when it is clearly worse. All nodes keep that, for a new leader.
         self._worse_since_s: dict[tuple[int, Part], float] = {}
@@ -87,14 +90,21 @@ class PartialFailures:
                 self._evict({pnn for pnn, part in worse if part is Part.STORAGE})
 
     def on_probed(self, probed: HostProbed) -> None:
-        probes = self._state.parts.probes
-        probes[Part.DISK], probes[Part.PUBLIC] = probed.disk_fault, probed.public_fault
-        if not probed.knows_public:
-            del probes[Part.PUBLIC]
+        self._probed, self._state.parts.probes[Part.DISK] = probed, probed.disk_fault
+
+    def _evaluate_public_side(self) -> None:
+        probed, probes = self._probed, self._state.parts.probes
+        if probed.knows_public:
+            probes[Part.PUBLIC] = probed.public_fault
+        elif probed.never_answered and any(each.get(Part.PUBLIC) for each in self._reports.values()):
+            probes[Part.PUBLIC] = probed.never_answered
+        else:
+            probes.pop(Part.PUBLIC, None)
 
     def _publish(self, pnns: list[int]) -> None:
         state, probes = self._state, self._state.parts.probes
         state.emit(ProbeHost(self._public_targets()))
+        self._evaluate_public_side()
         peers = [pnn for pnn in pnns if pnn != state.pnn and self._report_of(pnn) and not state.own.is_remote]
         links = self._promptness.measure(peers)
         works = {str(part): fault is None for part, fault in probes.items()}
@@ -102,7 +112,9 @@ class PartialFailures:
         slow = [pnn for pnn, is_prompt in links.items() if not is_prompt]
         state.set_warning("slow nodes", codes.NODE_SLOW(peers=slow) if slow else None)
         for part in (Part.STORAGE, Part.DISK, Part.PUBLIC):
-            state.set_warning(f"part {part}", probes.get(part), is_urgent=True)
+            # The reason why the node is unhealthy needs no second line, unless a ban hides it.
+            is_shown = part is self._failed_part and state.own.flags == NodeFlag.UNHEALTHY
+            state.set_warning(f"part {part}", None if is_shown else probes.get(part), is_urgent=True)
 
     def _public_targets(self) -> tuple[tuple[str, str], ...]:
         """For each interface in use, one IPv4 address of each other node that serves there."""
@@ -143,7 +155,10 @@ class PartialFailures:
 
     def _set_fault(self, parts: list[Part]) -> None:
         """It lasts as long as the probe fails, whatever the other nodes find once they have its work."""
-        facts = self._state.parts
+        state, facts = self._state, self._state.parts
+        worse_s = state.now_s - self._worse_since_s.get((state.pnn, Part.DISK), state.now_s)
+        if self._probed.has_disk_error and worse_s >= ERROR_CONFIRM_S:
+            parts = [*parts, Part.DISK]
         self._failed_part = next((e for e in (self._failed_part, *parts) if e and facts.probes.get(e)), None)
         facts.fault = facts.probes[self._failed_part] if self._failed_part else None
 

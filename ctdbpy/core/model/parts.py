@@ -22,7 +22,7 @@ class Part(StrEnum):
     #: The node's private port, and how promptly it answers there. Only the other nodes can judge that.
     LINK = "link"
     PUBLIC = "public"
-    #: The health check, if it hangs and says what it waits for.
+    #: The health check, if it hangs and says what it waits for, or if the host keeps it from running.
     CHECK = "check"
 
 

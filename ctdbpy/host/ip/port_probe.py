@@ -12,6 +12,7 @@ import socket
 import struct
 from collections.abc import Collection
 from contextlib import suppress
+from enum import Enum, auto
 from pathlib import Path
 from typing import Final
 
@@ -23,30 +24,44 @@ _TARGETS_MAX, _FRAMES_MAX = 3, 200
 _ETHERNET: Final = 1
 
 
+class PortState(Enum):
+    UNKNOWN = auto()
+    WORKS = auto()
+    DEAD = auto()
+    #: It is dead, or the network keeps its hosts apart.
+    NEVER_ANSWERED = auto()
+
+
 class PortProbe:
     """No method blocks."""
 
     def __init__(self, interface: str) -> None:
         self._interface = interface
         self._socket: socket.socket | None = None
-        #: None until the first answer: a network may keep its hosts apart.
-        self._silent_rounds: int | None = None
+        self._has_worked = False
+        self._silent_rounds = 0
 
-    def probe(self, nodes: Collection[str]) -> bool | None:
-        """Begin a round. Returns whether the port has worked in the last ones, or None if that is unknown."""
+    def probe(self, nodes: Collection[str]) -> PortState:
+        """Begin a round. Returns what the earlier ones have found."""
         try:
             targets = [*self._routers(), *map(socket.inet_aton, sorted(nodes))][:_TARGETS_MAX]
             # The only target may be the one that has failed. The questions of any host then count, too.
-            if self._has_heard(counts_questions=len(targets) < 2):
-                self._silent_rounds = 0
-            elif self._silent_rounds is not None:
-                # If no other node serves this network, none is better there.
-                self._silent_rounds = self._silent_rounds + 1 if nodes else None
-            self._send(targets)
+            has_heard = self._has_heard(counts_questions=len(targets) < 2)
+            is_ethernet = self._send(targets)
         except OSError:
             self.close()
-            return None
-        return None if self._silent_rounds is None else self._silent_rounds < ROUNDS_MAX
+            return PortState.UNKNOWN
+        if has_heard:
+            self._has_worked, self._silent_rounds = True, 0
+            return PortState.WORKS
+        if not (nodes and is_ethernet):
+            # If no other node serves this network, none is better there.
+            self._has_worked, self._silent_rounds = False, 0
+            return PortState.UNKNOWN
+        self._silent_rounds += 1
+        if self._silent_rounds < ROUNDS_MAX:
+            return PortState.WORKS if self._has_worked else PortState.UNKNOWN
+        return PortState.DEAD if self._has_worked else PortState.NEVER_ANSWERED
 
     def close(self) -> None:
         if self._socket is not None:
@@ -66,15 +81,16 @@ class PortProbe:
         # In a flood of questions, the socket may have dropped the answers.
         return socket.PACKET_HOST in kinds or len(kinds) >= (1 if counts_questions else _FRAMES_MAX // 4)
 
-    def _send(self, targets: list[bytes]) -> None:
+    def _send(self, targets: list[bytes]) -> bool:
+        """Returns False if the interface is no Ethernet."""
         if self._socket is None:
             self._socket = socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK)
             self._socket.bind((self._interface, raw_packets.ETHERTYPE_ARP))
         *_, hardware, own = self._socket.getsockname()
         if hardware != _ETHERNET:
-            self._silent_rounds = None
-            return
+            return False
         for each in targets:
             with suppress(OSError):  # A port that drops packets may say so.
                 to = (self._interface, raw_packets.ETHERTYPE_ARP, 0, hardware, b"\xff" * 6)
                 self._socket.sendto(raw_packets.arp_probe(own, each, hardware), to)
+        return True

@@ -5,12 +5,13 @@
     the check itself is at fault  `tolerate_check_errors`  `ctdbctl status` warns; other checks continue
     there is no answer yet        `report_long_wait`       the check waits until the event times out
 
-The daemon counts such timeouts, and only MonitorTimeoutCount of them in a row make the node unhealthy. So a
-cluster file system that stalls for a minute moves no address.
+A node whose checks alone hang, or cannot run on its host, is compared with the others (docs/decisions/027).
+So a cluster file system that stalls for all nodes moves no address.
 """
 
 from __future__ import annotations
 
+import errno
 import fcntl
 import os
 import signal
@@ -27,6 +28,8 @@ from ctdbpy.services.runtime.event import ScriptEvent
 #: Seconds after which a check reports what it is waiting for. All scripts of an event together have 30 s.
 REPORT_WAIT_AFTER_S: Final = 10
 _WATCH_INTERVAL_S: Final = 1.0
+#: With these the host is at fault, and its servers meet them, too.
+_HOST_ERRNOS: Final = (errno.EIO, errno.EROFS, errno.EUCLEAN, errno.EBADMSG, errno.ENOMEM, errno.ENFILE)
 
 
 @contextmanager
@@ -35,12 +38,20 @@ def tolerate_check_errors(event: ScriptEvent) -> Iterator[None]:
     try:
         yield
     except CheckError as error:
-        event.conditions.append(codes.CHECK_FAILED(error=error))
+        event.conditions.append(_describe(error, str(error)))
     except CtdbpyError:
         raise
     except Exception as error:  # A bug in a check says nothing about the service.
         text = f"cannot finish a check: {type(error).__name__}: {error}"
-        event.conditions.append(codes.CHECK_FAILED(error=text))
+        event.conditions.append(_describe(error, text))
+
+
+def _describe(error: BaseException | None, text: str) -> Condition:
+    while error is not None:
+        if isinstance(error, OSError) and error.errno in _HOST_ERRNOS:
+            return codes.CHECK_CANNOT_RUN(error=text)
+        error = error.__context__
+    return codes.CHECK_FAILED(error=text)
 
 
 @contextmanager

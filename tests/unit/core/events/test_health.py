@@ -17,7 +17,13 @@ from ctdbpy.core.effects import (
     SendMessage,
     StopEvent,
 )
+from ctdbpy.core.events.events import EventResult
+from ctdbpy.core.events.script_reports import ScriptReports
 from ctdbpy.core.inputs import EventEnded, MonitorDelayed, ShutdownRequested
+from ctdbpy.core.model.parts import Part
+from ctdbpy.errors import CheckError
+from ctdbpy.services.runtime.checks import tolerate_check_errors
+from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import NodeFlag, RecoveryMode, RunState
 from ctdbpy.wire.controls import Control
@@ -314,3 +320,22 @@ def test_a_script_that_hangs_is_a_warning_until_a_check_ends() -> None:
     harness.give(MonitorDelayed(codes.SCRIPT_HANGS(script="50.b")))
     assert warnings_after(harness, SLOW) == [detailed.text]
     assert warnings_after(harness, (0, "")) == []
+
+
+@pytest.mark.parametrize(
+    ("number", "reports"), [(errno.EIO, ["unknown", "fails"]), (errno.ENOENT, ["works"] * 2)]
+)
+def test_a_check_counts_against_its_node_if_the_host_stops_it_twice(number, reports):
+    event = ScriptEvent.from_environment("monitor", (), {})
+    with tolerate_check_errors(event):
+        try:
+            raise OSError(number, "")
+        except OSError:
+            raise CheckError("cannot write") from None
+    state, found = Harness().node.state, []
+    script_reports = ScriptReports(state)
+    for conditions in (event.conditions, event.conditions, ()):
+        script_reports.on_result(EventResult(0, conditions=tuple(conditions)))
+        probes = state.parts.probes
+        found.append("unknown" if Part.CHECK not in probes else "fails" if probes[Part.CHECK] else "works")
+    assert found == [*reports, "works"]

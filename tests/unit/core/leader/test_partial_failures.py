@@ -3,6 +3,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 
 from ctdbpy.conditions import codes
@@ -82,3 +84,17 @@ def test_only_one_node_is_left_out(cluster):
 def test_node_0_is_worse_only_if_the_others_are_known_to_be_better(part, reports, is_worse):
     by_node = dict(enumerate(map(parse_report, reports.split(","))))
     assert is_clearly_worse(0, part, by_node, range(1, len(by_node))) == is_worse
+
+
+def test_an_io_error_moves_the_addresses_before_the_node_is_banned(cluster):
+    cluster.give(1, replace(DEAD_DISK, has_disk_error=True))
+    cluster.advance(5)
+    assert cluster.counts() == [6, 0, 6] and not banned(cluster)
+
+
+@pytest.mark.parametrize(("silent", "counts"), [([1], [6, 0, 6]), ([0, 1, 2], [4, 4, 4])])
+def test_a_port_that_has_never_worked_is_dead_if_those_of_others_work(cluster, silent, counts):
+    for pnn in silent:
+        cluster.give(pnn, HostProbed(never_answered=DEAD_PORT.public_fault))
+    cluster.advance(12)
+    assert cluster.counts() == counts
