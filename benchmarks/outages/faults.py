@@ -4,14 +4,21 @@
 from __future__ import annotations
 
 import math
+import os
 import time
 from collections.abc import Callable
 from dataclasses import dataclass, replace
+from itertools import permutations
+from pathlib import Path
 from typing import Final, Literal
 
-from ctdbpy.lab import Lab, wait_until
+from benchmarks.outages.writer import COMMON_FILE
+from ctdbpy.lab import Lab, arbiter, partial_faults, wait_until
+from ctdbpy.lab.clients.smb import SmbConnection
+from ctdbpy.lab.services import PASSWORD
 from ctdbpy.lab.stack import Stack, StackSpec
 from ctdbpy.lab.stack.domain import CONTROLLER
+from ctdbpy.lab.stack.storage import FILE_SYSTEMS
 
 #: Gets the stack, and the node that is hit.
 Action = Callable[[Stack, str], object]
@@ -31,7 +38,11 @@ class Fault:
     begin: Action
     end: Action | None = None
     seconds: float = 0.0
-    needs_domain: bool = False
+    fits: Callable[[StackSpec], bool] = lambda _spec: True
+    #: A part fails, and heartbeats go on. New clients arrive meanwhile, since only they feel some of these.
+    is_partial: bool = False
+    #: Runs after the measurement, if the files could not be read back without it.
+    repair: Action | None = None
     #: The cluster has to go on without a node that has not said that it leaves.
     loses_node: bool = False
 
@@ -43,9 +54,6 @@ class Fault:
     @property
     def title(self) -> str:
         return self.text if self.end is None else f"{self.text} for {self.seconds:g} s"
-
-    def fits(self, spec: StackSpec) -> bool:
-        return spec.domain or not self.needs_domain
 
 
 def _on_node(action: Callable[[Lab, str], None]) -> Action:
@@ -96,6 +104,83 @@ def _silence(lab: Lab, host: str) -> None:
     lab.cut(host, manner="silent")
 
 
+def _cut_storage(stack: Stack, node: str) -> None:
+    for server in stack.storage.servers:
+        stack.lab.silence(node, server)
+
+
+def _cut_switch(stack: Stack, _node: str) -> None:
+    for node, peer in permutations(stack.lab.nodes, 2):
+        stack.lab.silence(node, peer, "private")
+
+
+def _fail_arbiter_disk(stack: Stack, _node: str) -> None:
+    if stack.cluster.has_arbiter:  # ctdbd has a cluster lock instead.
+        arbiter.set_read_only(stack.lab, True)
+
+
+def _stop_smbd(stack: Stack, node: str) -> None:
+    def connect(address: str, timeout_s: float) -> SmbConnection:
+        return SmbConnection(address, stack.share, stack.user, PASSWORD, timeout_s=timeout_s)
+
+    with stack.lab.network("c0"):
+        partial_faults.stop_smbd_in_record(stack.lab, node, connect, COMMON_FILE, timeout_s=120)
+
+
+def _before_recovery(action: Action) -> Action:
+    def begin(stack: Stack, node: str) -> None:
+        action(stack, node)
+        stack.lab.spawn(node, ["sh", "-c", "sleep 5; ctdb recover"], Path(os.devnull))
+
+    return begin
+
+
+_PARTIAL: Final = (
+    Fault(
+        "damage",
+        "a bit flips in a member's passdb.tdb, then a recovery",
+        "member",
+        _before_recovery(lambda stack, node: partial_faults.damage_password(stack.lab, node, PASSWORD)),
+        fits=lambda spec: not spec.domain,
+    ),
+    Fault(
+        "storage",
+        "a member loses its storage",
+        "member",
+        _cut_storage,
+        fits=lambda spec: bool(FILE_SYSTEMS[spec.fs].servers),
+        repair=_on_node(Lab.mend),
+    ),
+    Fault(
+        "disk",
+        "a member's database disk fails",
+        "member",
+        _on_node(partial_faults.fail_disk),
+    ),
+    Fault(
+        "arbiter-disk",
+        "the arbiter's disk is read-only",
+        "all",
+        _fail_arbiter_disk,
+        fits=lambda spec: spec.arbiter,
+    ),
+    Fault("stuck", "an smbd stops inside a record, then a recovery", "member", _before_recovery(_stop_smbd)),
+    Fault(
+        "lossy",
+        "a member's private port loses 30 %",
+        "member",
+        lambda stack, node: partial_faults.lose_packets(stack.lab, node, 30),
+        repair=lambda stack, node: partial_faults.lose_packets(stack.lab, node, 0),
+    ),
+    # GlusterFS has its bricks on the nodes, and would fail with their switch.
+    Fault("switch", "the private switch fails", "all", _cut_switch, fits=lambda spec: spec.fs != "gluster"),
+    Fault(
+        "public-port",
+        "a member's public port is dead",
+        "member",
+        lambda stack, node: stack.lab.cut(node, "public", manner="silent"),
+    ),
+)
 _SILENT: Final = Fault(
     "silent", "private network silent", "all", _on_all_nodes(_silence_private), _on_all_nodes(Lab.mend), 1
 )
@@ -123,8 +208,9 @@ STANDARD: Final = (
         _on_controller(_silence),
         _on_controller(Lab.mend),
         60,
-        needs_domain=True,
+        fits=lambda spec: spec.domain,
     ),
+    *(replace(each, is_partial=True) for each in _PARTIAL),
 )
 
 

@@ -85,6 +85,7 @@ class Column:
             storage_driver=self._setup.has_driver,
             fencing=self._setup.has_fence_device,
             cluster_file=True,
+            second_path=True,
         ) as stack:
             try:
                 result = trial.measure(stack, fault)

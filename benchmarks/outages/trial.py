@@ -6,7 +6,7 @@ from __future__ import annotations
 import json
 import threading
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import closing
 from dataclasses import dataclass
 from typing import Final
@@ -25,6 +25,8 @@ CLIENTS_PER_ADDRESS: Final = 2
 CALM_S: Final = 20.0
 #: A measurement ends after this time, even if clients still wait.
 GIVE_UP_S: Final = 300.0
+#: The same for a part that has failed. That is well past the clients' timeout.
+PARTIAL_GIVE_UP_S: Final = 80.0
 _WARM_UP_S: Final = 3.0
 #: A shorter wait does not count as a disturbance.
 _SLOW_S: Final = 2.0
@@ -57,7 +59,9 @@ def measure(stack: Stack, fault: Fault) -> Result:
     files = {
         f"{address}-{number}": address for address in stack.addresses for number in range(CLIENTS_PER_ADDRESS)
     }
-    with closing(Clients(stack, files)) as clients:
+    new = {f"{address}-new": address for address in stack.addresses if fault.is_partial}
+    files |= new
+    with closing(Clients(stack, files, new)) as clients:
         if not clients.wait_calm(_WARM_UP_S, stack.is_balanced):
             raise LabError(
                 f"cannot begin with '{fault.key}': the clients cannot write: {clients.finish()[-1]}"
@@ -66,13 +70,17 @@ def measure(stack: Stack, fault: Fault) -> Result:
         began_s = time.monotonic()
         fault.begin(stack, node)
         if fault.end is None:
-            clients.wait_calm(CALM_S)
+            if fault.is_partial:
+                clients.work_for(CALM_S)  # A daemon may act on a part that its clients do not feel yet.
+            clients.wait_calm(CALM_S, limit_s=PARTIAL_GIVE_UP_S - CALM_S if fault.is_partial else GIVE_UP_S)
         else:
             clients.work_for(fault.seconds)
             fault.end(stack, node)
             # Clients may lose their sessions once more when the addresses return to their nodes.
             clients.wait_calm(CALM_S, stack.is_balanced)
         records = clients.finish()
+    if fault.repair:
+        fault.repair(stack, node)
     reader = next(each for each in stack.lab.nodes if each != node)
     stored = {path.name: path.read_bytes() for path in stack.copy_out(reader).iterdir()}
     hit = [record for record in records if files[record.file] in hit_addresses]
@@ -100,8 +108,8 @@ def sum_up(records: Sequence[Record], stored: Mapping[str, bytes], began_s: floa
 class Clients:
     """The program `writer` on the client host. A thread reads its reports, so that it never waits for us."""
 
-    def __init__(self, stack: Stack, files: Mapping[str, str]) -> None:
-        wanted = [f"{file}@{address}" for file, address in files.items()]
+    def __init__(self, stack: Stack, files: Mapping[str, str], new: Collection[str] = ()) -> None:
+        wanted = [f"{file}@{address}{'@new' * (file in new)}" for file, address in files.items()]
         argv = ["-m", "benchmarks.outages.writer", stack.share, stack.user, PASSWORD, *wanted]
         self._pipe = Pipe(stack.lab, "c0", argv, "writer.log")
         self._records: list[Record] = []
@@ -121,11 +129,13 @@ class Clients:
         if self._pipe.has_ended:
             raise LabError(f"cannot go on without the clients: {self._pipe.log.read_text()[-800:]}")
 
-    def wait_calm(self, calm_s: float, is_whole: Callable[[], bool] = lambda: True) -> bool:
+    def wait_calm(
+        self, calm_s: float, is_whole: Callable[[], bool] = lambda: True, limit_s: float = GIVE_UP_S
+    ) -> bool:
         """Wait until all clients have written undisturbed for `calm_s`, while `is_whole`. False: given up."""
         began_s = broken_s = time.monotonic()
         while min(self._written_s.values()) < max(self._disturbed_s, broken_s) + calm_s:
-            if time.monotonic() > began_s + GIVE_UP_S:
+            if time.monotonic() > began_s + limit_s:
                 return False
             self.work_for(1.0)
             if not is_whole():

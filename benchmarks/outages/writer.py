@@ -1,11 +1,13 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """SMB clients that behave like an application on Windows: a program on the lab's client host.
 
-    python -m benchmarks.outages.writer SHARE USER PASSWORD FILE@ADDRESS...
+    python -m benchmarks.outages.writer SHARE USER PASSWORD FILE@ADDRESS[@new]...
 
 Each client holds a session, and its file open for writing. Five times a second it saves a small file (open,
 write, close), and appends a numbered record to the open file, which it flushes. It waits 60 s for an answer.
 If its session ends, it connects again every 0.1 s, reopens the file, and repeats the record.
+With `@new` it stands for clients that arrive: once a second it logs in, opens a file that all such clients
+share, writes one record, and leaves.
 
 The program prints a `Record` as a line of JSON for each one that the server has acknowledged. When its stdin
 ends, it prints one for each unfinished record, and ends.
@@ -18,6 +20,7 @@ import os
 import sys
 import threading
 import time
+from contextlib import closing
 from dataclasses import asdict, dataclass, field
 from typing import Final
 
@@ -26,6 +29,7 @@ from impacket import nt_errors
 from benchmarks.blocks import BLOCK_BYTES, block
 from ctdbpy.lab.clients import smb
 
+COMMON_FILE: Final = "common"
 _PAUSE_S: Final = 0.2
 # A node that has just got the address may have missed the first SYN. The kernel repeats that after a second.
 _RECONNECT_S: Final = 0.1
@@ -66,6 +70,8 @@ class Record:
 class Client:
     """One client, its session and its file."""
 
+    pause_s = _PAUSE_S
+
     def __init__(self, file: str, address: str, share: str, user: str, password: str) -> None:
         self._login = (address, share, user, password)
         self._connection: smb.SmbConnection | None = None
@@ -82,8 +88,10 @@ class Client:
             with _printing:
                 self.record.is_acknowledged = True
                 _report(self.record)
-                self.record = Record(self.record.file, self.record.number + 1, time.monotonic() + _PAUSE_S)
-            time.sleep(_PAUSE_S)
+                self.record = Record(
+                    self.record.file, self.record.number + 1, time.monotonic() + self.pause_s
+                )
+            time.sleep(self.pause_s)
 
     def _try_to_write(self) -> bool:
         try:
@@ -123,6 +131,21 @@ class Client:
             self._connection, self._handle = None, b""
 
 
+class NewClients(Client):
+    """A session for each record. None of them counts as lost."""
+
+    pause_s = 1.0
+
+    def _write(self) -> None:
+        login = smb.SmbConnection(*self._login, connect_timeout_s=_RECONNECT_S)
+        with closing(login):
+            ask, record = login.call, self.record
+            ask(smb.close(ask(smb.create(COMMON_FILE, smb.READ_AND_WRITE, smb.OPEN_IF)).handle))
+            handle = ask(smb.create(record.file, smb.READ_AND_WRITE, smb.OPEN_IF)).handle
+            ask(smb.write(handle, record.number * BLOCK_BYTES, block(record.number, record.attempt)))
+            ask(smb.flush(handle))
+
+
 def _report(record: Record) -> None:
     record.ended_s = time.monotonic()
     if record.wait_s >= smb.RESPONSE_TIMEOUT_S:
@@ -140,7 +163,8 @@ def main() -> None:
     """Run the clients that the command line names."""
     share, user, password, *wanted = sys.argv[1:]
     clients = [
-        Client(file, address, share, user, password) for file, address in (each.split("@") for each in wanted)
+        (NewClients if is_new else Client)(file, address, share, user, password)
+        for file, address, *is_new in (each.split("@") for each in wanted)
     ]
     threading.excepthook = _end_by_failure
     for client in clients:

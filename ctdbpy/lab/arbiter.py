@@ -32,3 +32,9 @@ def install(lab: Lab) -> None:
     lab.path(HOST, BOOT_SCRIPT).write_text(f"exec {shlex.join(argv)} >>{LOG} 2>&1\n", encoding="utf-8")
     lab.power_off(HOST)
     lab.power_on(HOST)
+
+
+def set_read_only(lab: Lab, is_read_only: bool) -> None:
+    """Make the arbiter's disk read-only until it reboots, or writable again. Raises `LabError`."""
+    bind = f"mountpoint -q {STATE} || mount --bind {STATE} {STATE}"
+    lab.shell(HOST, f"{bind}; mount -o remount,bind,{'ro' if is_read_only else 'rw'} {STATE}")

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import threading
 import time
-from contextlib import closing, contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
 
 import pytest
 
@@ -14,7 +14,6 @@ from ctdbpy.lab import partial_faults, wait_until
 from ctdbpy.lab.bed import Bed
 from ctdbpy.lab.clients import smb
 from ctdbpy.lab.services import PASSWORD
-from ctdbpy.lab.soak.nas import DISK_MB
 from ctdbpy.lab.stack import StackSpec
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]
@@ -25,12 +24,7 @@ CLIENT_TIMEOUT_S = 60
 
 @pytest.fixture(scope="class")
 def bed():
-    bed = Bed(3, ["smb"])
-    with bed.lab as lab:
-        lab.power_off("n2")
-        lab.limit_disk("n2", DISK_MB)
-        lab.power_on("n2")
-        bed.start()
+    with Bed(3, ["smb"]) as bed:
         yield bed
 
 
@@ -90,10 +84,9 @@ class TestOnOneCluster:
 
     def test_a_damaged_copy_is_replaced_and_kept(self, bed):
         dump = bed.ctl("dump")
-        password_hash = bytes.fromhex(bed.lab.shell("n0", f"pdbedit -Lw {bed.user}").split(":")[3])
         with session_kept(bed, "n0"):
             partial_faults.flip_bit(bed.lab, "n0", "ctdbpy_shares.tdb", b'"share/share"')
-            partial_faults.flip_bit(bed.lab, "n0", "passdb.tdb", password_hash)
+            partial_faults.damage_password(bed.lab, "n0", PASSWORD)
             wait(bed, "the copy is repaired", lambda: serves(bed) and "passdb.tdb" in status(bed))
         assert [bed.ctl("dump", host) for host in bed.lab.nodes] == [dump] * 3
         assert bed.ctl("db kept").count(".0.corrupted.") == 2
@@ -142,14 +135,43 @@ class TestOnOneCluster:
             finally:
                 bed.lab.mend("n2")
 
-    def test_a_node_with_a_lossy_port_is_left_out_until_that_ends(self, bed):
+    def test_a_node_that_starts_with_a_dead_public_port_does_not_keep_an_address(self, bed):
+        bed.lab.cut("n2", "public", manner="silent")
+        try:
+            bed.restart_daemon("n2")
+            wait(bed, "the port is named", lambda: "'pub0' has a link" in status(bed))
+            wait_served_without(bed, "n2")
+        finally:
+            bed.lab.mend("n2")
+
+    def test_an_address_that_came_while_its_port_was_dead_is_announced_again(self, bed):
+        lab, (address,) = bed.lab, bed.holders()["n0"]
+        # Like a router, the client does not ask again for a long time.
+        lab.shell("c0", "sysctl net.ipv4.neigh.pub0.delay_first_probe_time=3600")
+        assert serves(bed)
+        lab.cut("n2", "public", manner="silent")
+        try:
+            lab.shell("n0", f"ctdb moveip {address} 2; sleep 6")
+        finally:
+            lab.mend("n2")
+        wait(bed, "the client finds the new node", lambda: serves(bed), 30)
+        assert bed.host_of(address) == "n2"
+        bed.ctl("ip distribute")
+
+    def test_a_lossy_port_is_avoided_and_without_another_path_its_node_is_left_out(self, bed):
         with session_kept(bed, "n0"):
-            partial_faults.lose_packets(bed.lab, "n2", 20)
             try:
+                with session_kept(bed, "n2"):
+                    partial_faults.lose_packets(bed.lab, "n2", 20)
+                    time.sleep(40)
+                    assert "the second path is in use" in status(bed)
+                for peer in ("n0", "n1"):
+                    bed.lab.silence("n2", peer, "public")
                 wait_served_without(bed, "n2")
                 assert "its link fails" in status(bed)
             finally:
                 partial_faults.lose_packets(bed.lab, "n2", 0)
+                bed.lab.mend("n2")
 
     def test_nothing_moves_for_a_fault_that_all_nodes_have(self, bed):
         holders = bed.holders()
@@ -163,11 +185,20 @@ class TestOnOneCluster:
                 bed.lab.mend(host)
         assert bed.holders() == holders
 
-    def test_nothing_moves_if_one_node_is_much_busier_than_the_others(self, bed):
-        holders = bed.holders()
-        load = "for _ in $(seq 30); do timeout 150 sha256sum /dev/zero & done; wait"
-        with session_kept(bed, "n0"), session_kept(bed, "n2"):
-            bed.lab.shell("n2", load, timeout_s=300)
+    @pytest.mark.timeout(1500)
+    @pytest.mark.parametrize(
+        ("hosts", "seconds"), [(["n2"], 150), (["n0", "n1", "n2"], 900)], ids=["one", "all"]
+    )
+    def test_nothing_moves_while_nodes_are_at_a_load_of_30(self, bed, hosts, seconds):
+        holders, lab = bed.holders(), bed.lab
+        load = f"for _ in $(seq {30 // len(hosts)}); do timeout {seconds} sha256sum /dev/zero & done; wait"
+        with ExitStack() as stack:
+            clients = [stack.enter_context(connect(bed, each, CLIENT_TIMEOUT_S)) for each in bed.addresses]
+            jobs = [lab.spawn(host, ["sh", "-c", load], lab.path(host, "/tmp/load")) for host in hosts]
+            while any(each.poll() is None for each in jobs):
+                for client in clients:
+                    client.call(smb.close(write(client)))
+                time.sleep(0.5)
         assert bed.holders() == holders
 
     def test_a_node_with_a_dead_disk_is_left_out(self, bed):

@@ -169,6 +169,11 @@ class SmbConnection:
             self.close()
             raise
 
+    @property
+    def port(self) -> int:
+        """The client's TCP port."""
+        return int(self._socket.getsockname()[1])
+
     def fileno(self) -> int:
         return self._socket.fileno()
 

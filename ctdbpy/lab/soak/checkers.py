@@ -14,6 +14,8 @@ from ctdbpy.lab.soak.history import History, Hold, Level, Size
 
 #: The verdict may lag by a MonitorInterval and the time until a check counts as hung. This has a margin.
 VERDICT_LAG_S: Final = 35.0
+#: No node may say OK when the writers of all addresses have waited for this time, and go on waiting.
+STANDSTILL_S: Final = 10.0
 #: A client works if it never waits for longer than this.
 _WAIT_MAX_S: Final = 3.0
 #: By field of `Size`: how much it may grow while one daemon runs.
@@ -94,6 +96,13 @@ def false_verdicts(history: History) -> Iterator[Violation]:
     for each in history.verdicts:
         since_s = each.began_s - VERDICT_LAG_S
         if each.level is Level.OK:
+            standing = (each.began_s - STANDSTILL_S, each.ended_s + _WAIT_MAX_S)
+            writers = [history.progress[name] for name in history.writers.values()]
+            # A writer may wait for its own TCP to retransmit, so a new client has to have failed, too.
+            if len(each.unusable) == len(writers) > 1 and not any(_between(e, *standing) for e in writers):
+                text = f"all writers had waited for {STANDSTILL_S:g} s"
+                yield Violation(each.began_s, f"{each.host} said OK, but {text}")
+                continue
             for address in each.unusable:
                 if not _between(history.progress[history.writers[address]], since_s, each.ended_s):
                     text = f"no client could write at {address} for {VERDICT_LAG_S:g} s"

@@ -9,11 +9,14 @@ import threading
 import time
 from collections.abc import Callable
 from contextlib import AbstractContextManager, ExitStack
+from itertools import permutations
 from random import Random
 from typing import Final
 
-from ctdbpy.lab import arbiter, unit
+from ctdbpy.errors import LabError
+from ctdbpy.lab import arbiter, partial_faults, unit
 from ctdbpy.lab.bed import CLIENT_NETWORK, GANESHA_PID_FILE
+from ctdbpy.lab.services import PASSWORD
 from ctdbpy.lab.soak.hardware import Hardware
 from ctdbpy.lab.soak.nas import FIND_DAEMON, Nas
 from ctdbpy.lab.soak.plan import COMMANDS, Fault, Kind
@@ -29,7 +32,13 @@ _APPLY: Final = (
     f"sed -i 's,{CLIENT_NETWORK},{_WIDER_NETWORK},; t; s,{_WIDER_NETWORK},{CLIENT_NETWORK},' $file && "
     "ctdbctl apply $file"
 )
-_NEED_POWER: Final = (Kind.POWER_LOSS, Kind.QUICK_REBOOT, Kind.PAUSE, Kind.STARVATION)
+_NEED_POWER: Final = (Kind.POWER_LOSS, Kind.QUICK_REBOOT, Kind.PAUSE, Kind.STARVATION, Kind.DEAD_DISK)
+#: The second path would hide a fault of the private network. So it fails, too, for this share of them.
+_BOTH_PATHS: Final = 0.7
+#: An administrator dismisses the damaged copy, once it is replaced. Any other kept copy stays a warning.
+_DISMISS: Final = (
+    "test \"$(ctdbctl db kept | grep -o '[a-z_]*\\.tdb' | sort -u)\" = passdb.tdb && ctdbctl db dismiss"
+)
 _SMBD_PID_FILE: Final = "/run/samba/smbd.pid"
 #: For faults that hit a program: a file that shows that it has started since the boot.
 _TARGET_FILES: Final = {
@@ -37,6 +46,8 @@ _TARGET_FILES: Final = {
     Kind.RESTART: unit.NOTIFY_SOCKET,
     Kind.HELPER_KILL: "/run/ctdb/ctdbd.socket",
     Kind.SMBD_KILL: _SMBD_PID_FILE,
+    Kind.STUCK_SMBD: _SMBD_PID_FILE,
+    Kind.DAMAGED_COPY: _SMBD_PID_FILE,
     Kind.NFS_KILL: GANESHA_PID_FILE,
 }
 
@@ -49,6 +60,7 @@ class Injector:
         self._nas = nas
         self._stopping = stopping
         self.hardware = Hardware(nas)
+        self._damage_lock = threading.Lock()
         #: The commands that still have to undo an administrator's earlier ones, each with its node.
         self.to_undo: set[tuple[str, str]] = set()
         #: For each command of an administrator: whether it has succeeded.
@@ -66,6 +78,25 @@ class Injector:
 
     def inject(self, fault: Fault) -> None:
         """Cause a fault, and return when it is over. Raises `LabError` if the lab fails."""
+        with ExitStack() as stack:
+            if (links := self._links_of(fault)) and Random(f"paths/{fault.seed}").random() < _BOTH_PATHS:
+                self._log(f"    {fault.kind} hits the second path, too")
+                for host, peer in links:
+                    stack.enter_context(self.hardware.unheard(host, peer, "public"))
+            self._cause(fault)
+
+    def _links_of(self, fault: Fault) -> list[tuple[str, str]]:
+        """Return the senders and receivers that a fault of the private network keeps apart."""
+        links = list(permutations(self._nas.hosts, 2))
+        if fault.kind in (Kind.PRIVATE_CUT, Kind.FLAPPING, Kind.LOSSY_PORT):
+            return [each for each in links if fault.host in each]
+        return {
+            Kind.ONE_WAY_CUT: [(fault.host, fault.peer)],
+            Kind.LINK_CUT: [(fault.host, fault.peer), (fault.peer, fault.host)],
+            Kind.SWITCH_OUTAGE: links,
+        }.get(fault.kind, [])
+
+    def _cause(self, fault: Fault) -> None:
         nas, hardware, host, random = self._nas, self.hardware, fault.host, Random(fault.seed)
         manner = random.choice(("silent", "pulled"))
         match fault.kind:
@@ -95,12 +126,23 @@ class Injector:
             case Kind.STORAGE_CUT:
                 servers = nas.storage.servers if nas.storage else ()
                 self._hold(fault.duration_s, *(hardware.unheard(host, each) for each in servers))
-            case Kind.ONE_WAY_CUT:
-                self._hold(fault.duration_s, hardware.unheard(host, fault.peer))
-            case Kind.LINK_CUT:
+            case Kind.ONE_WAY_CUT | Kind.LINK_CUT:
+                self._hold(fault.duration_s, *(hardware.unheard(*each) for each in self._links_of(fault)))
+            case Kind.DEAD_SWITCH:
+                # Unlike in a switch outage, the nodes still reach the storage's servers.
                 self._hold(
-                    fault.duration_s, hardware.unheard(host, fault.peer), hardware.unheard(fault.peer, host)
+                    fault.duration_s, *(hardware.unheard(*each) for each in permutations(nas.hosts, 2))
                 )
+            case Kind.LOSSY_PORT:
+                self._hold(fault.duration_s, hardware.lossy(host, random.choice((5, 15, 30))))
+            case Kind.DEAD_DISK:
+                self._hold(fault.duration_s, hardware.disk_dead(host))
+            case Kind.DAMAGED_COPY:
+                self._damage_copy(host)
+            case Kind.STUCK_SMBD:
+                self._stop_smbd(fault)
+            case Kind.ARBITER_READ_ONLY:
+                self._hold(fault.duration_s, hardware.arbiter_read_only())
             case Kind.FLAPPING:
                 self._repeat(
                     fault,
@@ -147,6 +189,31 @@ class Injector:
             done = self._nas.run(host, command)
             if done is not None and done.returncode == 0:
                 self.to_undo.discard((host, command))
+
+    def _damage_copy(self, host: str) -> None:
+        """Flip a bit of the user's password. A burst damages one copy, so that a good one is left."""
+        with self._damage_lock:
+            try:
+                if any(command == _DISMISS for _host, command in set(self.to_undo)):
+                    raise LabError("another copy is damaged")
+                partial_faults.damage_password(self._nas.lab, host, PASSWORD)
+                self.to_undo.add((host, _DISMISS))
+            except (OSError, LabError) as error:
+                self._log(f"    {Kind.DAMAGED_COPY} has hit nothing: {error}")
+
+    def _stop_smbd(self, fault: Fault) -> None:
+        """Stop an smbd that holds the record of a file for which clients compete."""
+        nas, problem = self._nas, ""
+        until_s = time.monotonic() + 2 * nas.spec.lost_s
+        while (left_s := until_s - time.monotonic()) > 0 and not self._stopping.wait(1):
+            try:
+                pid = partial_faults.stop_smbd_in_record(nas.lab, fault.host, nas.connect, "lock", left_s)
+            except (OSError, LabError) as error:
+                problem = str(error)
+            else:
+                self._hold(fault.duration_s, self.hardware.process_stopped(fault.host, pid))
+                return
+        self._log(f"    {fault.kind} has hit nothing: {problem}")
 
     def _commands_of(self, fault: Fault, random: Random) -> tuple[str, str]:
         """Return an administrator's command, and the one that undoes it on the fault's host."""

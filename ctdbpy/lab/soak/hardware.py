@@ -11,7 +11,7 @@ from contextlib import AbstractContextManager, contextmanager, suppress
 from functools import partial
 
 from ctdbpy.errors import LabError
-from ctdbpy.lab import clock
+from ctdbpy.lab import arbiter, clock, partial_faults
 from ctdbpy.lab.namespaces.state_dirs import DATABASE_DIR
 from ctdbpy.lab.soak.nas import DISK_MB, Nas
 
@@ -24,6 +24,7 @@ class Hardware:
         self._lab = nas.lab
         self._lock = threading.Lock()
         self._faults: Counter[tuple[str, ...]] = Counter()
+        self._repairs: list[Callable[[], object]] = []
 
     def without_power(self, host: str) -> AbstractContextManager[None]:
         return self._broken(
@@ -40,9 +41,33 @@ class Hardware:
         cut = partial(self._lab.cut, host, side, manner=manner)
         return self._broken(("cable", host, side), cut, partial(self._lab.uncut, host, side))
 
-    def unheard(self, host: str, peer: str) -> AbstractContextManager[None]:
-        link = (host, peer, "private")
+    def unheard(self, host: str, peer: str, side: str = "private") -> AbstractContextManager[None]:
+        link = (host, peer, side)
         return self._broken(link, partial(self._lab.silence, *link), partial(self._lab.unsilence, *link))
+
+    @contextmanager
+    def lossy(self, host: str, percent: int) -> Iterator[None]:
+        lose = partial(partial_faults.lose_packets, self._lab, host)
+        yield from self._broken_inside(partial(lose, percent), partial(lose, 0))
+
+    @contextmanager
+    def arbiter_read_only(self) -> Iterator[None]:
+        change = partial(arbiter.set_read_only, self._lab)
+        yield from self._broken_inside(partial(change, True), partial(change, False))
+
+    @contextmanager
+    def process_stopped(self, host: str, pid: int) -> Iterator[None]:
+        """Let a stopped process go on after the block, unless the cluster has killed it."""
+        yield from self._broken_inside(lambda: None, partial(self._nas.run, host, f"kill -CONT {pid}"))
+
+    @contextmanager
+    def disk_dead(self, host: str) -> Iterator[None]:
+        """A file system that has shut down works again after a reboot."""
+        with self._lock, suppress(OSError):  # It may be dead already.
+            self._if_on(partial(partial_faults.fail_disk, self._lab), host)
+        yield
+        with self.without_power(host):
+            pass
 
     def disk_full(self, host: str) -> AbstractContextManager[None]:
         return self._broken(("disk", host), partial(self._fill_disk, host), partial(self._free_disk, host))
@@ -53,18 +78,14 @@ class Hardware:
 
     @contextmanager
     def storage_stalled(self) -> Iterator[None]:
-        # Without the lock: this waits while the server's host is paused, and the thaw needs the lock.
-        if self._nas.storage:
-            with suppress(LabError):
-                self._nas.storage.stall()
-        yield
-        self.resume_storage()
+        assert self._nas.storage, "only a stack's storage can stall"
+        yield from self._broken_inside(self._nas.storage.stall, self._nas.storage.resume)
 
-    def resume_storage(self) -> None:
-        """End a stall. That fails while the server's host is off or paused, so the burst's end repeats it."""
-        if self._nas.storage:
+    def repeat_repairs(self) -> None:
+        """End a burst. A repair inside a host has failed if another fault had paused that host."""
+        while self._repairs:
             with suppress(LabError):
-                self._nas.storage.resume()
+                self._repairs.pop()()
 
     def power_on_fenced_nodes(self) -> list[str]:
         """Power on the nodes that are off. Without a fault, only the cluster can have switched them off."""
@@ -87,6 +108,15 @@ class Hardware:
                 self._faults[part] -= 1
                 if not self._faults[part]:
                     repair()
+
+    def _broken_inside(self, fail: Callable[[], None], repair: Callable[[], object]) -> Iterator[None]:
+        # Without the lock: this waits while a host is paused, and the thaw needs the lock.
+        self._repairs.append(repair)
+        with suppress(LabError):
+            fail()
+        yield
+        with suppress(LabError):
+            repair()
 
     def _if_on(self, action: Callable[[str], None], host: str) -> None:
         try:
@@ -113,6 +143,12 @@ class Hardware:
                     step //= 2
 
     def _free_disk(self, host: str) -> None:
+        try:
+            self._remove_filler(host)
+        except OSError:  # The disk is dead until the host reboots.
+            self._repairs.append(partial(self._remove_filler, host))
+
+    def _remove_filler(self, host: str) -> None:
         self._lab.path(host, f"{DATABASE_DIR}/filler").unlink(missing_ok=True)
         # Otherwise the file would be back after a power cut.
         directory = os.open(self._lab.path(host, DATABASE_DIR), os.O_RDONLY)

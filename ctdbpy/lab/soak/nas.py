@@ -16,6 +16,7 @@ from typing import Final, TypeVar
 from ctdbpy.errors import LabError
 from ctdbpy.lab import clock, unit
 from ctdbpy.lab.bed import SERVICES, Bed, boot_script
+from ctdbpy.lab.clients import smb
 from ctdbpy.lab.lab import Lab
 from ctdbpy.lab.namespaces.state_dirs import BOOT_SCRIPT, DATABASE_DIR
 from ctdbpy.lab.services import DAEMON_OUTPUT, PASSWORD, RUN_DIRECTORIES, USER, Cluster, Samba
@@ -35,6 +36,7 @@ _SMB_OPTIONS: Final = {"posix locking": "no"}
 _POSIX_SECTION: Final = (
     f"[{POSIX_SHARE}]\n\tpath = /cluster/{SHARE}\n\tread only = no\n\tposix locking = yes\n"
 )
+_CONNECT_TIMEOUT_S: Final = 1.0
 _COMMAND_TIMEOUT_S: Final = 30.0
 #: Sets the shell variable `pid` to the process id of the daemon.
 FIND_DAEMON: Final = f"pid=$(cat {' '.join(f'{each}/ctdbd.pid' for each in RUN_DIRECTORIES)} 2>/dev/null)"
@@ -194,6 +196,14 @@ class Nas:
         except LabError:
             pass
         return None
+
+    def connect(
+        self, address: str, timeout_s: float = smb.RESPONSE_TIMEOUT_S, share: str = SHARE
+    ) -> smb.SmbConnection:
+        """Log in from a thread that is in the clients' network. Raises `OSError` and `smb.SmbError`."""
+        return smb.SmbConnection(
+            address, share, self.user, PASSWORD, connect_timeout_s=_CONNECT_TIMEOUT_S, timeout_s=timeout_s
+        )
 
     def on_all_nodes(self, action: Callable[[str], _T]) -> list[_T]:
         """Call a function for all nodes at once."""

@@ -9,12 +9,13 @@ import re
 import threading
 import time
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from typing import Final
 
 from ctdbpy.lab.clients import arp_watch
 from ctdbpy.lab.services import DAEMON_OUTPUT
-from ctdbpy.lab.soak.checkers import VERDICT_LAG_S
+from ctdbpy.lab.soak.checkers import STANDSTILL_S, VERDICT_LAG_S
 from ctdbpy.lab.soak.history import ArpRound, History, Level, Verdict
 from ctdbpy.lab.soak.nas import Nas
 
@@ -104,12 +105,15 @@ class Observers:
             level = Level.ERROR if is_ours else Level.WARNING if done.returncode else Level.OK
             text = " ".join((done.stdout + done.stderr).split()) or "nothing"
         doubted = self._waiting_writers() if level is Level.OK else []
-        unusable = tuple(address for address in doubted if not self._is_usable(address))
+        with ThreadPoolExecutor() as pool:
+            usable = dict(zip(doubted, pool.map(self._is_usable, doubted), strict=True))
+        unusable = tuple(address for address in doubted if not usable[address])
         verdict = Verdict(began_s, ended_s, host, level, text, unusable)
         self._history.verdicts.append(verdict)
         return verdict
 
     def _waiting_writers(self) -> list[str]:
-        since_s = time.monotonic() - VERDICT_LAG_S
         progress = {address: self._history.progress[name] for address, name in self._history.writers.items()}
-        return [address for address, times in progress.items() if times and times[-1] < since_s]
+        waits_s = {address: time.monotonic() - times[-1] for address, times in progress.items() if times}
+        is_standstill = all(each > STANDSTILL_S for each in waits_s.values())
+        return [address for address, wait_s in waits_s.items() if is_standstill or wait_s > VERDICT_LAG_S]

@@ -28,6 +28,11 @@ class Kind(StrEnum):
     STORAGE_STALL = "storage-stall"
     STORAGE_CUT = "storage-cut"
     DEAD_PUBLIC_PORT = "dead-public-port"
+    LOSSY_PORT = "lossy-port"
+    DEAD_SWITCH = "dead-switch"
+    DEAD_DISK = "dead-disk"
+    DAMAGED_COPY = "damaged-copy"
+    STUCK_SMBD = "stuck-smbd"
     FULL_DISK = "full-disk"
     CLOCK_JUMP = "clock-jump"
     DAEMON_KILL = "daemon-kill"
@@ -47,6 +52,7 @@ class Kind(StrEnum):
     ARBITER_PAUSE = "arbiter-pause"
     ARBITER_CUT = "arbiter-cut"
     ARBITER_EMPTY_DISK = "arbiter-empty-disk"
+    ARBITER_READ_ONLY = "arbiter-read-only"
 
 
 ARBITER_KINDS: Final = frozenset(each for each in Kind if each.startswith("arbiter"))
@@ -69,10 +75,11 @@ _OPENERS: Final = (
     *(Kind.POWER_LOSS, Kind.QUICK_REBOOT, Kind.PAUSE, Kind.UNPLUGGED),
     *(Kind.PRIVATE_CUT, Kind.LINK_CUT, Kind.SWITCH_OUTAGE, Kind.DAEMON_KILL),
 )
-_ENDS_DAEMON: Final = (Kind.POWER_LOSS, Kind.QUICK_REBOOT, Kind.DAEMON_KILL, Kind.RESTART)
+_ENDS_DAEMON: Final = (Kind.POWER_LOSS, Kind.QUICK_REBOOT, Kind.DAEMON_KILL, Kind.RESTART, Kind.DEAD_DISK)
 _HITS_ALL: Final = (
     Kind.BLACKOUT,
     Kind.SWITCH_OUTAGE,
+    Kind.DEAD_SWITCH,
     Kind.STORAGE_STALL,
     Kind.EXPORT_ADD,
     Kind.APPLY,
@@ -80,7 +87,7 @@ _HITS_ALL: Final = (
 )
 _INSTANT: Final = (
     *(Kind.QUICK_REBOOT, Kind.DAEMON_KILL, Kind.HELPER_KILL, Kind.SMBD_KILL, Kind.RESTART),
-    *(Kind.ARBITER_REBOOT, Kind.ARBITER_EMPTY_DISK, Kind.IP_MOVE, *NFS_KINDS),
+    *(Kind.ARBITER_REBOOT, Kind.ARBITER_EMPTY_DISK, Kind.IP_MOVE, Kind.DAMAGED_COPY, *NFS_KINDS),
 )
 #: Leaks show only in a daemon that lives long. So one daemon is spared for this many bursts. The last of them
 #: has a blackout, and then it is the next daemon's turn.
@@ -88,7 +95,10 @@ SPARED_BURSTS: Final = 16
 #: Durations, as multiples of the time after which a silent node is lost.
 _SHORT, _LONG = (0.3, 0.7), (1.05, 1.3, 2.0)
 #: The cluster takes so much longer to act on the failure of a part.
-_STRETCH: Final = {Kind.STORAGE_CUT: 3, Kind.DEAD_PUBLIC_PORT: 3}
+_STRETCH: Final = {
+    **dict.fromkeys((Kind.STORAGE_CUT, Kind.DEAD_PUBLIC_PORT, Kind.LOSSY_PORT, Kind.STUCK_SMBD), 3),
+    **dict.fromkeys((Kind.DEAD_SWITCH, Kind.DEAD_DISK, Kind.ARBITER_READ_ONLY), 2),
+}
 
 
 @dataclass(frozen=True, slots=True)

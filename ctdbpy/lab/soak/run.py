@@ -142,8 +142,7 @@ class Soak:
             except BaseException:
                 self._stopping.set()
                 raise
-        if any(fault.kind is Kind.STORAGE_STALL for fault in faults):
-            self._injector.hardware.resume_storage()
+        self._injector.hardware.repeat_repairs()
         self._log("  the hardware works again")
 
     def _wait_whole(self, worst: Level) -> list[str]:

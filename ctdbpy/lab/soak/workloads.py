@@ -20,7 +20,6 @@ from typing import Final
 
 from ctdbpy.lab.clients import smb
 from ctdbpy.lab.clients.iscsi import IscsiWriter
-from ctdbpy.lab.services import PASSWORD
 from ctdbpy.lab.soak.history import History, Hold, ReadBack
 from ctdbpy.lab.soak.nas import POSIX_SHARE, SHARE, Nas
 from ctdbpy.lab.soak.nfs_workloads import NfsWorkloads
@@ -32,7 +31,6 @@ _HOLDS_S: Final = (0, 0, 0, 0.5, 2, 8, 25, 60)
 _INTERVAL_S: Final = 0.4
 _COMMIT_INTERVAL_S: Final = 2.0
 _COMMIT_TIMEOUT_S: Final = 60.0
-_CONNECT_TIMEOUT_S: Final = 1.0
 _PROBE_TIMEOUT_S: Final = 10.0
 _RECORD_BYTES: Final = 16
 _READ_BYTES: Final = 1 << 16
@@ -104,7 +102,7 @@ class Workloads:
     def is_usable(self, address: str) -> bool:
         """Return whether a new client can log in at an address, and write a new file."""
         try:
-            with closing(self._connect(address, SHARE, _PROBE_TIMEOUT_S)) as connection:
+            with closing(self._nas.connect(address, _PROBE_TIMEOUT_S)) as connection:
                 name, access = f"probe-{next(self._numbers)}", smb.READ_AND_WRITE | smb.DELETE
                 file = connection.call(smb.create(name, access, smb.OPEN_IF, smb.DELETE_ON_CLOSE)).handle
                 connection.call(smb.write(file, 0, b"probe", through=True))
@@ -121,7 +119,7 @@ class Workloads:
         acknowledged = frozenset(map(str, range(self.records[address])))
         size = len(acknowledged) * _RECORD_BYTES
         try:
-            with closing(self._connect(place, SHARE, _PROBE_TIMEOUT_S)) as connection:
+            with closing(self._nas.connect(place, _PROBE_TIMEOUT_S)) as connection:
                 file, data = _open(connection, f"records-{address}"), b""
                 while (rest := size - len(data)) and (
                     part := connection.read(file, len(data), min(rest, _READ_BYTES))
@@ -151,24 +149,12 @@ class Workloads:
         def loop() -> None:
             while not self._stopping.wait(_INTERVAL_S):
                 try:
-                    with closing(self._connect(address, share)) as connection:
+                    with closing(self._nas.connect(address, share=share)) as connection:
                         work(connection, address, progress)
                 except (OSError, smb.SmbError) as error:
                     self._history.errors.append((time.monotonic(), name, str(error)))
 
         return loop
-
-    def _connect(
-        self, address: str, share: str, timeout_s: float = smb.RESPONSE_TIMEOUT_S
-    ) -> smb.SmbConnection:
-        return smb.SmbConnection(
-            address,
-            share,
-            self._nas.user,
-            PASSWORD,
-            connect_timeout_s=_CONNECT_TIMEOUT_S,
-            timeout_s=timeout_s,
-        )
 
     def _write(self, connection: smb.SmbConnection, address: str, progress: list[float]) -> None:
         file = _open(connection, f"records-{address}")

@@ -79,6 +79,10 @@ WRONG = {
     "a missing commit": ("lost writes and commits", read_back("abc", "ac")),
     "two hosts twice": ("an address on two hosts", answered(("n0",), ("n0", "n1"), ("n0", "n1"))),
     "OK without service": ("false verdicts", judged(OK, working_until_s=50)),
+    "OK while all writers wait": (
+        "false verdicts",
+        History(verdicts=[replace(OK, unusable=(A, B))], writers={A: A, B: B}, progress={A: [88], B: [89]}),
+    ),
     "ERROR with service": ("false verdicts", judged(ERROR)),
     "descriptors": ("leaks", grown("descriptors", range(40, 70, 3))),
     "memory": ("leaks", grown("memory_kb", range(50_000, 80_000, 3000))),
