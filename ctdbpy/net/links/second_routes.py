@@ -14,8 +14,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from typing import Final
 
-#: Privileged, and below those of `source_ports`.
-FIRST_PROBE_PORT, SECOND_PROBE_PORT = 598, 599
+#: Privileged, not assigned, and below those of `source_ports`, of RPC clients, and of the NFS servers.
+FIRST_PROBE_PORT, SECOND_PROBE_PORT = 298, 299
 #: One table has a route to each node, and the other only to those whose traffic has moved.
 PROBE_TABLE, TRAFFIC_TABLE = 43790000, 43790001
 #: For node 0, and counting up: the mark of the lock node's answers through that node, and their table.
@@ -28,10 +28,14 @@ _PROTOCOL: Final = "protocol kernel"
 
 def rules(verb: str, own_address: str, port: int, peers: Iterable[int]) -> Iterator[str]:
     """verb: "add" or "del"."""
-    tables = {FIRST_PROBE_PORT: "main", SECOND_PROBE_PORT: PROBE_TABLE, port: TRAFFIC_TABLE}
-    for preference, (number, table) in enumerate(tables.items(), _PREFERENCE):
-        for end in ("sport", "dport"):
-            yield f"rule {verb} pref {preference} from {own_address} {end} {number} table {table} {_PROTOCOL}"
+    for end, other in (("sport", "dport"), ("dport", "sport")):
+        tables = (
+            f"{other} {FIRST_PROBE_PORT} table main",
+            f"{other} {SECOND_PROBE_PORT} table {PROBE_TABLE}",
+            f"table {TRAFFIC_TABLE}",
+        )
+        for preference, table in enumerate(tables, _PREFERENCE):
+            yield f"rule {verb} pref {preference} from {own_address} {end} {port} {table} {_PROTOCOL}"
     yield f"rule {verb} pref {_PREFERENCE + 3} not iif lo table {TRAFFIC_TABLE} {_PROTOCOL}"
     for pnn in (each for each in peers if each < _FORWARDERS_MAX):
         answers = f"fwmark {ANSWERS_MARK + pnn} table {_ANSWERS_TABLE + pnn}"
