@@ -30,7 +30,7 @@ def the_highest_number_wins(patch: pytest.MonkeyPatch) -> None:
 
 
 def a_booted_node_does_not_wait(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(stale_copies, "nodes_to_wait_for", lambda _rule, _present: [])
+    patch.setattr(stale_copies, "nodes_to_wait_for", lambda _rule, _present, **_arbiter: [])
 
 
 def an_ancestor_is_kept(patch: pytest.MonkeyPatch) -> None:
