@@ -87,6 +87,18 @@ def test_an_acl_decides_who_reads_a_cached_file(stage: Stage) -> None:
         _assert_fails(stage, f"{MEMBER} cat file")
 
 
+def test_an_outage_does_not_admit_a_group_that_an_acl_excludes(stage: Stage) -> None:
+    stage.main(f"{WITH_ACL}; echo open >plain")
+    with stage.mounted():
+        stage.sh(f"{OWNER} cat file")
+        stage.sh(f"{MEMBER} ls")
+        stage.tool("warm", f"{PLACE}/plain")
+    stage.lab.cut(OFFICE, "public", manner="silent")
+    with stage.mounted("--when-cut", "fail"):
+        assert stage.sh(f"{OWNER} cat file; {MEMBER} cat plain") == "secret\nopen\n"
+        _assert_fails(stage, f"{MEMBER} cat file", "Permission denied|Host is down")
+
+
 def test_write_back_keeps_an_acl_also_through_an_outage(stage: Stage) -> None:
     before = stage.main(f"{WITH_ACL}; getfacl -n file")
     with stage.mounted("--write-back", "--when-cut", "fail"):

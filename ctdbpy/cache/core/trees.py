@@ -38,7 +38,9 @@ class Walk:
             for name in filter(None, path.split(b"/")):
                 if not node.listed_s:  # after a restart during an outage, only listings lead to a file
                     await fs.listings.open(node, _owner(node))
-                node = await fs.names.lookup(node, name, _owner(node))
+                directory, node = node, await fs.names.lookup(node, name, _owner(node))
+                if self.command != "drop":
+                    await rights.prepare_for_outage(fs.state, directory, node)
             if node.is_directory:
                 await fs.listings.open(node, _owner(node))
                 if self.command == "drop":

@@ -71,12 +71,12 @@ class Nfs:
         before, after = await self._call(who, "SETATTR", args, lambda ok: self._change(ok.obj_wcc))
         return before, after or await self.getattr(who, handle)
 
-    async def access(self, who: User, handle: bytes) -> tuple[int, int, bytes]:
+    async def access(self, who: User, handle: bytes) -> tuple[int, int, bytes | None]:
         async def getacl() -> Any:
             with ignoring(errno.EOPNOTSUPP, errno.EACCES):
-                return await self._call(who, "GETACL", [_handle(handle), 3], _acl) if self.has_acls else b""
+                return await self._call(who, "GETACL", [_handle(handle), 3], _acl) if self.has_acls else None
             self.has_acls &= handle != self.root
-            return b""
+            return None
 
         access = self._call(
             who, "ACCESS", [_handle(handle), 63], lambda ok: (ok.access, self._post(ok.obj_attributes))

@@ -24,6 +24,12 @@ from ctdbpy.cache.shell.loop import Loop
 from ctdbpy.errors import ServiceError
 from ctdbpy.wire.xdr import XdrReader, opaque
 
+#: The server's answers for files that are not cached any more, once there are many.
+_PRUNE_RIGHTS: Final = """
+DELETE FROM facts WHERE (SELECT count(*) FROM facts) > 100000 + 2 * (SELECT count(*) FROM files)
+    AND substr(name, 1, 7) = CAST('rights ' AS BLOB)
+    AND substr(name, 8) NOT IN (SELECT handle FROM files UNION SELECT handle FROM directories)
+"""
 # An exclusive database needs no file of shared memory, so it can be opened on a full disk.
 _SETUP: Final = """
 PRAGMA locking_mode = EXCLUSIVE; PRAGMA journal_mode = WAL; PRAGMA synchronous = NORMAL;
@@ -253,6 +259,8 @@ class DiskStore:
         (path := self.directory / "index.db").touch(0o600)  # it has the names in private directories
         self._database = sqlite3.connect(path, isolation_level=None)
         self._database.executescript(_SETUP)
+        with suppress(sqlite3.OperationalError):  # the disk is full
+            self._database.execute(_PRUNE_RIGHTS)
         return {str(number) for (number,) in self._database.execute("SELECT id FROM files")}
 
 

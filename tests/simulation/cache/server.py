@@ -62,7 +62,7 @@ class Server:
         return before, self._change(handle, **given)
 
     def access(self, who, handle):
-        return 0 if who.uid in self.refused_uids else 63, self._inode(handle).attr.ctime_ns, b""
+        return 0 if who.uid in self.refused_uids else 63, self._inode(handle).attr.ctime_ns, None
 
     def lookup(self, who, name):
         handle = self._inode(name[0]).names.get(name[1])

@@ -7,6 +7,8 @@ import errno
 
 import pytest
 
+from ctdbpy.cache.core.model import READ, User
+from ctdbpy.cache.core.trees import Walk
 from tests.unit.cache.scene import fails, lose_reply, scene
 
 
@@ -97,3 +99,33 @@ async def test_a_file_that_was_only_opened_for_writing_stays_in_the_saved_listin
     await world.sleep(1)
     office.crash()
     assert await office.read(b"f") == b"old"
+
+
+@scene(waits=False)
+async def test_a_user_whom_a_hidden_acl_may_exclude_needs_the_server(world, office):
+    node = await office.find(b"f")
+    await office.go_offline()
+    with fails(errno.EHOSTDOWN):
+        await office.fs.open(node, User(2000, node.attr.gid), READ)
+
+    async def restore():
+        await world.sleep(30)
+        office.link.restore()
+
+    world.spawn("restore", restore())
+    await office.fs.open(node, User(2000, node.attr.gid, waits=True), READ)
+
+
+@scene(waits=False)
+async def test_a_walk_stores_the_answers_for_the_users_of_the_mount(world, office):
+    admitted, excluded = User(2000, 7), User(2001, 7)
+    for who in (admitted, excluded):
+        await office.fs.names.lookup(office.fs.root, b"f", who)
+    world.server.refused_uids = {excluded.uid}
+    await Walk(office.fs, "warm").run([b""])
+    await office.go_offline()
+    office.crash()
+    node = await office.fs.names.lookup(office.fs.root, b"f", admitted)
+    await office.fs.open(node, admitted, READ)
+    with fails(errno.EACCES):
+        await office.fs.open(node, excluded, READ)
