@@ -295,3 +295,27 @@ def test_debians_scripts_run_with_our_functions() -> None:
             ]
         cluster.stop("n0")
         assert rules() == 0
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("fault", ["cut", "killed"])
+def test_a_lost_nat_gateway_leaves_the_address_to_its_successor(nodes: Nodes, fault: str) -> None:
+    lab = nodes.lab
+    # Another node may have been healthy first, and so the gateway.
+    nodes.cluster.tool("n0", "sync")
+    wait_until(
+        "only n0 is the gateway",
+        lambda: [host for host in lab.nodes if GATEWAY in nodes.on_host(host)] == ["n0"],
+        timeout_s=LIMIT_S,
+    )
+    lab.wait_for("n0", "ss -H --packet | grep -q arp:pub0; pgrep -f '[w]atch-address'")
+    if fault == "cut":
+        lab.cut("n0", "private", manner="silent")
+    else:
+        nodes.cluster.kill("n0")
+    wait_until("n1 is the gateway", lambda: GATEWAY in nodes.on_host("n1"), timeout_s=3 * LIMIT_S)
+    wait_until("n0 has given way", lambda: GATEWAY not in nodes.on_host("n0"), timeout_s=8)
+    if fault == "cut":
+        lab.mend("n0")
+        wait_until("n0 is the gateway", lambda: GATEWAY in nodes.on_host("n0"), timeout_s=3 * LIMIT_S)
+        lab.wait_for("n2", f"ping -c 1 -W 1 -I 10.77.0.3 {OUTSIDE}", timeout_s=15)

@@ -17,7 +17,7 @@ from typing import Final
 
 from ctdbpy.config.services.lists import read_members
 from ctdbpy.errors import ServiceError
-from ctdbpy.services.network import groups, iproute
+from ctdbpy.services.network import address_conflict, groups, iproute
 from ctdbpy.services.network.iproute import ip, try_ip
 from ctdbpy.services.runtime import commands, connections, ctdb_tool, state
 from ctdbpy.services.runtime.event import ScriptEvent
@@ -73,6 +73,8 @@ def run(event: ScriptEvent) -> None:
             if options.interface:
                 iproute.require_link(options.interface)
             _update(event, options, state_file)
+        case address_conflict.WATCH_EVENT:
+            address_conflict.watch(event)
         case "shutdown":
             _clear_services(options)
             try_ip("addr", "del", f"{options.address}/32", "dev", "lo")
@@ -113,7 +115,11 @@ def _update(event: ScriptEvent, options: LvsOptions, state_file: Path) -> None:
     current = {"director": is_director, "servers": servers}
     if before == current:
         if is_director:
+            was_lost = address_conflict.has_left(event, options.address)
             ip("addr", "replace", f"{options.address}/32", "dev", "lo", *groups.lifetime_arguments(event))
+            if was_lost:
+                ctdb_tool.run(event, "gratarp", options.address, options.interface)
+            _watch_address(event, options)
         return
     # Forget the old state first. If a step below fails, the next event starts from scratch.
     state.delete(state_file)
@@ -140,6 +146,11 @@ def _become_director(event: ScriptEvent, options: LvsOptions, servers: list[str]
     for service in _PROTOCOL_FLAGS:
         _ipvsadm("-a", service, options.address, "-r", _LOCALHOST)
     ctdb_tool.run(event, "gratarp", options.address, options.interface)
+    _watch_address(event, options)
+
+
+def _watch_address(event: ScriptEvent, options: LvsOptions) -> None:
+    address_conflict.ensure_watcher(event, "lvs", f"{options.address}/32", "lo", options.interface)
 
 
 def _change_servers(options: LvsOptions, before: set[str], current: set[str]) -> None:

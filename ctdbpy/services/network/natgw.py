@@ -19,7 +19,7 @@ from typing import Final
 from ctdbpy.config.services.lists import GroupMember, read_members
 from ctdbpy.errors import ServiceError
 from ctdbpy.host.ip import nftables
-from ctdbpy.services.network import groups, iproute
+from ctdbpy.services.network import address_conflict, groups, iproute
 from ctdbpy.services.network.iproute import ip, try_ip
 from ctdbpy.services.runtime import commands, configured, ctdb_tool, state
 from ctdbpy.services.runtime.event import ScriptEvent
@@ -92,6 +92,8 @@ def run(event: ScriptEvent) -> None:
             if options.interface:
                 iproute.require_link(options.interface)
             _update(event, options)
+        case address_conflict.WATCH_EVENT:
+            address_conflict.watch(event)
         case "shutdown" | "removenatgw":
             _apply(event, HostSetup())
         case _:
@@ -156,6 +158,8 @@ def _update(event: ScriptEvent, options: NatGatewayOptions) -> None:
     # is no better node, so its address does not expire.
     is_permanent = not setup.address or groups.local_node(nodes).has_any_flag("Inactive")
     _apply(event, setup, () if is_permanent else groups.lifetime_arguments(event))
+    if not is_permanent:
+        address_conflict.ensure_watcher(event, "natgw", setup.address, setup.interface, setup.interface)
 
 
 def _apply(event: ScriptEvent, new: HostSetup, lifetime: Sequence[str] = ()) -> None:
@@ -166,6 +170,8 @@ def _apply(event: ScriptEvent, new: HostSetup, lifetime: Sequence[str] = ()) -> 
     # both.
     state.write(state_file, [asdict(setup) for setup in {*old, new}])
     old_addresses = {(setup.address, setup.interface) for setup in old if setup.address}
+    # The address may have expired, or gone to a successor. Neighbours then have to learn of its return.
+    was_lost = bool(lifetime) and address_conflict.has_left(event, new.address)
     for to, via in {route for setup in old for route in setup.routes} - set(new.routes):
         try_ip("route", "del", to, "via", via, "metric", METRIC)
     for address, interface in old_addresses - {(new.address, new.interface)}:
@@ -177,7 +183,7 @@ def _apply(event: ScriptEvent, new: HostSetup, lifetime: Sequence[str] = ()) -> 
         ip("addr", "replace", new.address, "brd", "+", "dev", new.interface, *lifetime)
     for to, via in new.routes:
         ip("route", "replace", to, "via", via, "metric", METRIC)
-    if new.address and (new.address, new.interface) not in old_addresses:
+    if new.address and (was_lost or (new.address, new.interface) not in old_addresses):
         # Last, because it starts a program, and the other nodes already send their packets here.
         _announce(event, new)
     state.write(state_file, [asdict(new)])

@@ -1,0 +1,90 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Removes the address of a NAT gateway or an LVS director as soon as its successor announces it.
+
+A node that is cut off, or whose daemon was killed, runs no events, so a detached process listens. The end of
+the lease is no reason to remove the address: there may be no successor, and the nodes may need the gateway to
+reach their arbiter or a fence device.
+
+Source: RFC 5227, 2.3 and 2.4.
+"""
+
+from __future__ import annotations
+
+import select
+import socket
+import struct
+import time
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from ctdbpy.config.parsing.addresses import is_local_address
+from ctdbpy.errors import ClientError
+from ctdbpy.services.runtime import checks, commands, configured, state
+from ctdbpy.services.runtime.event import ScriptEvent
+
+#: Its arguments are those of `ensure_watcher`. No daemon sends it.
+WATCH_EVENT: Final = "watch-address"
+_ETH_P_ARP: Final = 0x0806
+#: The sender's hardware address and IP address, and the target's IP address.
+_ARP: Final = struct.Struct("8x6s4s6x4s")
+_INTERVAL_S: Final = 5.0
+_DAEMON_TIMEOUT_S: Final = 1.0
+_IP_TIMEOUT_S: Final = 30.0
+
+
+def ensure_watcher(event: ScriptEvent, service: str, address: str, device: str, interface: str) -> None:
+    """address: with its mask. device: the interface that has it. interface: where to listen."""
+    with checks.tolerate_check_errors(event):
+        if configured.daemon_socket(event).exists() and not checks.is_locked(_lock_file(event, address)):
+            commands.spawn_event(service, WATCH_EVENT, address, device, interface)
+
+
+def has_left(event: ScriptEvent, address: str) -> bool:
+    """Whether an address that was watched is no longer on this host."""
+    return _lock_file(event, address).exists() and not is_local_address(address.partition("/")[0])
+
+
+def watch(event: ScriptEvent) -> None:
+    """Handle WATCH_EVENT, until the address has left. Raises OSError or ServiceError."""
+    address, device, interface = event.arguments
+    host = address.partition("/")[0]
+    # Only a gateway's or director's address has a lifetime.
+    show = ["ip", "-o", "addr", "show", "dev", device, "to", host, "dynamic"]
+    with (
+        checks.locked(_lock_file(event, address), blocking=False),
+        socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM) as listener,
+    ):
+        listener.bind((interface, _ETH_P_ARP))
+        is_replaced = False
+        while commands.run(show, timeout_s=_IP_TIMEOUT_S).output.strip():
+            if is_replaced:
+                commands.run(["ip", "addr", "del", address, "dev", device], timeout_s=_IP_TIMEOUT_S)
+            is_replaced = _hears_announcement(listener, socket.inet_aton(host)) and not _serves(event)
+
+
+def _hears_announcement(listener: socket.socket, address: bytes) -> bool:
+    until_s = time.monotonic() + _INTERVAL_S
+    while (left_s := until_s - time.monotonic()) > 0 and select.select([listener], [], [], left_s)[0]:
+        with suppress(OSError, struct.error):  # The interface is down, or the packet is too short.
+            hardware, sender, target = _ARP.unpack(listener.recv(_ARP.size))
+            if sender == target == address and hardware != listener.getsockname()[4]:
+                return True
+    return False
+
+
+def _serves(event: ScriptEvent) -> bool:
+    """If so, events decide on the address. After a mere recovery, `ipreallocated` puts it back."""
+    from ctdbpy.client.connection import Connection
+    from ctdbpy.wire.constants import RecoveryMode
+    from ctdbpy.wire.controls import Control
+
+    try:
+        with Connection(configured.daemon_socket(event), timeout_s=_DAEMON_TIMEOUT_S) as daemon:
+            return bool(daemon.ask(Control.GET_RECMODE) == RecoveryMode.NORMAL)
+    except ClientError:
+        return False
+
+
+def _lock_file(event: ScriptEvent, address: str) -> Path:
+    return event.state_dir(state.PERSISTENT_DIR) / f"{address.partition('/')[0]}.watch"
