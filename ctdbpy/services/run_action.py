@@ -22,6 +22,7 @@ from ctdbpy.wire.text import valid_utf8
 #: The first word of an action's name, and the module that defines such actions.
 SUBJECTS: Final = {
     "maintenance": "ctdbpy.services.system.maintenance",
+    "bricks": "ctdbpy.services.storage.bricks",
     "clients": "ctdbpy.services.clients.actions",
     "directory": "ctdbpy.services.storage.shared_directory",
     "domain": "ctdbpy.services.domain.steps",

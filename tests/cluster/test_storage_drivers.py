@@ -282,3 +282,23 @@ def test_on_glusterfs_the_locks_of_a_host_that_reboots_within_the_tolerance_are_
         stack.wait_serving()
         lab.path(victim, "/run/stop").touch()
         assert writer.wait(timeout_s=LIMIT_S) == 0
+
+
+def test_on_glusterfs_a_host_is_not_ok_to_stop_until_the_other_bricks_are_online_and_healed():
+    with nas("gluster") as stack:
+        check_ok_to_stop(stack.lab)
+
+
+def check_ok_to_stop(lab):
+    def refusal(node):
+        return lab.shell("n0", f"! ctdbctl node ok-to-stop {node} 2>&1")
+
+    lab.wait_for("n0", "ctdbctl node ok-to-stop 1")
+    lab.shell("n2", "gluster volume heal nas disable; kill -KILL $(cat /run/gluster/vols/nas/*-brick.pid)")
+    lab.shell("n0", "echo new >/cluster/file; sync /cluster/file")
+    assert "1 of 3 bricks left, 2 needed, n2:/var/local/brick is offline" in refusal(1)
+    lab.shell("n0", "ctdbctl node ok-to-stop 2; ctdbctl node ok-to-stop 1 --action stop")
+    lab.shell("n0", "gluster volume start nas force")
+    wait_until("the brick is back", lambda: "has files to heal" in refusal(1), timeout_s=LIMIT_S)
+    lab.shell("n0", "gluster volume heal nas enable")
+    lab.wait_for("n0", "gluster volume heal nas; ctdbctl node ok-to-stop 1")

@@ -14,11 +14,12 @@ from ctdbpy.admin.checks.findings import format_nodes
 from ctdbpy.admin.commands.answers import Answer
 from ctdbpy.admin.commands.definition import DEFINITIONS, Command, Role, command
 from ctdbpy.admin.commands.targets import unknown_node_error
-from ctdbpy.admin.maintenance import impact
+from ctdbpy.admin.maintenance import bricks, impact
 from ctdbpy.client.addresses import parse_address
 from ctdbpy.client.connection import NoDaemon, TimeUp
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.errors import ClientError, InvalidArgument, NotFound
+from ctdbpy.wire.constants import NodeFlag
 
 
 @dataclass(frozen=True, slots=True)
@@ -26,7 +27,8 @@ class Danger(Answer):
     """Something that clients would lose.
 
     Attributes:
-        cause: `majority`, `lock`, `stale_databases`, `role`, `no_node`, `site`, `addresses` or `no_leader`.
+        cause: `majority`, `lock`, `stale_databases`, `role`, `no_node`, `site`, `addresses`, `no_leader`
+            or `storage`.
     """
 
     cause: str
@@ -53,6 +55,12 @@ def ok_to_stop(
         action: `shutdown` (also for a reboot), `stop` (also for drain and ban) or `disable`.
         address: Check instead whether the nodes can give up this public address.
     """
+    return _check(cluster, nodes=nodes, action=action, address=address, with_host=action == "shutdown")
+
+
+def _check(
+    cluster: Cluster, *, nodes: tuple[int, ...], action: str, address: str, with_host: bool = False
+) -> StopCheck:
     if action not in impact.ACTIONS:
         raise InvalidArgument(f"cannot check action '{action}': there are {', '.join(impact.ACTIONS)}")
     address = address and parse_address(address).host
@@ -61,9 +69,11 @@ def ok_to_stop(
     for pnn in pnns:
         if pnn not in facts.nodes:
             raise unknown_node_error(cluster.connection, pnn)
-    dangers = tuple(
-        Danger(*each) for each in impact.dangers(facts, impact.after(facts, pnns, action, address))
-    )
+    found = impact.dangers(facts, impact.after(facts, pnns, action, address))
+    if with_host and not address:
+        answering = [pnn for pnn in pnns if not facts.nodes[pnn].flags & NodeFlag.DISCONNECTED]
+        found += bricks.dangers(bricks.collect(cluster.connection, answering))
+    dangers = tuple(Danger(*each) for each in found)
     verb = f"take {address} from" if address else action.replace("shutdown", "shut down")
     text = f"ok to {verb} {format_nodes(pnns)}"
     return StopCheck(not dangers, f"not {text}: {_join(dangers)}" if dangers else text, dangers)
@@ -102,7 +112,7 @@ def build_question(
 @contextmanager
 def warned(cluster: Cluster, command: Command, pnn: int | None, address: str = "") -> Iterator[str | None]:
     """Yield the warning for a command's answer. A timeout gets it, too, since the change may be made."""
-    warning = _warning(partial(ok_to_stop, cluster), command, pnn, address)
+    warning = _warning(partial(_check, cluster), command, pnn, address)
     try:
         yield warning
     except TimeUp as error:

@@ -18,7 +18,7 @@ from ctdbpy.admin.checks.findings import Level
 from ctdbpy.admin.configuration import arbiter
 from ctdbpy.admin.health import snapshot
 from ctdbpy.admin.health.verdict import evaluate
-from ctdbpy.admin.maintenance import drain, impact
+from ctdbpy.admin.maintenance import bricks, drain, impact
 from ctdbpy.admin.maintenance.packages import MARKER, ArbiterHost, Host, Installation, Package
 from ctdbpy.client.connection import Connection, TimeUp
 from ctdbpy.client.databases import describe, list_databases
@@ -37,6 +37,8 @@ from ctdbpy.wire.controls import Control
 _SETTLE_S: Final = 60.0
 #: Servers check their memory for many minutes.
 _REBOOT_S: Final = 1800.0
+#: How long GlusterFS has to heal a rebooted host. Its self-heal daemon looks for work every 10 minutes.
+_HEAL_S: Final = 1800.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,6 +77,7 @@ class RollingUpgrade:
         self._samba = samba
         self._own_pnn: int | None = None
         self._reboot = reboot
+        self._has_rebooted = False
         self._kill_winbindd: dict[Host, Callable[[], None]] = {}
         #: This host, if it is drained and only its reboot is left. That ends this process, so the caller
         #: begins it.
@@ -207,6 +210,7 @@ class RollingUpgrade:
         pnn = plan.host.pnn
         if plan.is_unfinished and cluster.node(pnn).flags & NodeFlag.DISCONNECTED:
             return  # It has left already.
+        dangers = self._brick_dangers(pnn) if plan.reboots else []  # First, because it may wait for long.
         if doubt := _doubt(cluster, ignored=pnn if plan.is_unfinished else None):
             raise ClientError(f"{doubt}; see 'ctdbctl status'")
         facts = impact.collect(cluster.connection)
@@ -215,13 +219,29 @@ class RollingUpgrade:
                 raise ClientError(
                     f"you are logged in at {address}, which will move; use the host's own address"
                 )
-        for _cause, text in impact.dangers(facts, impact.after(facts, [pnn], "shutdown")):
+        dangers += impact.dangers(facts, impact.after(facts, [pnn], "shutdown"))
+        for _cause, text in dangers:
             warning = f"while node {pnn} restarts, {text}"
             if not self._force:
                 raise ClientError(f"{warning}; use --force to accept that")
             if warning not in self.warnings:
                 self.warnings.append(warning)
                 self._progress(f"WARNING: {warning}")
+
+    def _brick_dangers(self, pnn: int) -> list[tuple[str, str]]:
+        """What a reboot would cost GlusterFS, after the last rebooted host has had time to catch up."""
+        with self._cluster(_HEAL_S if self._has_rebooted and not self._force else _SETTLE_S) as cluster:
+
+            def find() -> list[tuple[str, str]]:
+                return bricks.dangers(bricks.collect(cluster.connection, [pnn]))
+
+            if dangers := find():
+                self._progress(f"node {pnn}: waiting, because {dangers[0][1]}")
+                try:
+                    return cluster.until("GlusterFS can spare the host", lambda: None if find() else [])
+                except TimeUp:
+                    return find()
+            return []
 
     def _upgrade(self, plan: NodePlan, prefix: str, *, is_last: bool) -> None:
         host, pnn = plan.host, plan.host.pnn
@@ -250,6 +270,7 @@ class RollingUpgrade:
         if plan.reboots and not is_own:
             self._progress(f"{prefix}: rebooting")
             host.begin_reboot()
+            self._has_rebooted = True
             with self._cluster(_REBOOT_S) as cluster:
                 cluster.until(
                     f"node {pnn} has rebooted",
