@@ -704,7 +704,7 @@ RECORD_LOCKED: Final = _code(
     _WARNING,
     "clients have waited for over {seconds} s for a record of {database!r}, which is locked by {holders}",
     "The process is stopped, or hangs in a file system. The file of that record cannot be opened on any "
-    "node.",
+    "node. A client of the daemon that does nothing is killed after 20 s.",
     "find out what that process waits for, or end it",
     subject="database",
 )

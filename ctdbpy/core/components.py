@@ -66,6 +66,7 @@ from ctdbpy.core.records.remote_commits import RemoteCommits
 from ctdbpy.core.records.scrub import Scrub
 from ctdbpy.core.records.seqnums import Seqnums
 from ctdbpy.core.records.serving import EarlyServing
+from ctdbpy.core.records.stuck_holders import StuckHolders
 from ctdbpy.core.records.traverses import Traverses
 from ctdbpy.core.records.vacuum import Vacuum
 from ctdbpy.core.recovery.continuity import Continuity
@@ -129,6 +130,7 @@ class Components:
         self.early_serving = EarlyServing(state, self.runner, self.lease.obstacle_to_serving)
         self.process_checks = ProcessChecks(state, self.runner, self.routing, self.lease.obstacle_to_serving)
         self.freeze_blockers = FreezeBlockers(state)
+        self.stuck_holders = StuckHolders(state)
         self.histories = Histories(state, self.runner, self.jobs)
         self.stale_copies = StaleCopies(state)
         self.arbiter = ArbiterClient(state, self.runner, lambda: bool(self.stale_copies.awaited()))

@@ -14,6 +14,7 @@ from ctdbpy.conditions.condition import Condition
 from ctdbpy.core.quorum import Quorum
 from ctdbpy.wire.arbiter import VoteReply
 from ctdbpy.wire.link_security import LinkStates
+from ctdbpy.wire.lock_holders import ContendedLock
 from ctdbpy.wire.mtu import MtuFault
 from ctdbpy.wire.packets import ReplyControl, ReqControl
 from ctdbpy.wire.structures import Connection
@@ -685,6 +686,13 @@ class HostProbed:
 
 
 @dataclass(frozen=True, slots=True)
+class LocksSampled:
+    """The locks of local processes that others wait for. It is repeated while there are any."""
+
+    locks: tuple[ContendedLock, ...]
+
+
+@dataclass(frozen=True, slots=True)
 class WarningChanged:
     """The daemon has found something that the core only has to report. See `State.set_warning`."""
 
@@ -904,6 +912,7 @@ Input = (
     | StorageProbed
     | Remounted
     | HostProbed
+    | LocksSampled
     | WarningChanged
     | DiskChanged
     | DiskPeerChanged

@@ -40,6 +40,7 @@ from ctdbpy.daemon.arbiter_socket import ArbiterSocket
 from ctdbpy.daemon.cluster_lock import ClusterLocks
 from ctdbpy.daemon.databases.forks import ForkServerClient
 from ctdbpy.daemon.databases.leftovers import end_leftovers
+from ctdbpy.daemon.databases.lock_sampling import LockSampling
 from ctdbpy.daemon.databases.lock_waiters import LockWaiters
 from ctdbpy.daemon.databases.long_waits import LockWaitMonitor
 from ctdbpy.daemon.databases.records import FileLayout, LocalRecords
@@ -443,6 +444,7 @@ class _Daemon:
             step,
         )
         long_waits.start()
+        lock_sampling = LockSampling(self.pnn, records, forks, step)
         event_socket = EventSocket(sockets.events.socket, events, log.warning)
         await event_socket.start()
         host: NodeHost
@@ -499,6 +501,7 @@ class _Daemon:
         done, _ = await asyncio.wait((host.exited, crashed), return_when=asyncio.FIRST_COMPLETED)
         notifier.stopping("ending")
         pump.stop_serving()
+        lock_sampling.stop()
         forks.stop()
         long_waits.stop()
         event_socket.stop()

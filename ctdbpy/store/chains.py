@@ -30,12 +30,17 @@ OFFSET_BYTES: Final = 4
 
 def mutex_bytes(tdb: Tdb) -> int | None:
     """Bytes before the second header, 0 without mutexes; None if the file has an unknown layout."""
+    return mutex_bytes_in(tdb.fileno(), tdb.hash_size)
+
+
+def mutex_bytes_in(descriptor: int, hash_size: int) -> int | None:
+    """`mutex_bytes` for a file that is open without libtdb."""
     try:
-        first = _HEADER.unpack(os.pread(tdb.fileno(), HEADER_BYTES, 0))
+        first = _HEADER.unpack(os.pread(descriptor, HEADER_BYTES, 0))
         version, chains, features, skipped = first
-        if version != _VERSION or chains != tdb.hash_size or features != (_FEATURE_MUTEXES if skipped else 0):
+        if version != _VERSION or chains != hash_size or features != (_FEATURE_MUTEXES if skipped else 0):
             return None
-        return skipped if _HEADER.unpack(os.pread(tdb.fileno(), HEADER_BYTES, skipped)) == first else None
+        return skipped if _HEADER.unpack(os.pread(descriptor, HEADER_BYTES, skipped)) == first else None
     except (OSError, struct.error):
         return None
 

@@ -16,7 +16,9 @@ from __future__ import annotations
 import fcntl
 import mmap
 import os
+import re
 import struct
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
@@ -30,6 +32,7 @@ from ctdbpy.wire.lock_holders import LockHolder, LockHolders
 HOLDERS_MAX: Final = 64
 
 _WORD_BYTES: Final = 4
+_HIGH_BYTE: Final = 3 if sys.byteorder == "little" else 0
 #: The size of glibc's `pthread_mutex_t`; 0 where it is not known, so that mutexes are not read.
 _MUTEX_BYTES: Final = (
     {"x86_64": 40, "aarch64": 48, "ppc64le": 40, "riscv64": 40, "s390x": 40}.get(os.uname().machine, 0)
@@ -56,10 +59,10 @@ def find_holders(tdb: Tdb, waiter_pid: int) -> LockHolders:
     try:
         threads, is_locking = _mutex_owners(tdb)
         is_exclusive = is_locking and _refuses_chain_locks(tdb)
-        owners = [*threads, *_fcntl_owners(tdb.fileno())]
+        owners = [*threads, *fcntl_owners(tdb.fileno())]
     except (OSError, StoreError):
         return LockHolders()
-    holders = dict.fromkeys(_process_of(each) for each in owners if each != waiter_pid)
+    holders = dict.fromkeys(process_of(each) for each in owners if each != waiter_pid)
     return LockHolders(tuple(holders)[:HOLDERS_MAX], is_exclusive)
 
 
@@ -89,10 +92,8 @@ def _mutex_owners(tdb: Tdb) -> tuple[list[int], bool]:
     if not size or not _MUTEX_BYTES:
         return [], False
     area = memoryview(os.pread(tdb.fileno(), size, 0))[HEADER_BYTES:]
-    # After the flag and its padding comes the free list's mutex, then those of the chains.
-    first = 2 * _MUTEX_BYTES + struct.calcsize("@l")
-    end = first + tdb.hash_size * _MUTEX_BYTES
-    if not 0 <= len(area) - end < mmap.PAGESIZE:
+    first, end = _chain_mutexes(len(area), tdb.hash_size)
+    if not end:
         return [], False
     chains = area[first:end].cast("I")[:: _MUTEX_BYTES // _WORD_BYTES]
     words = {area[:_WORD_BYTES].cast("I")[0], *chains}
@@ -100,7 +101,33 @@ def _mutex_owners(tdb: Tdb) -> tuple[list[int], bool]:
     return threads, _FLAG.unpack_from(area, _MUTEX_BYTES)[0] == fcntl.F_WRLCK
 
 
-def _fcntl_owners(descriptor: int) -> Iterator[int]:
+def contended_mutexes(file: mmap.mmap, size: int, chains: int) -> dict[int, int]:
+    """By chain: the thread that holds its mutex, if another one has waited for it since.
+
+    size: the result of `mutex_bytes`. Chain -1 is the free list, and -2 the whole file.
+    """
+    first, end = _chain_mutexes(size - HEADER_BYTES, chains)
+    if not end:
+        return {}
+    offsets = {-2: 0, -1: first - _MUTEX_BYTES}
+    # FUTEX_WAITERS is the highest bit of the word.
+    high_bytes = file[HEADER_BYTES + first + _HIGH_BYTE : HEADER_BYTES + end : _MUTEX_BYTES]
+    if not high_bytes.isascii():
+        for each in re.finditer(rb"[\x80-\xff]", high_bytes):
+            offsets[each.start()] = first + each.start() * _MUTEX_BYTES
+    words = {chain: struct.unpack_from("=i", file, HEADER_BYTES + at)[0] for chain, at in offsets.items()}
+    return {chain: thread for chain, word in words.items() if word < 0 and (thread := word & _THREAD_ID_MASK)}
+
+
+def _chain_mutexes(area_bytes: int, chains: int) -> tuple[int, int]:
+    """Where the mutexes of the chains begin and end behind the header; 0 and 0 for an unknown layout."""
+    # After the flag and its padding comes the free list's mutex, then those of the chains.
+    first = 2 * _MUTEX_BYTES + struct.calcsize("@l")
+    end = first + chains * _MUTEX_BYTES
+    return (first, end) if _MUTEX_BYTES and 0 <= area_bytes - end < mmap.PAGESIZE else (0, 0)
+
+
+def fcntl_owners(descriptor: int) -> Iterator[int]:
     """The owners of locks on the table of chains and on records. The kernel names one lock for each query."""
     # Bytes of the header are locked by every process that has the file open.
     ranges = [(HEADER_BYTES, _END)]
@@ -118,7 +145,7 @@ def _fcntl_owners(descriptor: int) -> Iterator[int]:
         ranges += [(low, high) for low, high in around if low < high]
 
 
-def _process_of(thread_id: int) -> LockHolder:
+def process_of(thread_id: int) -> LockHolder:
     try:
         lines = Path(f"/proc/{thread_id}/status").read_bytes().splitlines()
         pid = next(int(line.split()[1]) for line in lines if line.startswith(b"Tgid:"))
@@ -126,13 +153,14 @@ def _process_of(thread_id: int) -> LockHolder:
     except OSError:
         return LockHolder(thread_id, "")
     printable = "".join(each if each.isascii() and each.isprintable() else "?" for each in name)
-    return LockHolder(pid, printable, _is_idle(thread_id, lines))
+    state = next(line.split()[1].decode() for line in lines if line.startswith(b"State:"))
+    return LockHolder(pid, printable, _is_idle(thread_id, state), state)
 
 
-def _is_idle(thread_id: int, status: list[bytes]) -> bool:
+def _is_idle(thread_id: int, state: str) -> bool:
     """A wait that is not known here may be one for a lock or a file system. So it does not count."""
-    if any(line.startswith((b"State:\tT", b"State:\tt")) for line in status):
-        return True
+    if state != "S":
+        return state in ("T", "t")
     try:
         function = Path(f"/proc/{thread_id}/wchan").read_bytes()
     except OSError:

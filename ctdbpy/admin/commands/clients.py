@@ -3,23 +3,25 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Iterator
 from dataclasses import dataclass
 from ipaddress import ip_address
-from typing import Final
+from typing import Any, Final
 
 from ctdbpy.admin.commands.answers import Answer, Done, format_timestamp
 from ctdbpy.admin.commands.definition import Role, command
 from ctdbpy.admin.commands.serving import PEER_TIMEOUT_S, find_serving_node
-from ctdbpy.admin.commands.targets import nodes_of, resolve_node
+from ctdbpy.admin.commands.targets import nodes_of, reasons_of, resolve_node
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.nodes import Cluster, connected
+from ctdbpy.conditions import codes
 from ctdbpy.errors import ClientError, InvalidArgument, NotFound
 from ctdbpy.services.clients import actions, locking
 from ctdbpy.services.clients.actions import FileRow
 from ctdbpy.services.clients.names import is_guess, matches_name
 from ctdbpy.services.clients.smbstatus import ACCESS
-from ctdbpy.services.runtime.node_actions import run_on_node, run_on_nodes
+from ctdbpy.services.runtime.node_actions import ask_nodes, require_all, run_on_node, run_on_nodes
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.records import db_id_of
 
@@ -29,6 +31,9 @@ LIMIT_MAX: Final = 5000
 _TEXT_MAX: Final = 4096
 #: How many files or users a sentence names.
 _NAMES_MAX: Final = 5
+#: How long `why` waits for smbstatus while a record is known to be locked, and until a daemon knows that.
+_LOCKED_TIMEOUT_S: Final = 3.0
+_NAMING_TIMEOUT_S: Final = 12.0
 _DENIED: Final = {"DENY_NONE": "", "DENY_READ": "read", "DENY_WRITE": "write", "DENY_ALL": "read, write"}
 
 
@@ -101,12 +106,17 @@ class FileList(Answer):
 
 @dataclass(frozen=True, slots=True)
 class FileReason(Answer):
-    """The first of a file's `total` handles, and why other clients may be refused or slow."""
+    """The first of a file's `total` handles, and why other clients may be refused or slow.
+
+    Attributes:
+        is_blocked: A process keeps clients waiting for a record. Handles may then be missing.
+    """
 
     path: str
     files: tuple[OpenFile, ...]
     total: int
     because: tuple[str, ...]
+    is_blocked: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -215,9 +225,26 @@ def why_file(cluster: Cluster, *, path: str) -> FileReason:
     Args:
         path: The file's path on the nodes or on a client, or the end of it.
     """
-    found = _find_file(cluster.connection, path)
+    connection = cluster.connection
+    # smbstatus reads all records, so it waits for a process that keeps any of them locked.
+    timeout_s = _LOCKED_TIMEOUT_S if _locked_records(connection) else _NAMING_TIMEOUT_S
+    began_s = time.monotonic()
+    try:
+        found = _find_file(connection, path, timeout_s=timeout_s)
+    except InvalidArgument:
+        raise
+    except ClientError:
+        if locked := _locked_records(connection):
+            unknown = "open files cannot be listed meanwhile, so the record may be that of another file"
+            return FileReason(path, (), 0, (*locked, unknown), is_blocked=True)
+        if time.monotonic() - began_s < timeout_s:
+            raise
+        found = _find_file(connection, path)
     handles = tuple(map(_to_open_file, found["rows"]))
-    return FileReason(path, handles[:DEFAULT_LIMIT], found["total"], tuple(_explain(handles)))
+    locked = _locked_records(connection)
+    return FileReason(
+        path, handles[:DEFAULT_LIMIT], found["total"], (*_explain(handles), *locked), bool(locked)
+    )
 
 
 @command("Clients", Role.VIEW)
@@ -352,23 +379,37 @@ def _collect_clients(connection: Connection, pnns: list[int]) -> tuple[list[Conn
     return clients, warnings
 
 
-def _find_file(connection: Connection, path: str, client: str = "", user: str = "") -> actions.FileRows:
+def _locked_records(connection: Connection) -> list[str]:
+    report = reasons_of(connection)
+    return [
+        f"node {each.pnn}: {each.text}"
+        for each in (report.standing.entries if report else ())
+        if each.condition and each.condition.involves(codes.RECORD_LOCKED, codes.DATABASE_LOCKED)
+    ]
+
+
+def _find_file(
+    connection: Connection, path: str, client: str = "", user: str = "", timeout_s: float = 0.0
+) -> actions.FileRows:
     _check_arguments(path, user)
     client = _parse_client(client)
     if not path:
         raise InvalidArgument("cannot look for a file: its name is empty")
     if (pnn := _samba_node(connection)) is None:
         return actions.FileRows(rows=[], total=0)
-    return run_on_node(
-        connection,
-        pnn,
-        actions.list_files,
-        path=path,
-        is_part=False,
-        client=client,
-        user=user,
-        limit=LIMIT_MAX,
-    )
+    arguments: dict[str, Any] = {
+        "path": path,
+        "is_part": False,
+        "client": client,
+        "user": user,
+        "limit": LIMIT_MAX,
+    }
+    if not timeout_s:
+        return run_on_node(connection, pnn, actions.list_files, **arguments)
+    found: actions.FileRows = require_all(
+        ask_nodes(connection, [pnn], actions.list_files.name, arguments, timeout_s)
+    )[pnn]
+    return found
 
 
 def _select_handles(

@@ -129,8 +129,10 @@ def _explain_name(session: Session, name: _OtherName) -> None:
         file = session.run(clients.why_file, path=name.word)
     except ClientError as error:
         raise ClientError(f"{name.error}; {error}" if name.error else str(error)) from None
+    if file.is_blocked:
+        show_clients(session, file)
     # A user's home directory is open under the user's name, so the user comes first.
-    if "/" not in name.word and (client := session.run(clients.why_client, client=name.word)).clients:
+    elif "/" not in name.word and (client := session.run(clients.why_client, client=name.word)).clients:
         show_clients(session, client)
     elif file.files or name.error is None:
         show_clients(session, file)

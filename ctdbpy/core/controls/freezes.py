@@ -61,7 +61,7 @@ async def _freeze(components: Components, request: ControlRequest, database: Dat
     is_from_leader = request.pnn == state.leader and request.client is None
     if is_from_leader and request.control.generation == state.generation:
         state.membership.confirm_map()
-    reply = await freezes.run_in_order(database, lambda: freezes.freeze(database))
+    reply = await freezes.run_in_order(database, lambda: freezes.freeze(database, has_budget=by_daemon))
     accepts_empty = by_daemon and state.has_feature(request.pnn, EMPTY_COPIES)
     if reply.is_good and freezes.is_empty(database) and accepts_empty:
         return ControlReply(data=EMPTY_COPY)

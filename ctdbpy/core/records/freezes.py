@@ -124,12 +124,16 @@ class Freezes:
 
     # -- freeze and thaw ------------------------------------------------------------------------
 
-    async def freeze(self, database: Database) -> ControlReply:
-        """Make a worker take every lock of the database. Returns when it has them all."""
+    async def freeze(self, database: Database, *, has_budget: bool = False) -> ControlReply:
+        """Make a worker take every lock of the database. Returns when it has them all.
+
+        has_budget: all nodes wait, so fail if a process does not release its lock. The worker keeps trying.
+        """
         while database.freeze is not FreezeState.FROZEN:
             if database.freeze is FreezeState.THAWED:
                 self._start_transition(database, FreezeState.FREEZING, self._freeze(database))
-            reply = await self._transitions[database.db_id]
+            transition = self._transitions[database.db_id]
+            reply = await (self._holders.within_budget(database, transition) if has_budget else transition)
             if not reply.is_good:
                 return reply
         # A lost leader may have left a transaction in which the database is wiped. Undo that.

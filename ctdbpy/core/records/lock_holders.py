@@ -6,7 +6,8 @@ that takes no part in recoveries can never give them that record, and cannot rej
 kills them. The other nodes already count its processes as dead.
 
 On a member, all nodes wait for such a process. It is killed if it does nothing, and waits for nothing that
-the recovery or the file system could give it.
+the recovery or the file system could give it. After RecoverTimeout a busy one is killed, too. If that does
+not help, the freeze fails, and the leader goes on without this node.
 
 Source: docs/decisions/023.
 """
@@ -17,7 +18,10 @@ from typing import Final
 
 from ctdbpy.conditions import codes
 from ctdbpy.core.effects import KillProcess, LogLevel
+from ctdbpy.core.messaging.requests import ControlReply, refuse
+from ctdbpy.core.messaging.routing import TIMED_OUT
 from ctdbpy.core.model.parts import Part
+from ctdbpy.core.procedures import Promise
 from ctdbpy.core.state import NOBODY, Database, State
 from ctdbpy.wire.lock_holders import LockHolder, LockHolders
 
@@ -25,6 +29,8 @@ from ctdbpy.wire.lock_holders import LockHolder, LockHolders
 LOG_AFTER_S: Final = 5.0
 #: A holder that is idle for this time, and for the tolerance of pauses, is killed.
 IDLE_S: Final = 10.0
+#: How long a killed process gets to exit.
+EXIT_S: Final = 5.0
 
 
 class FreezeBlockers:
@@ -38,6 +44,16 @@ class FreezeBlockers:
         self._logged: dict[int, tuple[LockHolder, ...]] = {}
         #: By database and holder: since when each report has found it idle.
         self._idle_since_s: dict[int, dict[LockHolder, float]] = {}
+        #: By database and holder: since when it has held up a recovery, while the storage was not the cause.
+        self._blocking_since_s: dict[int, dict[LockHolder, float]] = {}
+        #: By database: the answer to the leader's freeze.
+        self._answers: dict[int, Promise[ControlReply]] = {}
+
+    def within_budget(self, database: Database, freeze: Promise[ControlReply]) -> Promise[ControlReply]:
+        """The result of a freeze, or a timeout as soon as a holder has used up its time."""
+        answer = self._answers[database.db_id] = Promise()
+        freeze.when_done(lambda: answer.resolve(freeze.result()))
+        return answer
 
     def freeze_requested(self, generation: int) -> None:
         """A leader with this generation asks for a freeze. If it is not this node's, the node is joining."""
@@ -52,12 +68,14 @@ class FreezeBlockers:
             # Kill only a process that is in two consecutive reports, not one that locks briefly.
             for holder in holders.processes:
                 if holder in before.processes:
-                    self._kill(database, holder, reason)
+                    kill_holder(self._state, database, holder, reason)
         self._kill_idle(database, holders)
+        self._enforce_budget(database, holders)
 
     def on_released(self, database: Database) -> None:
         """The freeze of this database does not wait any more."""
         database.holders = None
+        self._blocking_since_s.pop(database.db_id, None)
         self._idle_since_s.pop(database.db_id, None)
         if self._logged.pop(database.db_id, None) is not None:
             self._state.log(LogLevel.NOTICE, f"the freeze of {database.name!r} does not wait any more")
@@ -69,20 +87,38 @@ class FreezeBlockers:
             return  # No other node waits for this freeze.
         if state.parts.probes.get(Part.STORAGE):
             return  # A server may wait for the storage on a socket.
-        pids = {each.pid for each in holders.processes if each.is_idle}
-        waiting = {
-            each.pid
-            for each in state.clients.values()
-            if each.pid in pids and (each.pending_controls or state.records.awaits_call(each.client_id))
-        }
         before = self._idle_since_s.get(database.db_id, {})
         idle = {
-            each: before.get(each, state.now_s) for each in holders.processes if each.pid in pids - waiting
+            each: before.get(each, state.now_s)
+            for each in holders.processes
+            if each.is_idle and not awaits_daemon(state, each)
         }
         self._idle_since_s[database.db_id] = idle
         for holder, since_s in idle.items():
             if (idle_s := state.now_s - since_s) >= IDLE_S + state.tunables.pause_tolerance:
-                self._kill(database, holder, f"has done nothing for {idle_s:.0f} s, while all nodes wait")
+                kill_holder(
+                    state, database, holder, f"has done nothing for {idle_s:.0f} s, while all nodes wait"
+                )
+
+    def _enforce_budget(self, database: Database, holders: LockHolders) -> None:
+        """The leader's own timeout has the allowance for links, and only the second one leads to a ban."""
+        state, probes = self._state, self._state.parts.probes
+        before = self._blocking_since_s.pop(database.db_id, {})
+        if not state.is_recovering or state.leader == NOBODY or probes.get(Part.STORAGE):
+            return
+        blocking = self._blocking_since_s[database.db_id] = {
+            each: before.get(each, state.now_s)
+            for each in holders.processes
+            # Without a probe, a process that waits in the kernel may wait for the storage of all nodes.
+            if (Part.STORAGE in probes or each.is_idle or each.is_runnable) and not awaits_daemon(state, each)
+        }
+        budget_s = max(state.configured_tunables.recover_timeout, IDLE_S + state.tunables.pause_tolerance)
+        for holder, since_s in blocking.items():
+            if (waited_s := state.now_s - since_s) >= budget_s:
+                kill_holder(state, database, holder, f"all nodes have waited for it for {waited_s:.0f} s")
+            can_be_left_out = state.tunables.enable_bans and len(state.main_active()) > 1
+            if waited_s >= budget_s + EXIT_S and can_be_left_out and database.db_id in self._answers:
+                self._answers.pop(database.db_id).resolve(refuse(TIMED_OUT))
 
     def _log_holders(self, database: Database, processes: tuple[LockHolder, ...], waited_s: float) -> None:
         self._logged[database.db_id] = processes
@@ -107,15 +143,23 @@ class FreezeBlockers:
             else ""
         )
 
-    def _kill(self, database: Database, holder: LockHolder, reason: str) -> None:
-        """Kill a holder if it is a client of this daemon. Any other process is left to the administrator."""
-        state = self._state
-        client = next((each for each in state.clients.values() if each.pid == holder.pid), None)
-        if client is not None and not client.is_killed:
-            client.is_killed = True
-            text = f"killed {holder}: it keeps a record of {database.name!r} locked, and {reason}"
-            state.log(LogLevel.WARNING, text)
-            state.emit(KillProcess(holder.pid))
+
+def awaits_daemon(state: State, holder: LockHolder) -> bool:
+    """True if the process waits for a record, or for the answer to a control."""
+    return any(
+        each.pid == holder.pid and (each.pending_controls or state.records.awaits_call(each.client_id))
+        for each in state.clients.values()
+    )
+
+
+def kill_holder(state: State, database: Database, holder: LockHolder, reason: str) -> None:
+    """Kill a holder if it is a client of this daemon. Any other process is left to the administrator."""
+    client = next((each for each in state.clients.values() if each.pid == holder.pid), None)
+    if client is not None and not client.is_killed:
+        client.is_killed = True
+        text = f"killed {holder}: it keeps a record of {database.name!r} locked, and {reason}"
+        state.log(LogLevel.WARNING, text)
+        state.emit(KillProcess(holder.pid))
 
 
 def _warning_key(database: Database) -> str:

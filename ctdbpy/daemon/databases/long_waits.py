@@ -98,6 +98,9 @@ class LockWaitMonitor:
             self._is_debugging = False
 
 
-def _describe(tdb: Tdb, waiter_pid: int) -> Condition:
-    holders = ", ".join(map(str, find_holders(tdb, waiter_pid).processes)) or "an unknown process"
-    return codes.RECORD_LOCKED(seconds=CHECK_INTERVAL_S, database=Path(tdb.path).stem, holders=holders)
+def _describe(tdb: Tdb, waiter_pid: int) -> Condition | None:
+    if find_holders(tdb, waiter_pid).processes:
+        return None  # `core.records.stuck_holders` names the right one.
+    return codes.RECORD_LOCKED(
+        seconds=CHECK_INTERVAL_S, database=Path(tdb.path).stem, holders="an unknown process"
+    )

@@ -82,6 +82,10 @@ class LocalRecords(Engine):
     def flags(self, db_id: int) -> DbFlag:
         return self._flags[db_id]
 
+    def files(self) -> list[tuple[int, Tdb]]:
+        """The id and the open file of each database."""
+        return [(db_id, self.tdb(db_id)) for db_id in self._names]
+
     def attach(self, db_id: int, name: str, flags: int) -> None:
         """Open the file of a database and serve it. Raises StoreError."""
         kind = kind_of(DbFlag(flags))

@@ -17,8 +17,9 @@ STARTED: Final = struct.Struct("=QI")
 
 
 class ForkCommand(IntEnum):
-    """Start a worker, start a waiter, or kill one of them."""
+    """Start a worker, a waiter or the sampler, or kill one of them."""
 
     WORKER = 1
     WAITER = 2
     KILL = 3
+    SAMPLER = 4

@@ -18,11 +18,15 @@ import socket
 import sys
 
 from ctdbpy.store.tdb import robust_mutexes_supported
-from ctdbpy.store.workers import waiter, worker
+from ctdbpy.store.workers import sampler, waiter, worker
 from ctdbpy.store.workers.fork_ipc import COMMAND, STARTED, ForkCommand
 from ctdbpy.store.workers.pdeathsig import die_with_parent, set_name
 
-_ENTRY_POINTS = {ForkCommand.WORKER: worker.run, ForkCommand.WAITER: waiter.run}
+_ENTRY_POINTS = {
+    ForkCommand.WORKER: worker.run,
+    ForkCommand.WAITER: waiter.run,
+    ForkCommand.SAMPLER: sampler.run,
+}
 #: Poll interval for reaping killed children.
 _REAP_S = 0.05
 

@@ -5,15 +5,17 @@ from __future__ import annotations
 
 import pytest
 
+from ctdbpy.conditions import codes
 from ctdbpy.core.effects import Exit, JobKind, KillProcess, Log, StartJob
-from ctdbpy.core.inputs import JobAnswered, NodeControlArrived, TimeElapsed
+from ctdbpy.core.inputs import JobAnswered, LocksSampled, NodeControlArrived, TimeElapsed
 from ctdbpy.core.membership.profiles import EMPTY_COPIES
+from ctdbpy.core.model.parts import Part
 from ctdbpy.core.state import Quorum
 from ctdbpy.errors import ProtocolError
 from ctdbpy.wire.codecs import Str0
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.controls import Control
-from ctdbpy.wire.lock_holders import REPORT_INTERVAL_S, LockHolder, LockHolders
+from ctdbpy.wire.lock_holders import REPORT_INTERVAL_S, ContendedLock, LockHolder, LockHolders
 from ctdbpy.wire.packets import ReqControl
 from ctdbpy.wire.records import db_id_of
 from tests.unit.core.clusters import Cluster
@@ -24,6 +26,8 @@ from tests.unit.core.test_clusters import PERSISTENT, agree, attach, stored
 OUTER, INNER = db_id_of("outer.tdb"), db_id_of("inner.tdb")
 #: The pid with which the harness connects clients.
 SMBD = LockHolder(4711, "smbd")
+STOPPED, ASLEEP = (LockHolder(SMBD.pid, "smbd", True, state) for state in "TS")
+HANG = codes.STORAGE_HANGS(mount_point="/cluster")
 
 
 class HeldJobs:
@@ -318,3 +322,62 @@ def test_a_holder_on_a_member_is_killed_only_if_it_waits_for_nothing(
     assert not of_kind(cluster.nodes[member].effects, KillProcess)
     holder.keep(3)
     assert bool(of_kind(cluster.nodes[member].effects, KillProcess)) == (is_idle and not awaits_record)
+
+
+@pytest.mark.parametrize(
+    ("state", "storage", "is_ended"),
+    [("R", "unknown", True), ("D", "works", True), ("D", "unknown", False), ("D", "hangs", False)],
+)
+def test_all_nodes_wait_less_than_45_s_for_a_holder_unless_the_storage_may_stall(
+    cluster, state, storage, is_ended
+):
+    leader, member, _ = roles(cluster)
+    for harness in cluster.nodes:
+        harness.node.state.set_tunables(harness.node.state.configured_tunables.replaced("PauseTolerance", 10))
+    if storage != "unknown":
+        cluster.nodes[member].node.state.parts.probes[Part.STORAGE] = HANG if storage == "hangs" else None
+    holder = Holder(cluster, member, LockHolder(SMBD.pid, "smbd", state=state))
+    recover(cluster, leader)
+    holder.keep(29)
+    assert not of_kind(cluster.nodes[member].effects, KillProcess)
+    holder.keep(3)
+    assert bool(of_kind(cluster.nodes[member].effects, KillProcess)) == is_ended
+    holder.keep(8)
+    assert engine_serves(cluster, leader, OUTER) == is_ended
+
+
+def sample(cluster, seconds, lock_at, gap_s=1):
+    """Whether node 0 then names a holder, and whether it has killed one."""
+    cluster.ask(0, Control.GET_PNN)
+    for second in range(0, seconds, gap_s):
+        cluster.advance(gap_s)
+        cluster.give(0, LocksSampled((lock_at(second),)))
+    is_named = any(str(SMBD) in each.text for each in cluster.nodes[0].node.state.history.warnings)
+    return is_named, bool(of_kind(cluster.nodes[0].effects, KillProcess))
+
+
+@pytest.mark.parametrize(
+    ("lock_at", "is_named", "is_killed"),
+    [
+        pytest.param(lambda _: ContendedLock(OUTER, STOPPED, 1), True, True, id="stopped"),
+        pytest.param(lambda _: ContendedLock(OUTER, ASLEEP, 1), True, True, id="asleep"),
+        pytest.param(lambda _: ContendedLock(OUTER, SMBD, 1), True, False, id="waits for a CPU or a disk"),
+        pytest.param(lambda s: ContendedLock(OUTER, ASLEEP, 1, cpu_time=s // 10), True, False, id="slow"),
+        pytest.param(lambda s: ContendedLock(OUTER, ASLEEP, s), False, False, id="locks again"),
+        pytest.param(lambda _: ContendedLock(OUTER, STOPPED, 1, unique_id=7), False, False, id="reused pid"),
+        pytest.param(lambda _: ContendedLock(OUTER, ASLEEP, 1, may_last=True), False, False, id="may last"),
+    ],
+)
+def test_without_a_recovery_only_a_holder_that_does_nothing_is_killed(cluster, lock_at, is_named, is_killed):
+    assert sample(cluster, 19, lock_at) == (is_named, False)
+    assert sample(cluster, 3 if is_killed else 120, lock_at) == (is_named, is_killed)
+    cluster.give(0, LocksSampled(()))
+    assert sample(cluster, 0, lock_at) == (False, is_killed)
+
+
+@pytest.mark.parametrize("excuse", ["storage", "record", "paused host"])
+def test_a_holder_that_sleeps_for_a_reason_is_only_named(cluster, excuse):
+    cluster.nodes[0].node.state.parts.probes[Part.STORAGE] = HANG if excuse == "storage" else None
+    cluster.nodes[0].records.awaits_call = lambda _client_id: excuse == "record"
+    gap_s = 30 if excuse == "paused host" else 1
+    assert sample(cluster, 120, lambda _: ContendedLock(OUTER, ASLEEP, 1), gap_s) == (True, False)
