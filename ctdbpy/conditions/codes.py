@@ -699,6 +699,24 @@ DATABASE_COPY_DAMAGED: Final = _code(
     "check this node's disk; if no other node serves, restore the database from a backup",
     subject="database",
 )
+DATABASE_COPIES_UNDECIDED: Final = _code(
+    "database_copies_undecided",
+    _WARNING,
+    "a copy of {database!r} is damaged, and no node is known to have a sound one",
+    "Neither their histories nor a majority decide between the copies. So each node goes on with its own.",
+    "on the node with the right records, run 'ctdbctl db backup {database} FILE' and then "
+    "'ctdbctl db restore FILE'; or restore an earlier backup",
+    subject="database",
+)
+DATABASE_FILE_LOST: Final = _code(
+    "database_file_lost",
+    _WARNING,
+    "the database file '{path}' was deleted or replaced{error:; }",
+    "Programs that start on this node cannot use the database. The daemon writes the file of a persistent "
+    "database again, unless that is frozen.",
+    "find the program that has done it; if this warning stays, restart the daemon while another node serves",
+    subject="path",
+)
 RECORD_LOCKED: Final = _code(
     "record_locked",
     _WARNING,

@@ -686,6 +686,14 @@ class HostProbed:
 
 
 @dataclass(frozen=True, slots=True)
+class FileRewritten:
+    """The lost file of a persistent database is there again. pids: processes that have a former one open."""
+
+    db_id: int
+    pids: frozenset[int]
+
+
+@dataclass(frozen=True, slots=True)
 class LocksSampled:
     """The locks of local processes that others wait for. It is repeated while there are any."""
 
@@ -912,6 +920,7 @@ Input = (
     | StorageProbed
     | Remounted
     | HostProbed
+    | FileRewritten
     | LocksSampled
     | WarningChanged
     | DiskChanged

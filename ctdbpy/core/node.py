@@ -250,6 +250,8 @@ class Node:
                 components.events.on_ended(event)
             case inputs.HostProbed():
                 components.partial_failures.on_probed(event)
+            case inputs.FileRewritten():
+                components.scrub.on_rewritten(event)
             case inputs.LocksSampled():
                 components.stuck_holders.on_sampled(event.locks)
             case inputs.WarningChanged():

@@ -444,7 +444,7 @@ class _Daemon:
             step,
         )
         long_waits.start()
-        lock_sampling = LockSampling(self.pnn, records, forks, step)
+        lock_sampling = LockSampling(self.pnn, records, forks, step, workers.lost_files.on_sampled)
         event_socket = EventSocket(sockets.events.socket, events, log.warning)
         await event_socket.start()
         host: NodeHost

@@ -19,7 +19,7 @@ from typing import Final
 from ctdbpy.errors import StoreError
 from ctdbpy.store import journal
 from ctdbpy.store.chains import are_empty, chain_starts
-from ctdbpy.store.disk_errors import require_space, sync_path
+from ctdbpy.store.disk_errors import is_transient, require_space, sync_path
 from ctdbpy.store.tdb import (
     CLEAR_IF_FIRST,
     DEFAULT,
@@ -176,6 +176,8 @@ def _open_persistent(path: Path, name: str, flags: int, hash_size: int, now: dat
             tdb.check()
         except StoreError as error:
             tdb.close()
+            if is_transient(error):
+                raise
             raise _rename_corrupt(path, name, str(error), now) from error
         if size_max is None or tdb.hash_size <= size_max:
             return tdb

@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import os
+import re
 from typing import Final
 
 from ctdbpy.errors import NO_SPACE, READ_ONLY, StoreError
@@ -13,6 +14,13 @@ _TRANSACTION_FACTOR: Final = 2
 _MIB: Final = 1 << 20
 #: ext4 counts blocks as free that it gives to no program, not even to root. 32 MiB have been seen.
 _HELD_BACK_BYTES: Final = 64 * _MIB
+#: In the message of a libtdb error: the process has lacked a lock, memory or a descriptor.
+_TRANSIENT: Final = re.compile(r"\b(TDB_ERR_(OOM|LOCK|NOLOCK|LOCK_TIMEOUT)|ENOMEM|EMFILE|ENFILE|ENOLCK) \(")
+
+
+def is_transient(error: StoreError) -> bool:
+    """True if this error of libtdb says nothing about the content of the file."""
+    return bool(_TRANSIENT.search(str(error)))
 
 
 def describe_disk_error(error: Exception, path: str) -> str:

@@ -30,18 +30,23 @@ def keep_file(tdb: Tdb, stem: str) -> str:
 
     The changes of an open transaction are not in the file yet.
     """
-    flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL
-    with _new_file(tdb, stem) as (temp_path, path), open(os.open(temp_path, flags, 0o600), "wb") as file:
+    with new_file(path := kept_path(tdb, stem), stem) as temp_path:
+        copy_file(tdb, temp_path)
+    return path
+
+
+def copy_file(tdb: Tdb, path: str) -> None:
+    """Write the bytes of an open TDB to a new file. Raises OSError."""
+    with open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
         # Read through libtdb's descriptor: closing a second one would release this process's locks.
         while chunk := os.pread(tdb.fileno(), _CHUNK, file.tell()):
             file.write(chunk)
-    return path
 
 
 def keep_records(tdb: Tdb, stem: str, buffer: bytes, db_id: int) -> str:
     """Write a rec_buffer to a new TDB file beside `tdb`, and return its path. Raises StoreError."""
     with (
-        _new_file(tdb, stem) as (temp_path, path),
+        new_file(path := kept_path(tdb, stem), stem) as temp_path,
         Tdb.open(temp_path, hash_size=tdb.hash_size, flags=NOSYNC) as kept,
     ):
         bulk.push(kept, buffer, db_id=db_id, is_volatile=False, pnn=0)
@@ -67,16 +72,20 @@ def dismiss(directory: Path, name: str) -> None:
     sync_path(directory)
 
 
+def kept_path(tdb: Tdb, stem: str) -> str:
+    """The path for a copy of this database that is kept now."""
+    return f"{os.path.dirname(os.path.abspath(tdb.path))}/{stem}.{datetime.now(UTC):%Y%m%d%H%M%S.%f}Z"
+
+
 @contextmanager
-def _new_file(tdb: Tdb, stem: str) -> Iterator[tuple[str, str]]:
-    """Yield a temporary path and the final path. Afterwards, sync the file and rename it."""
-    directory = os.path.dirname(os.path.abspath(tdb.path))
-    path = f"{directory}/{stem}.{datetime.now(UTC):%Y%m%d%H%M%S.%f}Z"
+def new_file(path: str, stem: str) -> Iterator[str]:
+    """Yield a temporary path that is named after `stem`. Afterwards, sync the file and rename it."""
+    directory = os.path.dirname(os.path.abspath(path))
     temp_path = f"{directory}/.{stem}.part"
     try:
         Path(temp_path).unlink(missing_ok=True)
         try:
-            yield temp_path, path
+            yield temp_path
             sync_path(temp_path)
             os.rename(temp_path, path)
         finally:

@@ -27,6 +27,8 @@ VERIFIED: Final = 2
 SEALED: Final = 4
 #: Only on the last epoch: the daemon has shut down with this content.
 FINAL: Final = 8
+#: Only on the last epoch: each node has begun it with its own copy, because none was known to be sound.
+UNDECIDED: Final = 16
 
 _EPOCH: Final = struct.Struct("=QQQI")
 
@@ -64,6 +66,10 @@ class History(Structure):
     origin: int = 0
     width: int = 0
     epochs: tuple[Epoch, ...] = ()
+
+    @property
+    def is_undecided(self) -> bool:
+        return bool(self.epochs and self.epochs[-1].flags & UNDECIDED)
 
     def write(self, writer: Writer) -> None:
         writer.u64(self.origin, "origin").u32(self.width, "width").u32(len(self.epochs), "num")

@@ -39,6 +39,10 @@ SHARE_PURPOSES: Final = "share-purposes"
 PLANNED_CHANGES: Final = "planned-changes"
 #: Feature: as leader, the node does not choose a copy that is reported as damaged.
 VERIFIED_COPIES: Final = "verified-copies"
+#: It keeps its own copy of a database if the announced history is UNDECIDED.
+UNDECIDED_COPIES: Final = "undecided-copies"
+#: Feature: the node keeps the histories of its databases.
+HISTORIES: Final = "histories"
 
 #: The field `storage` if other hosts have the same address for the file system.
 NO_ADDRESS: Final = "none"

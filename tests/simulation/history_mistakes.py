@@ -26,7 +26,9 @@ def kept_copies_are_not_reported(patch: pytest.MonkeyPatch) -> None:
 
 
 def the_highest_number_wins(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(sources, "choose", lambda copies: max(copies, key=lambda pnn: copies[pnn].content.number))
+    patch.setattr(
+        sources, "choose", lambda copies, _: max(copies, key=lambda pnn: copies[pnn].content.number)
+    )
 
 
 def a_booted_node_does_not_wait(patch: pytest.MonkeyPatch) -> None:

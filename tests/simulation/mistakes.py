@@ -216,13 +216,13 @@ def recovery_ignores_copies(patch: pytest.MonkeyPatch) -> None:
     """Of the pushers' database, a node brings only the records that it owns into a recovery."""
     freeze = Freezes.freeze
 
-    def drop_copies(self, database):
+    def drop_copies(self, database, **options):
         if database.name == HANDLES:
             tdb = self._state.records.tdb(database.db_id)
             for key, record in list(tdb.traverse()):
                 if RecordHeader.unpack(record).dmaster != self._state.pnn:
                     tdb.delete(key)
-        return freeze(self, database)
+        return freeze(self, database, **options)
 
     patch.setattr(Freezes, "freeze", drop_copies)
 

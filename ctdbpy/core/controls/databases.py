@@ -151,6 +151,8 @@ async def _get_seqnum(components: Components, _request: ControlRequest, database
         job = components.jobs.start(JobKind.FETCH, database.db_id, SEQNUM_KEY, session=database.session)
         outcome = await job.ended
         if not outcome.is_good:
+            if database.is_persistent and (await components.histories.describe(database)).is_damaged:
+                return ControlReply(data=U64.pack(0))  # A restore, or ctdbd as leader, may then replace it.
             return refuse(f"cannot read {database.name!r}: {outcome.error}")
         return ControlReply(data=U64.pack(decode_commit_number(outcome.data)))
     number = await read_commit_number(components.state, components.runner, database)

@@ -77,6 +77,8 @@ async def _freeze_and_send(
     reply = await freezes.freeze(database)
     if not reply.is_good:
         return reply
+    if not srvid and database.is_persistent and (await components.histories.describe(database)).is_damaged:
+        return ControlReply(data=U64.pack(0))  # So the leader sends all records.
     if not database.is_volatile:
         job = components.jobs.start(JobKind.FETCH, database.db_id, SEQNUM_KEY, session=database.session)
         outcome = await job.ended

@@ -20,9 +20,11 @@ from ctdbpy.wire.profiles import (
     DESIRED_STATE,
     EARLY_COMMITS,
     HEALTH_CHECKS,
+    HISTORIES,
     PERSISTENT_HANDLES,
     PLANNED_CHANGES,
     SHARE_PURPOSES,
+    UNDECIDED_COPIES,
     VERIFIED_COPIES,
     Profile,
     Profiles,
@@ -31,8 +33,6 @@ from ctdbpy.wire.srvids import SRVID_PROFILES
 
 #: Feature: as leader, the node wants the reply to a freeze to say whether the copy is empty.
 EMPTY_COPIES: Final = "empty-copies"
-#: Feature: the node keeps the histories of its databases.
-HISTORIES: Final = "histories"
 #: Feature: as holder of a lock file that is the quorum, the node writes the generation into it.
 LOCK_VALUE: Final = "lock-value"
 #: Feature: PauseTolerance is 10 s unless it is set.
@@ -53,6 +53,7 @@ FEATURES: Final = (
     SHARE_PURPOSES,
     PLANNED_CHANGES,
     KEY_RANGES,
+    UNDECIDED_COPIES,
     VERIFIED_COPIES,
     ARBITERS,
 )

@@ -9,7 +9,8 @@ Source: docs/decisions/024.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections import Counter
+from collections.abc import Collection, Mapping
 from dataclasses import replace
 from enum import Enum
 from typing import Final
@@ -19,6 +20,8 @@ from ctdbpy.wire.histories import FINAL, REPLACED, SEALED, VERIFIED, Content, Co
 
 #: A longer history drops an old epoch, if possible one without commits.
 EPOCHS_MAX: Final = 128
+#: Stands for the content of a file whose records libtdb cannot read.
+UNREADABLE: Final = Content(0, 1)
 
 
 class Relation(Enum):
@@ -78,15 +81,36 @@ def compare(one: Copy, other: Copy) -> Relation:
     return Relation.FOREIGN if len(origins) == 2 and all(origins) else Relation.UNKNOWN
 
 
-def choose(copies: Mapping[int, Copy]) -> int:
-    """The node whose copy all nodes get: the one of the highest rank, or a descendant of that."""
+def choose(copies: Mapping[int, Copy], verifying: Collection[int] = ()) -> int:
+    """The node whose copy all nodes get: the one of the highest rank, or a descendant of that.
+
+    verifying: the nodes that would have noticed damage. Those of earlier releases do not.
+    """
     copies = {pnn: each for pnn, each in copies.items() if not _is_replaceable(each, copies)}
-    ranked = sorted(copies, key=lambda pnn: (_rank(copies[pnn], copies), -pnn), reverse=True)
+    ranked = sorted(
+        copies, key=lambda pnn: (_rank(copies[pnn], copies), pnn in verifying, -pnn), reverse=True
+    )
     best = ranked.pop(0)
     while descendants := [pnn for pnn in ranked if compare(copies[pnn], copies[best]) is Relation.DESCENDANT]:
         best = descendants[0]
         ranked.remove(best)
     return best
+
+
+def is_undecided(copies: Collection[Copy]) -> bool:
+    """True if the copies have the same commits, there is damage, and nothing shows a sound copy."""
+    numbers = {each.content.number for each in copies}
+    epochs = {each.history.epochs[-1].epoch_id if each.history.epochs else 0 for each in copies}
+    if len(numbers) > 1 or len(epochs) > 1 or 0 in epochs:
+        return False
+    if not all(each.content.number or each.content == UNREADABLE for each in copies):
+        return False  # These records were not written by transactions.
+    if any(each.is_damaged for each in copies):
+        return all(each.is_damaged for each in copies)
+    if any(each.is_live and not each.history.is_undecided for each in copies):
+        return False  # Its node has verified it.
+    votes = sorted(Counter(each.content for each in copies).values(), reverse=True)
+    return len(votes) > 1 and votes[0] == votes[1]
 
 
 def is_empty(copy: Copy) -> bool:
@@ -152,6 +176,12 @@ def _is_replaceable(copy: Copy, copies: Mapping[int, Copy]) -> bool:
         return False
     if any(each.is_complete and not (each.history.epochs or each.is_damaged) for each in copies.values()):
         return True  # That of a member without histories.
+    sound = [each for each in copies.values() if not (each.is_damaged or is_empty(each))]
+    if copy.history.is_undecided or copy.content == UNREADABLE:
+        # The first has no earlier epochs to compare, and the second cannot be sent.
+        related = [each for each in sound if each.history.origin == copy.history.origin]
+        if any(each.content.number >= copy.content.number for each in related):
+            return True
     ends = (
         _epoch_end(each, copy.history.epochs[-1].epoch_id) for each in copies.values() if not each.is_damaged
     )

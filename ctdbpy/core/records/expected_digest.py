@@ -7,6 +7,7 @@ damage in its own copy without asking another, which one of two nodes could not 
 
 from __future__ import annotations
 
+import errno
 from dataclasses import dataclass
 
 from ctdbpy.core.jobs import JobResult
@@ -34,8 +35,12 @@ class ExpectedDigest:
         return self.version
 
     def end_write(self, version: int, outcome: JobResult) -> None:
-        """A write that has failed, or has overlapped with another change, leaves the digest unknown."""
+        """A write that may have failed halfway, or overlapped with another, leaves the digest unknown."""
         self._writes -= 1
+        if outcome.status in (errno.EEXIST, errno.EBADMSG):
+            # It has stored nothing. Damage may be the cause, and must not be taken for right afterwards.
+            self.reset(self.value)
+            return
         change = outcome.data[U32.size :] if outcome.is_good and version == self.version else b""
         self.reset((self.value + U64.unpack(change)) % 2**64 if change and self.value is not None else None)
 

@@ -23,7 +23,14 @@ from ctdbpy.core.effects import JobKind, ListKeptCopies, LogLevel, StoreHistory
 from ctdbpy.core.inputs import HistoryStored, KeptCopiesListed
 from ctdbpy.core.jobs import Jobs
 from ctdbpy.core.procedures import PendingRequests, Procedure, Promise, Runner
-from ctdbpy.core.records.ancestry import Relation, compare, final_history, validated_history, with_new_epoch
+from ctdbpy.core.records.ancestry import (
+    UNREADABLE,
+    Relation,
+    compare,
+    final_history,
+    validated_history,
+    with_new_epoch,
+)
 from ctdbpy.core.records.expected_digest import ExpectedDigest
 from ctdbpy.core.records.rosters import (
     DataCondition,
@@ -45,8 +52,6 @@ RETRY_S: Final = 10.0
 _POLL_S: Final = 0.05
 #: `status` names at most this many kept files of a node.
 _NAMED_MAX: Final = 3
-#: Stands for the content of a file that libtdb finds corrupt.
-_UNREADABLE: Final = Content(0, 1)
 
 
 @dataclass(slots=True)
@@ -60,6 +65,8 @@ class _Entry:
     session: int = 0
     content: Content = field(default_factory=Content)
     is_damaged: bool = False
+    #: libtdb's check has failed: lookups or commits may fail, although all records can be read.
+    is_malformed: bool = False
     expected: ExpectedDigest = field(default_factory=ExpectedDigest)
     #: Whether the open transaction is a restore or a wipe, and the history that the leader sent for it.
     is_replacement: bool = False
@@ -148,11 +155,21 @@ class Histories:
         version, is_known = entry.expected.version, entry.is_live and database.is_persistent
         outcome = await self._jobs.start(JobKind.DIGEST, database.db_id, session=session).ended
         if outcome.status == errno.EBADMSG and is_known:
-            return _UNREADABLE, True
+            return UNREADABLE, True
         if not outcome.is_good:
             raise StoreError(f"cannot read {database.name!r}: {outcome.error}")
         content = Content.unpack(outcome.data)
-        return content, is_known and entry.expected.is_damaged(version, content.digest)
+        return content, is_known and (
+            entry.expected.is_damaged(version, content.digest) or entry.is_malformed
+        )
+
+    async def scrub(self, database: Database) -> bool:
+        """Whether the records or the structure of a thawed copy are damaged. Raises StoreError."""
+        thaws = database.thaws
+        outcome = await self._jobs.start(JobKind.CHECK, database.db_id).ended
+        if database.thaws == thaws:
+            self._entry(database).is_malformed = outcome.status == errno.EBADMSG
+        return (await self.verify(database))[1]
 
     # -- a frozen database ----------------------------------------------------------------------
 
@@ -202,7 +219,9 @@ class Histories:
         Raises StoreError.
         """
         state, entry = self._state, self._entry(database)
-        own, content = await self.describe(database), await self.read_content(database)
+        own = await self.describe(database)
+        is_left = bool(entry.announced and entry.announced.is_undecided) and not state.own.is_remote
+        content = own.content if is_left else await self.read_content(database)
         if self._roster_write is not None:
             # The write began with the recovery. If it fails, that is reported, and the recovery continues.
             await self._roster_write
@@ -210,10 +229,20 @@ class Histories:
         if entry.is_replacement:
             return Copy(content, with_new_epoch(own, generation, content, width, REPLACED))
         incoming = Copy(content, entry.announced or History(), is_live=True)
+        if is_left:
+            if not own.history.is_undecided:
+                # It is replaced without a question if the other nodes ever go on without this one.
+                await self.keep_copy(
+                    database, state.pnn, content, Relation.CORRUPTED if own.is_damaged else Relation.UNKNOWN
+                )
+            *earlier, last = incoming.history.epochs
+            history = replace(incoming.history, epochs=(*earlier, last._replace(digest=content.digest)))
+            return replace(incoming, history=history, is_damaged=own.is_damaged)
         relation = compare(own, incoming)
         if entry.announced is None and not own.is_damaged and self._seems_outdated(own, content):
             relation = Relation.ANCESTOR
-        if own.is_unbroken and content.number == own.content.number > 0 and not relation.is_loss:
+        is_comparable = own.is_unbroken or incoming.history.is_undecided or own.history.is_undecided
+        if is_comparable and content.number == own.content.number > 0 and not relation.is_loss:
             relation = Relation.CORRUPTED  # If it differs: all members have stored the same commits.
         if own.is_damaged or (relation.is_loss and content != own.content):
             await self.keep_copy(database, state.pnn, own.content, relation)
@@ -225,8 +254,15 @@ class Histories:
     async def on_committed(self, database: Database, copy: Copy) -> str:
         """The transaction has made the copy that `prepare_commit` returned. Returns an error text, or ""."""
         entry = self._entry(database)
-        entry.content, entry.is_damaged = copy.content, False
-        entry.expected.reset(copy.content.digest)
+        entry.content, entry.is_damaged = copy.content, copy.is_damaged
+        if not copy.is_damaged:
+            entry.is_malformed = False
+            entry.expected.reset(copy.content.digest)
+        undecided = codes.DATABASE_COPIES_UNDECIDED(database=database.name)
+        self._state.set_warning(
+            f"copies of {database.name}", undecided if copy.history.is_undecided else None
+        )
+        self._state.set_warning(f"damage of {database.name}", None)
         self._begin_epoch(database, copy.history)
         # Without the history on disk, a copy from before the restore could win after a power cut.
         return await self.sync(database) if entry.is_replacement else ""
@@ -268,10 +304,16 @@ class Histories:
         if not outcome.is_good:
             raise StoreError(f"cannot keep the copy of {database.name!r} that loses: {outcome.error}")
         self._kept.add((database.db_id, content.digest))
+        announced = self._entry(database).announced
+        fate = (
+            "is in doubt"
+            if announced and announced.is_undecided
+            else "is replaced, and its changes may be missing"
+        )
         self._state.log(
             LogLevel.ERROR,
-            f"the copy of {database.name!r} on node {pnn} ({kind}, {content.number} commits) is replaced, "
-            f"and its changes may be missing; it is kept as '{Str0.unpack(outcome.data)}'",
+            f"the copy of {database.name!r} on node {pnn} ({kind}, {content.number} commits) {fate}; "
+            f"it is kept as '{Str0.unpack(outcome.data)}'",
         )
         self.list_kept()
 

@@ -6,7 +6,7 @@ that takes no part in recoveries can never give them that record, and cannot rej
 kills them. The other nodes already count its processes as dead.
 
 On a member, all nodes wait for such a process. It is killed if it does nothing, and waits for nothing that
-the recovery or the file system could give it. After RecoverTimeout a busy one is killed, too. If that does
+the recovery or the file system could give it. A little later a busy one is killed, too. If that does
 not help, the freeze fails, and the leader goes on without this node.
 
 Source: docs/decisions/023.
@@ -112,7 +112,9 @@ class FreezeBlockers:
             # Without a probe, a process that waits in the kernel may wait for the storage of all nodes.
             if (Part.STORAGE in probes or each.is_idle or each.is_runnable) and not awaits_daemon(state, each)
         }
-        budget_s = max(state.configured_tunables.recover_timeout, IDLE_S + state.tunables.pause_tolerance)
+        budget_s = max(
+            state.configured_tunables.recover_timeout - EXIT_S, IDLE_S + state.tunables.pause_tolerance
+        )
         for holder, since_s in blocking.items():
             if (waited_s := state.now_s - since_s) >= budget_s:
                 kill_holder(state, database, holder, f"all nodes have waited for it for {waited_s:.0f} s")

@@ -35,7 +35,7 @@ from ctdbpy.core.state import State
 from ctdbpy.wire.codecs import U32, Str0
 from ctdbpy.wire.constants import INVALID_GENERATION, LMASTER_ANY, ControlFlag, DbFlag
 from ctdbpy.wire.controls import Control
-from ctdbpy.wire.histories import Content, Copy, DbHistory
+from ctdbpy.wire.histories import UNDECIDED, Content, Copy, DbHistory
 from ctdbpy.wire.records import EMPTY_COPY
 from ctdbpy.wire.structures import PullDbExt, TransDb
 
@@ -127,6 +127,9 @@ class Rebuild(ControlRound):
             # Nodes report sequence numbers only inside a transaction.
             await self.call_all(self._nodes, Control.DB_TRANSACTION_START, transaction)
             source, copy = await self._choose_source(spec.db_id)
+            if spec.db_id in self.sources.undecided and source in self._nodes:
+                await self._leave_copies(spec.db_id, copy)
+                return 0
             sources = [source]
             if has_histories(self.state, source):
                 new_history = with_new_epoch(copy, self._generation, copy.content, len(self._nodes))
@@ -158,6 +161,15 @@ class Rebuild(ControlRound):
             await self.call_all(self._nodes, Control.DB_TRANSACTION_COMMIT, transaction)
             await self.call_all(self._nodes, Control.DB_THAW, packed_id)
         return count
+
+    async def _leave_copies(self, db_id: int, copy: Copy) -> None:
+        """Begin an epoch in which each node has the records that it has now."""
+        history = with_new_epoch(copy, self._generation, copy.content, len(self._nodes), UNDECIDED)
+        await self.call_all(self._nodes, Control.SET_HISTORY, DbHistory(db_id, history).pack())
+        await self.call_all(
+            self._nodes, Control.DB_TRANSACTION_COMMIT, TransDb(db_id, self._generation).pack()
+        )
+        await self.call_all(self._nodes, Control.DB_THAW, U32.pack(db_id))
 
     async def _attach(self, spec: DatabaseToRebuild) -> None:
         """Have the database attached on every node."""

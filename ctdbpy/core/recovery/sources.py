@@ -14,10 +14,9 @@ from dataclasses import replace
 from functools import partial
 from typing import Final
 
-from ctdbpy.core.membership.profiles import HISTORIES
 from ctdbpy.core.messaging.requests import ControlReply
 from ctdbpy.core.messaging.routing import ControlRouter
-from ctdbpy.core.records.ancestry import choose, compare
+from ctdbpy.core.records.ancestry import choose, compare, is_undecided
 from ctdbpy.core.records.histories import Histories
 from ctdbpy.core.records.rosters import DataCondition, data_statuses, up_to_date
 from ctdbpy.core.recovery.control_round import ControlRound, RecoveryError, decode_reply
@@ -27,6 +26,7 @@ from ctdbpy.wire.codecs import U32, U64, StructureCodec
 from ctdbpy.wire.constants import LMASTER_ANY
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.histories import Content, Copy
+from ctdbpy.wire.profiles import HISTORIES, UNDECIDED_COPIES, VERIFIED_COPIES
 from ctdbpy.wire.records import REC_BUFFER_HEADER
 from ctdbpy.wire.structures import PullDbExt
 
@@ -67,6 +67,8 @@ class SourceSelector:
             inactive = [pnn for pnn in inactive if is_cold_start and pnn in last]
         #: Banned or stopped nodes that may have commits which no member has.
         self._inactive = inactive
+        #: The databases of which each member keeps its own copy, whichever `choose` has returned.
+        self.undecided: set[int] = set()
 
     async def inactive_dbmaps(self) -> dict[int, ControlReply]:
         """By pnn: the databases of banned or stopped nodes that may have the best copies.
@@ -107,7 +109,13 @@ class SourceSelector:
             copies[pnn] = Copy(
                 await self._content(db_id, seqnum, pulled[pnn]), is_complete=is_member and own.is_damaged
             )
-        best = choose(copies)
+        state = controls.state
+        best = choose(copies, [pnn for pnn in copies if state.has_feature(pnn, VERIFIED_COPIES)])
+        all_can_wait = all(
+            state.has_feature(pnn, UNDECIDED_COPIES) for pnn in (*copies, *self._without_histories)
+        )
+        if all_can_wait and len(copies) == len(self.with_histories) and is_undecided(copies.values()):
+            self.undecided.add(db_id)
         for pnn, records in pulled.items():
             await self._keep_if_lost(db_id, pnn, copies[pnn], copies[best], records)
         return best, copies[best]

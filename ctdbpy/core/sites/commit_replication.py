@@ -12,6 +12,7 @@ from collections import deque
 from dataclasses import dataclass
 from typing import Final
 
+from ctdbpy.conditions import codes
 from ctdbpy.core.effects import JobKind, LogLevel
 from ctdbpy.core.jobs import JobResult, Jobs
 from ctdbpy.core.messaging.requests import ControlReply
@@ -26,7 +27,7 @@ from ctdbpy.core.state import Database
 from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import LMASTER_ANY
 from ctdbpy.wire.controls import Control
-from ctdbpy.wire.histories import DbHistory
+from ctdbpy.wire.histories import Content, DbHistory
 from ctdbpy.wire.structures import PullDbExt, TransDb
 
 #: Maximum number of bytes of commits that a node has not confirmed. Beyond that it is too slow to take part.
@@ -143,6 +144,9 @@ class CommitReplication:
         self._unsent = [each for each in self._unsent if each[0] is not database]
         if database.unhealthy or (number and number == await read_commit_number(state, runner, database)):
             return None
+        if await self._is_damaged(database):
+            state.request_recovery(codes.DATABASE_COPY_DAMAGED(database=database.name).text)
+            return JobResult(status=-1, error="the leader's copy is damaged")
         size = 0
 
         def part_arrived(part: bytes) -> None:
@@ -157,6 +161,16 @@ class CommitReplication:
         outcome = await runner.with_timeout(job.ended, self._controls.timeout_s, _TIMED_OUT)
         self._jobs.stop(job.job_id)
         return outcome
+
+    async def _is_damaged(self, database: Database) -> bool:
+        """The node would take the leader's damage for right, and keep it after the leader's repair."""
+        if not database.is_persistent or self._histories.history(database).is_undecided:
+            return False
+        expected = self._histories.expected_digest(database)
+        version, job = expected.version, self._jobs.start(JobKind.DIGEST, database.db_id)
+        outcome = await self._controls.runner.with_timeout(job.ended, self._controls.timeout_s, _TIMED_OUT)
+        self._jobs.stop(job.job_id)
+        return outcome.is_good and expected.is_damaged(version, Content.unpack(outcome.data).digest)
 
     async def _push(self, database: Database, srvid: int, parts: list[bytes], count: int) -> None:
         controls, pnn = self._controls, self._pnn

@@ -31,6 +31,7 @@ class LockSampling:
     _records: LocalRecords
     _forks: ForkServerClient
     _step: Callable[[LocksSampled], None]
+    _on_lost: Callable[[list[int]], None]
 
     def __post_init__(self) -> None:
         self._process: ForkedProcess | None = None
@@ -46,7 +47,8 @@ class LockSampling:
 
     def _ask(self) -> None:
         files = [
-            SampledFile(db_id, tdb.path, tdb.hash_size, self._pnn) for db_id, tdb in self._records.files()
+            SampledFile(db_id, tdb.path, tdb.hash_size, self._pnn, self._records.inode(db_id))
+            for db_id, tdb in self._records.files()
         ]
         if files and self._process is None:
             with suppress(HostError):
@@ -61,7 +63,9 @@ class LockSampling:
         self._received += data
         if self._received.endswith(b"\n"):
             line, self._received = self._received, b""
-            self._report([LockSample(*each) for each in json.loads(line)])
+            samples, lost = json.loads(line)
+            self._on_lost(lost)
+            self._report([LockSample(*each) for each in samples])
 
     def _on_exit(self, _reason: str) -> None:
         self.stop()

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -12,10 +13,11 @@ from ctdbpy.core.ports import RecordLocked
 from ctdbpy.engine.engine import Engine
 from ctdbpy.errors import StoreError
 from ctdbpy.store import journal
+from ctdbpy.store.chains import HEADER_BYTES
 from ctdbpy.store.databases import DatabaseKind, file_name, open_database
 from ctdbpy.store.reserves import reserve_space
 from ctdbpy.store.tdb import CLEAR_IF_FIRST, NOLOCK, NOSYNC, Tdb
-from ctdbpy.wire.constants import BROADCASTS, DbFlag
+from ctdbpy.wire.constants import BROADCASTS, INVALID_GENERATION, DbFlag
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,6 +54,12 @@ class LocalRecords(Engine):
         self._layout = layout
         self._flags: dict[int, DbFlag] = {}
         self._names: dict[int, str] = {}
+        #: By persistent database: the header that its file had when it was opened.
+        self.headers: dict[int, bytes] = {}
+        #: What `reopen` has to tell the engine again.
+        self._map_generation = INVALID_GENERATION
+        self._generations: dict[int, int] = {}
+        self._is_frozen: dict[int, bool] = {}
         #: The files of persistent databases, which stay open until the daemon exits. Threads read this list.
         self.persistent_descriptors: list[int] = []
         #: Called with each database that is about to be detached, so that helper processes close its file.
@@ -66,7 +74,7 @@ class LocalRecords(Engine):
         self.traverse_timeout_s = 0
 
     def set_map(self, generation: int, lmasters: tuple[int, ...], has_ranges: bool = False) -> None:
-        self.lmasters = lmasters
+        self.lmasters, self._map_generation = lmasters, generation
         super().set_map(generation, lmasters, has_ranges)
 
     def set_tunables(self, values: tuple[tuple[str, int], ...]) -> None:
@@ -94,13 +102,46 @@ class LocalRecords(Engine):
         tdb = open_database(
             directory, name, self._pnn, kind, hash_size=layout.hash_size, mutexes=layout.mutexes
         )
+        try:
+            header = os.pread(tdb.fileno(), HEADER_BYTES, 0)
+        except OSError as error:
+            tdb.close()
+            raise StoreError(f"cannot read {tdb.path!r}: {error.strerror}") from error
         reserve_space(tdb)
         self.attach_tdb(db_id, flags & (DbFlag.PERSISTENT | DbFlag.REPLICATED), tdb)
         if kind is DatabaseKind.PERSISTENT:
             self.persistent_descriptors.append(tdb.fileno())
+            self.headers[db_id] = header
+        self._generations[db_id], self._is_frozen[db_id] = self._map_generation, False
         self._names[db_id] = name
         self._flags[db_id] = DbFlag(flags & (DbFlag.PERSISTENT | DbFlag.REPLICATED))
         self.set_db_flags(db_id, flags)
+
+    def inode(self, db_id: int) -> int:
+        identity = self.tdb(db_id).identity
+        return identity[1] if identity else 0
+
+    def set_db_generation(self, db_id: int, generation: int) -> None:
+        super().set_db_generation(db_id, generation)
+        self._generations[db_id] = generation
+
+    def set_frozen(self, db_id: int, frozen: bool) -> None:
+        super().set_frozen(db_id, frozen)
+        self._is_frozen[db_id] = frozen
+
+    def reopen(self, db_id: int) -> None:
+        """Serve a persistent database from the new file at its path. Raises StoreError."""
+        old = self.tdb(db_id)
+        tdb = Tdb.open(old.path, flags=old.flags, open_flags=os.O_RDWR)
+        reserve_space(tdb)
+        for callback in self.on_detach:
+            callback(db_id)
+        self.persistent_descriptors[self.persistent_descriptors.index(old.fileno())] = tdb.fileno()
+        with suppress(StoreError):  # The old file is closed all the same.
+            super().detach(db_id)
+        self.attach_tdb(db_id, self._flags[db_id], tdb)
+        self.set_db_generation(db_id, self._generations[db_id])
+        self.set_frozen(db_id, self._is_frozen[db_id])
 
     def detach(self, db_id: int) -> None:
         """Close and forget a database, and have the helper processes close its file."""

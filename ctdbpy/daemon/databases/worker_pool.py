@@ -28,6 +28,7 @@ from ctdbpy.core.ports import RecordLocked
 from ctdbpy.daemon.databases.busy_workers import BusyWorkers
 from ctdbpy.daemon.databases.forks import ForkServerClient
 from ctdbpy.daemon.databases.long_waits import LockWait
+from ctdbpy.daemon.databases.lost_files import LostFiles
 from ctdbpy.daemon.databases.records import BulkReceiver, LocalRecords
 from ctdbpy.daemon.databases.traverse_throttle import DELAY_S, TraverseThrottle
 from ctdbpy.daemon.databases.worker import WorkerProcess
@@ -91,6 +92,7 @@ class WorkerPool:
         self._throttled: set[WorkerProcess] = set()
         self._fetches: dict[int, asyncio.TimerHandle] = {}
         self._busy = BusyWorkers(lambda: self.forks.pid, self._working, self._lock_holders, self.on_result)
+        self.lost_files = LostFiles(self.records, self._is_written, self.start_job, self.on_result)
         self._is_stopped = False
 
     def start(self) -> None:
@@ -103,6 +105,7 @@ class WorkerPool:
         """Kill all workers. The kernel and libtdb roll back their uncommitted changes."""
         self._is_stopped = True
         self._busy.stop()
+        self.lost_files.stop()
         for timer in self._fetches.values():
             timer.cancel()
         for worker in self._all():
@@ -112,7 +115,7 @@ class WorkerPool:
 
     def start_job(self, job: StartJob) -> None:
         """Give a job to the right worker."""
-        if self._is_stopped:
+        if self._is_stopped or (job.session not in self._sessions and self.lost_files.defer(job)):
             return
         if job.kind is JobKind.FETCH:
             self._fetch(job, asyncio.get_running_loop().time() + FETCH_TIMEOUT_S)
@@ -127,6 +130,7 @@ class WorkerPool:
 
     def stop_job(self, job_id: int) -> None:
         """Stop a job and ignore its answer."""
+        self.lost_files.stop_job(job_id)
         timer = self._fetches.pop(job_id, None)
         if timer is not None:
             timer.cancel()
@@ -195,6 +199,11 @@ class WorkerPool:
 
     def _lock_holders(self) -> set[int]:
         return {pid for worker in self._session_workers for pids in worker.blocked.values() for pid in pids}
+
+    def _is_written(self, db_id: int) -> bool:
+        return any(each == db_id for _, each in self._sessions.values()) or any(
+            job.db_id == db_id for worker in self._writers for job in worker.jobs.values()
+        )
 
     def _all(self) -> list[WorkerProcess]:
         return [*self._writers, *self._scanners, *self._session_workers]
@@ -306,7 +315,9 @@ class WorkerPool:
         tdb = self.records.tdb(db_id)
         # Use the current flags: with SEQNUM, the worker's changes must increase the sequence number too.
         flags = self.records.flags(db_id)
-        return JobDatabase(tdb.path, tdb.flags, db_id, not flags & (DbFlag.PERSISTENT | DbFlag.REPLICATED))
+        is_volatile = not flags & (DbFlag.PERSISTENT | DbFlag.REPLICATED)
+        inode = self.records.inode(db_id) if flags & DbFlag.PERSISTENT else 0
+        return JobDatabase(tdb.path, tdb.flags, db_id, is_volatile, inode=inode, hash_size=tdb.hash_size)
 
     def _build_task(self, job: StartJob) -> jobs.Task:
         match job.kind:
@@ -363,7 +374,11 @@ class WorkerPool:
             data = data[:4]
         if job.kind is JobKind.THAW or (job.kind is JobKind.FREEZE and answer.status):
             self._sessions.pop(job.session, None)
-        self.on_result(inputs.JobAnswered(answer.job_id, True, answer.status, data, error))
+        if answer.status == errno.ESTALE:
+            self.lost_files.repair(job.db_id)
+            self.lost_files.defer(job)
+        else:
+            self.on_result(inputs.JobAnswered(answer.job_id, True, answer.status, data, error))
         self._on_idle(worker)
 
     def _on_idle(self, worker: WorkerProcess) -> None:

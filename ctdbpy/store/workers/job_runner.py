@@ -11,9 +11,11 @@ from typing import Final
 
 from ctdbpy.errors import StoreError
 from ctdbpy.store import bulk, journal
-from ctdbpy.store.chains import are_empty, chain_starts
+from ctdbpy.store.chains import HEADER_BYTES, OFFSET_BYTES, are_empty, chain_starts
 from ctdbpy.store.digests import add_records
+from ctdbpy.store.disk_errors import is_transient
 from ctdbpy.store.kept_copies import keep_file, keep_records
+from ctdbpy.store.lost_files import drop_damaged_recovery_area
 from ctdbpy.store.merge import MergeTable
 from ctdbpy.store.tdb import Tdb
 from ctdbpy.store.workers import jobs
@@ -32,6 +34,10 @@ class WrongState(StoreError):
 
 class Unreadable(StoreError):
     """libtdb cannot walk through the records of a file."""
+
+
+class FileLost(StoreError):
+    """The path does not lead to the daemon's file any more. The job has not begun."""
 
 
 class JobRunner:
@@ -105,9 +111,9 @@ class JobRunner:
                 if self.database.is_volatile:
                     return jobs.pack_count(self._update(task))
                 new = {each.key: each.data for each in RecBuffer.unpack(task.buffer).records}
-                change = self._digest_of(new) - self._digest_of(
-                    {key: self.tdb.fetch(key) or b"" for key in new}
-                )
+                with _reading():
+                    old = {key: self.tdb.fetch(key) or b"" for key in new}
+                change = self._digest_of(new) - self._digest_of(old)
                 return jobs.pack_count(self._update(task)) + U64.pack(change % 2**64)
             case jobs.Digest():
                 return Content(*self._digest(task.buffer)).pack()
@@ -141,12 +147,28 @@ class JobRunner:
         if self.in_transaction and self._running_digest is not None:
             return self._running_digest
         digest = (0, 0)
-        try:
+        with _reading():
             for part in self._scan(bulk.pull(self.tdb, db_id=self.database.db_id)):
                 digest = add_records(part, *digest)
-        except StoreError as error:
-            raise Unreadable(str(error)) from error
         return digest
+
+    def _check(self) -> None:
+        with self._borrow_locks(), _reading():
+            self.tdb.check()
+
+    def _needs_wipe(self) -> bool:
+        """A file without records needs one only if damage has cut them off."""
+        if not are_empty(self._chain_starts()):
+            return True
+        has_grown = os.fstat(self.tdb.fileno()).st_size > HEADER_BYTES + OFFSET_BYTES * (
+            self.tdb.hash_size + 1
+        )
+        try:
+            if has_grown and not self.database.is_volatile:
+                self._check()
+        except Unreadable:
+            return True
+        return False
 
     def _begin_merge(self, task: jobs.Gather) -> int:
         self._merge = merge = MergeTable(self.database.db_id, self.database.is_volatile, self.tdb.hash_size)
@@ -210,13 +232,14 @@ class JobRunner:
                 self._cancel()
             case TaskKind.WIPE:
                 self._require_transaction("wipe")
-                if not are_empty(self._chain_starts()):
+                if self._needs_wipe():
+                    if not (self.database.is_volatile or self._is_started):
+                        drop_damaged_recovery_area(self.tdb)
                     self._start_tdb_transaction()
                     self.tdb.wipe_all()
                 self._running_digest = None if self.database.is_volatile else (0, 0)
             case TaskKind.CHECK:
-                with self._borrow_locks():
-                    self.tdb.check()
+                self._check()
             case TaskKind.FREELIST_SIZE:
                 return jobs.pack_count(0 if self.is_frozen else self.tdb.freelist_size())
             case TaskKind.REPACK:
@@ -292,6 +315,16 @@ class JobRunner:
             self.tdb.lockall_unmark()
 
 
+@contextmanager
+def _reading() -> Iterator[None]:
+    try:
+        yield
+    except StoreError as error:
+        if is_transient(error):
+            raise
+        raise Unreadable(str(error)) from error
+
+
 def status_of(error: Exception) -> int:
     """The errno to report for a job that failed with this error."""
     match error:
@@ -299,6 +332,8 @@ def status_of(error: Exception) -> int:
             return errno.EEXIST
         case WrongState():
             return errno.EINVAL
+        case FileLost():
+            return errno.ESTALE
         case Unreadable():
             return errno.EBADMSG
         case StoreError():

@@ -4,7 +4,7 @@
 Request, native byte order:
 
     u32 length (all of it)   u32 job id   u8 kind   u8 database bits   u16 path length
-    u32 libtdb open flags    u32 db_id    path      body
+    u32 libtdb open flags    u32 db_id    u64 inode   u32 chains   path      body
 
     kind                            body
     TRAVERSE                        u32 reqid   u32 owner   u32 with empty   u32 chunk limit
@@ -51,7 +51,7 @@ from typing import ClassVar, Final
 from ctdbpy.errors import ProtocolError
 from ctdbpy.store.bulk import LMASTER_ANY
 
-_REQUEST: Final = struct.Struct("=IIBBHII")
+_REQUEST: Final = struct.Struct("=IIBBHIIQI")
 _REPLY: Final = struct.Struct("=IIiI")
 _TRAVERSE: Final = struct.Struct("=IIII")
 _PULL: Final = struct.Struct("=III")
@@ -110,7 +110,7 @@ class JobDatabase:
     """The database that a job works on, with the flags of the daemon's handle.
 
     is_frozen: a waiter process holds the locks of all chains, so the worker takes none. It is not needed if
-    the worker itself did FREEZE.
+    the worker itself did FREEZE. inode, hash_size: those of the daemon's file; 0 if they are not checked.
     """
 
     path: str
@@ -118,6 +118,8 @@ class JobDatabase:
     db_id: int
     is_volatile: bool
     is_frozen: bool = False
+    inode: int = 0
+    hash_size: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -308,7 +310,15 @@ class JobRequest:
         bits = _VOLATILE * self.database.is_volatile | _FROZEN * self.database.is_frozen
         size = _REQUEST.size + len(path) + len(body) + len(buffer)
         head = _REQUEST.pack(
-            size, self.job_id, self.task.kind, bits, len(path), self.database.tdb_flags, self.database.db_id
+            size,
+            self.job_id,
+            self.task.kind,
+            bits,
+            len(path),
+            self.database.tdb_flags,
+            self.database.db_id,
+            self.database.inode,
+            self.database.hash_size,
         )
         return head + path + body, buffer
 
@@ -378,7 +388,7 @@ def pop_request(received: bytearray) -> JobRequest | None:
     frame = _pop_frame(received, _REQUEST.size)
     if frame is None:
         return None
-    _, job_id, number, bits, path_size, tdb_flags, db_id = _REQUEST.unpack_from(frame)
+    _, job_id, number, bits, path_size, tdb_flags, db_id, inode, hash_size = _REQUEST.unpack_from(frame)
     offset = _REQUEST.size + path_size
     if offset > len(frame):
         raise ProtocolError(f"cannot decode a job: a path of {path_size} bytes does not fit its frame")
@@ -387,7 +397,9 @@ def pop_request(received: bytearray) -> JobRequest | None:
     except ValueError as error:
         raise ProtocolError(f"cannot decode a job: {error}") from error
     path = os.fsdecode(frame[_REQUEST.size : offset])
-    database = JobDatabase(path, tdb_flags, db_id, bool(bits & _VOLATILE), bool(bits & _FROZEN))
+    database = JobDatabase(
+        path, tdb_flags, db_id, bool(bits & _VOLATILE), bool(bits & _FROZEN), inode, hash_size
+    )
     return JobRequest(job_id, database, _unpack_task(kind, frame[offset:]))
 
 

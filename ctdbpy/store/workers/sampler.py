@@ -8,7 +8,7 @@ The daemon takes no part when one smbd waits for another, so only the files show
   migrates the record. The holder has to fetch it back to unlock it, so the copy that is left here stays true.
 
 Files change while they are read, so one sample proves nothing. Each request is a line of JSON with a list of
-`SampledFile`, and each reply one with a list of `LockSample`.
+`SampledFile`, and each reply one with a list of `LockSample` and the ids of databases whose file is lost.
 
 Source: docs/reference 6.12; Samba's lib/tdb/common/tdb_private.h (tdb_record); proc_locks(5).
 """
@@ -30,6 +30,7 @@ from typing import Final, NamedTuple, NoReturn
 
 from ctdbpy.store.chains import HEADER_BYTES, OFFSET_BYTES, mutex_bytes_in
 from ctdbpy.store.lock_holders import HOLDERS_MAX, contended_mutexes, fcntl_owners
+from ctdbpy.store.lost_files import is_lost
 from ctdbpy.wire.records import db_id_of
 from ctdbpy.wire.sites import LOCKS
 
@@ -54,6 +55,7 @@ class SampledFile(NamedTuple):
     path: str
     hash_size: int
     pnn: int
+    inode: int = 0
 
 
 class LockSample(NamedTuple):
@@ -154,6 +156,8 @@ def run(connection: socket.socket) -> NoReturn:
     sampler = LockSampler()
     with suppress(ConnectionError):
         for line in connection.makefile("rb"):
-            found = [each for file in json.loads(line) for each in sampler.sample(SampledFile(*file))]
-            connection.sendall(json.dumps(found).encode() + b"\n")
+            files = [SampledFile(*each) for each in json.loads(line)]
+            lost = [each.db_id for each in files if is_lost(each.path, each.inode, each.hash_size)]
+            found = [each for file in files if file.db_id not in lost for each in sampler.sample(file)]
+            connection.sendall(json.dumps([found, lost]).encode() + b"\n")
     os._exit(0)

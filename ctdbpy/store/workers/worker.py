@@ -25,9 +25,10 @@ from typing import NoReturn
 from ctdbpy.errors import ProtocolError, StoreError
 from ctdbpy.store.disk_errors import describe_disk_error
 from ctdbpy.store.lock_holders import find_holders
+from ctdbpy.store.lost_files import is_lost
 from ctdbpy.store.reserves import make_reserve_usable, reserve_space
 from ctdbpy.store.tdb import SEQNUM, Tdb
-from ctdbpy.store.workers.job_runner import JobRunner, status_of
+from ctdbpy.store.workers.job_runner import FileLost, JobRunner, status_of
 from ctdbpy.store.workers.jobs import (
     JobDatabase,
     JobReply,
@@ -292,6 +293,10 @@ class BulkWorker:
 
     def _runner_for(self, database: JobDatabase) -> JobRunner:
         runner = self._runners.get(database.path)
+        if database.inode and database.path not in self._frozen:
+            descriptor = runner.tdb.fileno() if runner else None
+            if is_lost(database.path, database.inode, database.hash_size, descriptor):
+                raise FileLost(f"cannot use {database.path!r}: it was deleted or replaced")
         if runner is None:
             tdb = Tdb.open(database.path, flags=database.tdb_flags, open_flags=os.O_RDWR)
             runner = self._runners[database.path] = JobRunner(tdb, database)

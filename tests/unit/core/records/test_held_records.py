@@ -338,11 +338,11 @@ def test_all_nodes_wait_less_than_45_s_for_a_holder_unless_the_storage_may_stall
         cluster.nodes[member].node.state.parts.probes[Part.STORAGE] = HANG if storage == "hangs" else None
     holder = Holder(cluster, member, LockHolder(SMBD.pid, "smbd", state=state))
     recover(cluster, leader)
-    holder.keep(29)
+    holder.keep(24)
     assert not of_kind(cluster.nodes[member].effects, KillProcess)
     holder.keep(3)
     assert bool(of_kind(cluster.nodes[member].effects, KillProcess)) == is_ended
-    holder.keep(8)
+    holder.keep(17)
     assert engine_serves(cluster, leader, OUTER) == is_ended
 
 
