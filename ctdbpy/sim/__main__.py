@@ -11,7 +11,7 @@ from dataclasses import fields, replace
 from functools import partial
 from multiprocessing import get_context
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 from ctdbpy.sim import runs, scenarios
 from ctdbpy.sim.faults.bad_nodes import KINDS
@@ -64,6 +64,10 @@ def main() -> int:
     parser.add_argument("--files", action="store_true", help="programs open files; also with --mixed")
     parser.add_argument("--arbiter", action="store_true", help="two nodes have an arbiter; also with --mixed")
     parser.add_argument(
+        "--second-path", action="store_true", help="nodes have two networks; also with --mixed"
+    )
+    parser.add_argument("--parts", action="store_true", help="nodes probe their parts; also with --mixed")
+    parser.add_argument(
         "--locks", action="store_true", help="programs ask whether lock holders exist; needs --addresses"
     )
     parser.add_argument(
@@ -104,6 +108,8 @@ def main() -> int:
             )
             for each in specs
         ]
+        forced: dict[str, Any] = {name: True for name in ("second_path", "parts") if chosen[name]}
+        specs = [replace(each, **forced) for each in specs]
         if tolerance_s is not None:
             specs = [replace(each, pause_tolerance_s=tolerance_s) for each in specs]
     if options.trace:

@@ -49,6 +49,10 @@ class SimCluster(Testbed):
 
     def inject_faults(self, faults: int) -> None:
         """Inject faults, one after the other, while clients work."""
+        # The other kinds of runs have recoveries without a fault.
+        if self.has_second_path and not (self.has_odd_locks or self._is_nesting or self.network.remote):
+            self.world.run(1.0)  # The leader may have yet to announce the end of the last recovery.
+            self._one_path.expect(self.only_faults)
         for _ in range(faults):
             self.world.run_to_fault(self.faults.duration_s(0.05, 1.5))
             self.start_clients()

@@ -19,6 +19,9 @@ FAULTS: Final = 12
 FENCING_SHARE: Final = 0.4
 #: The share of runs in which some nodes have a wrong cluster lock at times.
 ODD_LOCKS_SHARE: Final = 0.2
+#: The shares of mixed runs with a second path, and with nodes that probe their parts.
+SECOND_PATH_SHARE: Final = 0.25
+PARTS_SHARE: Final = 0.25
 #: Mixed runs: the sizes with which clusters begin, and the share of runs with each option.
 MIXED_SIZES: Final = ((2, 35), (3, 55), (4, 6), (5, 4))
 MIXED: Final = (
@@ -40,6 +43,8 @@ _SWITCHES: Final = (
     "locks",
     "files",
     "arbiter",
+    "second_path",
+    "parts",
 )
 
 
@@ -67,6 +72,8 @@ class RunSpec:
     locks: bool = False
     files: bool = False
     arbiter: bool = False
+    second_path: bool = False
+    parts: bool = False
     pause_tolerance_s: int = 0
 
     @property
@@ -79,7 +86,7 @@ class RunSpec:
         fencing = f" --{'' if self.fencing else 'no-'}fencing"
         remote = f" --remote {self.remote}" if self.remote else ""
         odd_locks = f" --{'' if self.odd_locks else 'no-'}odd-locks"
-        switches = "".join(f" --{name}" for name in _SWITCHES if getattr(self, name))
+        switches = "".join(f" --{name.replace('_', '-')}" for name in _SWITCHES if getattr(self, name))
         tolerance = f" --pause-tolerance {self.pause_tolerance_s}" if self.pause_tolerance_s else ""
         kinds = f"{fencing}{odd_locks}{bad}{remote}{switches}{tolerance}"
         return f"python -m ctdbpy.sim {chosen}{addresses}{kinds} --trace"
@@ -162,6 +169,8 @@ def mixed_spec(seed: int, faults: int = FAULTS, *, arbiter: bool = False) -> Run
         everyday=True,
         nesting=has["nesting"],
         arbiter=arbiter,
+        second_path=Random(f"second path {seed}").random() < SECOND_PATH_SHARE,
+        parts=Random(f"parts {seed}").random() < PARTS_SHARE,
         pause_tolerance_s=tolerance_s_of(seed),
     )
 

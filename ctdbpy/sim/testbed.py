@@ -20,6 +20,7 @@ from ctdbpy.sim.checkers.fencing import (
 )
 from ctdbpy.sim.checkers.history import Generation, RecordChange, ReplacedCopy, RunHistory, counters_in
 from ctdbpy.sim.checkers.invariants import Checker
+from ctdbpy.sim.checkers.second_path import OnePathSuffices
 from ctdbpy.sim.checkers.sites import (
     FreshTransactions,
     LinearizableReads,
@@ -36,6 +37,7 @@ from ctdbpy.sim.machine.network import Network
 from ctdbpy.sim.machine.node import SimNode
 from ctdbpy.sim.machine.node_host import SimNodeHost
 from ctdbpy.sim.machine.power import PowerSwitch
+from ctdbpy.sim.machine.second_path import SecondPaths
 from ctdbpy.sim.machine.services import ServiceFaults
 from ctdbpy.sim.workloads.clients import OWN_THINK_S, CounterClient, SimClient, own_key
 from ctdbpy.sim.workloads.files import FILES, INODES, FileClient, file_key
@@ -108,6 +110,8 @@ class Testbed:
         locks: bool = False,
         files: bool = False,
         arbiter: bool = False,
+        second_path: bool = False,
+        parts: bool = False,
         pause_tolerance_s: int = 0,
     ) -> None:
         """Create the machines, without starting them.
@@ -131,11 +135,16 @@ class Testbed:
             locks: Some clients hold a lock, and ask whether the holders on other nodes exist.
             files: The records are those of files, whose lmasters go by ranges of inode numbers.
             arbiter: The files name an arbiter. It votes while the main site has two nodes.
+            second_path: The nodes of a site have a second network.
+            parts: Nodes probe their parts, and one that is clearly worse is left out.
             pause_tolerance_s: The tunable PauseTolerance. With one, the "off" of fence devices is trusted.
         """
         self.world = World(seed, slow_when_idle=everyday)
         self.network = Network(self.world)
         self.network.remote = frozenset(range(nodes - remote, nodes))
+        self.paths = SecondPaths(self.world, self.network)
+        self.has_second_path = second_path
+        self.probes_parts = parts
         self.lock = SimClusterLock(self.world)
         self.lock.is_used_with_majority = self.has_odd_locks = odd_locks
         self.quorum = quorum or (Quorum.LOCK if nodes - remote + arbiter < 3 else Quorum.MAJORITY)
@@ -183,6 +192,7 @@ class Testbed:
         self._one_holder = OneLockHolder(self.history)
         self._no_lost_writes = invariants.NoLostWrites(self.history)
         self._reads = LinearizableReads(self.history, self._no_lost_writes)
+        self._one_path = OnePathSuffices(self.history)
         durable = invariants.DurableTransactions(self.history)
         self.checkers: tuple[Checker, ...] = (
             OneLmaster(self.history),
@@ -210,6 +220,7 @@ class Testbed:
             self._availability,
             self._no_deadlock,
             self._one_holder,
+            self._one_path,
             self.no_lost_pushes,
             invariants.ClientsAnswered(self.history, self._clients),
             NoHealthyClientCutOff(self.history, self.services, {each.address for each in self._public}),
@@ -314,6 +325,7 @@ class Testbed:
             self.disk,
         )
         node.arbiter = ARBITER_ADDRESS if self.arbiter else ""
+        node.probes_parts = self.probes_parts
         node.on_vote = self._broadcast(Checker.on_vote)
         node.on_disk = partial(self._broadcast(Checker.on_disk_check), node)
         node.on_addresses = partial(self._broadcast(Checker.on_addresses_changed), node)
@@ -419,6 +431,8 @@ class Testbed:
         node.records.on_shut_out = self._on_shut_out
         self.history.shut_out.discard(node.pnn)
         node.workers.on_commit = partial(self._record_replaced_copy, node)
+        if self.has_second_path:
+            self.paths.begin(node)
 
     def _on_new_map(self, node: SimNode, generation: int, lmasters: tuple[int, ...]) -> None:
         if generation != INVALID_GENERATION and self._db_id not in node.node.state.databases:

@@ -16,7 +16,7 @@ import pytest
 from ctdbpy.sim.checkers.invariants import Violation
 from ctdbpy.sim.runs import run
 from ctdbpy.wire.tunables import Tunables
-from tests.simulation import arbiter_mistakes, history_mistakes, mistakes, site_mistakes
+from tests.simulation import arbiter_mistakes, history_mistakes, mistakes, path_mistakes, site_mistakes
 from tests.simulation.reverted_fixes import FIXES, STALE_NAME
 
 SEEDS = 30
@@ -57,6 +57,7 @@ class Mutant:
     locks: bool = False
     files: bool = False
     arbiter: bool = False
+    second_path: bool = False
     pause_tolerance_s: int = 0
 
     def apply(self, patch: pytest.MonkeyPatch) -> None:
@@ -103,6 +104,7 @@ def hunt(mutant: Mutant) -> Verdict:
                     locks=mutant.locks,
                     files=mutant.files,
                     arbiter=mutant.arbiter,
+                    second_path=mutant.second_path,
                     pause_tolerance_s=mutant.pause_tolerance_s,
                 )
             except Violation as violation:
@@ -511,6 +513,20 @@ TABLE: tuple[Mutant, ...] = (
                 ("return_to_election",),
                 1,
             ),
+        )
+    ),
+    *(
+        Mutant(
+            mistake.__name__.replace("_", " "),
+            mistake,
+            ("OnePathSuffices",),
+            (fault,),
+            second_path=True,
+            pause_tolerance_s=Tunables().pause_tolerance,
+        )
+        for mistake, fault in (
+            (path_mistakes.the_first_path_is_left_too_late, "cut_first_one_way"),
+            (path_mistakes.any_lost_probe_moves_the_traffic, "cut_second_one_way"),
         )
     ),
 )

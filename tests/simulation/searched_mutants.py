@@ -41,6 +41,7 @@ FINDS = {
     "wiped-copy-counts-as-empty": "2-lock rest first=stop ends=wipe",
     "a booted node does not wait": "2-lock rest first=power ends=blackout",
     "an ancestor is kept": "2-lock rest first=stop",
+    "the first path is left too late": "2-paths rest first=cut_first_one_way",
 }
 #: A checker or an invariant has to notice. Any other exception may only show that the mutant is outdated.
 _FOUND = re.compile(r"^FAILED: (\w+): .*?--replay ([^\n]*)", re.MULTILINE | re.DOTALL)

@@ -62,6 +62,9 @@ class NoHealthyClientCutOff(Checker):
         worse_s = services.last_degraded_s(node.pnn)
         if worse_s is not None and worse_s >= since_s:
             return True
+        peers = [each for each in self.history.nodes if each is not node]
+        if node.part_failed_s >= since_s and any(each.parts_worked_s >= since_s for each in peers):
+            return True
         failed_s = services.failed_s.get(node.pnn, 0.0)
         if any(max(failed_s, since_s) <= end_s <= failed_s + UNSEEN_S for end_s in services.ends_s):
             return True

@@ -11,6 +11,8 @@ from itertools import permutations
 from random import Random
 from typing import Final
 
+from ctdbpy.core.leader.partial_failures import CONFIRM_S, INTERVAL_S
+from ctdbpy.core.membership.promptness import WINDOW
 from ctdbpy.core.state import NOBODY, Quorum
 from ctdbpy.net.heartbeats.protocol import Heartbeats
 from ctdbpy.sim.faults import intruders
@@ -19,6 +21,7 @@ from ctdbpy.sim.faults.background import BackgroundFaults
 from ctdbpy.sim.faults.lost_disks import HISTORY_FAULTS, LostDisks
 from ctdbpy.sim.faults.resizing import Administrator
 from ctdbpy.sim.machine.node import NEWER_VERSION, VERSION, SimNode
+from ctdbpy.sim.machine.second_path import FIRST, SECOND
 from ctdbpy.sim.testbed import Testbed
 from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import NodeFlag, RunState
@@ -92,6 +95,17 @@ BACKGROUND_FAULTS: Final = (
     ("upgrade", 3),
     ("clock_jump", 2),
 )
+#: Only in runs with a second path. Each hits one of the two networks.
+PATH_FAULTS: Final = (
+    ("cut_first", 4),
+    ("cut_first_one_way", 8),
+    ("first_switch", 8),
+    ("cut_second", 3),
+    ("cut_second_one_way", 8),
+    ("second_switch", 3),
+)
+#: Only in runs in which nodes probe their parts. Each lasts until about when the cluster acts on it.
+PART_FAULTS: Final = (("dead_disk", 5), ("dead_port", 3), ("lossy_port", 4))
 #: In any run that names them with `--only`.
 RARE_FAULTS: Final = (("upgrade", 4), ("intrude", 4), ("leave", 4), ("clock_jump", 4))
 #: Faults in a recovery happen within this time after its start. A recovery takes a few tens of milliseconds.
@@ -131,6 +145,10 @@ class FaultInjector:
             known += SITE_FAULTS
         if cluster.nodes[0].public_addresses:
             known += SERVICE_FAULTS
+        if cluster.has_second_path:
+            known += PATH_FAULTS
+        if cluster.probes_parts:
+            known += PART_FAULTS
         if everyday:
             known += BACKGROUND_FAULTS
         if only or (everyday and self.administrator is None and not cluster.network.remote):
@@ -180,6 +198,7 @@ class FaultInjector:
         """
         self._background.heal()
         self._cluster.services.heal()
+        self._cluster.paths.heal()
         self._network.heal()
         self._cluster.lock.heal()
         if self._cluster.disk is not None:
@@ -188,6 +207,7 @@ class FaultInjector:
             self._cluster.arbiter.heal()
         self._cluster.lock.restore_shared_lock()
         for node in self._cluster.history.present:
+            node.has_dead_port = False
             if node.version != VERSION:
                 # The upgrade is undone: this node gets the version of the others again.
                 self._cluster.kill(node)
@@ -458,6 +478,46 @@ class FaultInjector:
 
     def _random_peer(self, node: SimNode) -> int:
         return self._world.random.choice([each.pnn for each in self._cluster.nodes if each is not node])
+
+    # -- one of two networks --------------------------------------------------------------------
+
+    def _cut_first(self, node: SimNode) -> None:
+        self._cluster.paths.cut(FIRST, permutations((node.pnn, self._random_peer(node)), 2))
+
+    def _cut_second(self, node: SimNode) -> None:
+        self._cluster.paths.cut(SECOND, permutations((node.pnn, self._random_peer(node)), 2))
+
+    def _cut_first_one_way(self, node: SimNode) -> None:
+        self._cluster.paths.cut(FIRST, [(node.pnn, self._random_peer(node))])
+
+    def _cut_second_one_way(self, node: SimNode) -> None:
+        self._cluster.paths.cut(SECOND, [(node.pnn, self._random_peer(node))])
+
+    def _first_switch(self, _node: SimNode) -> None:
+        self._cluster.paths.cut(FIRST, permutations(self._network.nodes, 2))
+
+    def _second_switch(self, _node: SimNode) -> None:
+        self._cluster.paths.cut(SECOND, permutations(self._network.nodes, 2))
+
+    # -- parts of a node ------------------------------------------------------------------------
+
+    def _dead_disk(self, node: SimNode) -> None:
+        self._hung_child(node)
+        self._wait_for_comparison(node)
+
+    def _dead_port(self, node: SimNode) -> None:
+        self._world.log(f"n{node.pnn} has a dead public port")
+        node.has_dead_port = True
+        self._wait_for_comparison(node)
+
+    def _lossy_port(self, node: SimNode) -> None:
+        for peer in sorted(self._network.nodes.keys() - {node.pnn}):
+            self._network.make_flaky(node.pnn, peer)
+        self._world.run(WINDOW * INTERVAL_S)
+        self._wait_for_comparison(node)
+
+    def _wait_for_comparison(self, node: SimNode) -> None:
+        self._world.run(CONFIRM_S + node.node.state.tunables.pause_tolerance + INTERVAL_S)
 
     # -- faults during a recovery --------------------------------------------------------------------
 

@@ -46,7 +46,7 @@ class MemoryWorkers:
         #: By database: when its last job so far begins. Jobs on one database run in the order given.
         self._busy_until_s: dict[int, float] = {}
         self.is_disk_full = False
-        self._hangs = False
+        self.hangs = False
         self._hung: list[StartJob] = []
         #: By job: the answers that are kept back.
         self._held: dict[int, list[Callable[[], None]]] = {}
@@ -65,15 +65,15 @@ class MemoryWorkers:
 
     def hang(self) -> None:
         """From now on jobs that need the disk do not end."""
-        self._hangs = True
+        self.hangs = True
 
     @property
     def is_healthy(self) -> bool:
-        return not self.is_disk_full and not self._hangs
+        return not self.is_disk_full and not self.hangs
 
     def heal(self) -> None:
         """The disk works again, and jobs that hung continue."""
-        self.is_disk_full = self._hangs = False
+        self.is_disk_full = self.hangs = False
         hung, self._hung = self._hung, []
         for job in hung:
             self._run(job)
@@ -154,7 +154,7 @@ class MemoryWorkers:
                 self._report_later(job)
                 return
             self._freezing.pop(job.db_id, None)
-        if self._hangs and job.kind is not JobKind.FREEZE:
+        if self.hangs and job.kind is not JobKind.FREEZE:
             # A freeze only takes locks, which needs no disk.
             self._hung.append(job)
             return

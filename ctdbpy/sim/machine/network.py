@@ -77,6 +77,9 @@ class Network:
         self._up: dict[tuple[int, int], int] = {}
         #: (source, target): nothing arrives on this path.
         self._cut: set[tuple[int, int]] = set()
+        #: Its two parts: where all networks are cut, and where only the one in use is (`second_path`).
+        self._severed: set[tuple[int, int]] = set()
+        self._dead_routes: set[tuple[int, int]] = set()
         #: (source, target): datagrams do not arrive on this path, but connections work.
         self._blocked: set[tuple[int, int]] = set()
         self._flaky: set[tuple[int, int]] = set()
@@ -100,9 +103,10 @@ class Network:
     def cut(self, one: int, other: int, *, both: bool = True) -> None:
         """Cut the path from the first node to the second; with `both`, also the path back."""
         self._world.log(f"cut n{one} {'<->' if both else '->'} n{other}")
-        self._cut.add((one, other))
+        self._severed.add((one, other))
         if both:
-            self._cut.add((other, one))
+            self._severed.add((other, one))
+        self._cut |= self._severed
 
     def block(self, paths: Iterable[tuple[int, int]]) -> None:
         """Drop datagrams from the first to the second node of each pair, as a firewall does.
@@ -120,7 +124,16 @@ class Network:
         self._world.log(f"split {inside} | {outside}")
         for one in inside:
             for other in outside:
-                self._cut |= {(one, other), (other, one)}
+                self._severed |= {(one, other), (other, one)}
+        self._cut |= self._severed
+
+    def set_dead_routes(self, pairs: set[tuple[int, int]]) -> None:
+        """From now on, the first node of each pair sends to the second by a network that is cut."""
+        before, self._dead_routes, self._cut = self._cut, pairs, self._severed | pairs
+        freed = {each for pair in before - self._cut for each in (pair, pair[::-1])}
+        for pair in sorted(freed):
+            if self._cut.isdisjoint((pair, pair[::-1])) and (connection := self._connection(*pair)):
+                self._resume(connection)
 
     def site_of(self, pnn: int) -> str:
         """The name of a node's site, "" in a cluster at one place."""
@@ -156,16 +169,26 @@ class Network:
         if not self._cut and not self._flaky and not self._blocked and not self.mtus.limits:
             return
         self._world.log("the network is healed")
-        self._cut.clear()
+        self._severed.clear()
+        self._cut = set(self._dead_routes)
         self._flaky.clear()
         self._blocked.clear()
         self.mtus.limits.clear()
         for connection in [each for peers in self._connections.values() for each in peers.values()]:
-            connection.unacknowledged = 0
-            if connection.held:
-                waited_s = self._world.now_s - connection.held_since_s
-                backoff_s = self._world.random.uniform(0.0, min(waited_s, 2.0))
-                self._resend_later(connection, waited_s if self.has_worst_backoff else backoff_s)
+            self._resume(connection)
+
+    def answers_probe(self, source: int, target: int) -> bool:
+        """Whether one TCP handshake succeeds, on a network that has no fault of its own."""
+        peer = self.nodes[target]
+        if not peer.is_up or peer.is_paused or {(source, target), (target, source)} & self._severed:
+            return False
+        return (source, target) not in self._flaky or self._world.random.random() < (1 - LOSS) ** 2
+
+    def is_acknowledged(self, source: int, target: int) -> bool:
+        """True if the link is up, and TCP has not had to repeat anything on it."""
+        sent = self._connection(source, target)
+        is_repeating = sent and sent.held and self._world.now_s >= sent.held_since_s + RETRANSMISSION_S
+        return self._up.get((source, target)) == self.nodes[source].incarnation and not is_repeating
 
     def reaches(self, source: int, target: int) -> bool:
         """True if the target's kernel accepts a connection from the source."""
@@ -373,7 +396,8 @@ class Network:
         if self._cut and (pair in self._cut or pair[::-1] in self._cut):
             if pair not in self._cut:
                 connection.unacknowledged += 1
-            if pair in self._cut or connection.unacknowledged > UNACKNOWLEDGED_MAX:
+            # New bytes must not overtake those that an earlier cut has held back.
+            if pair in self._cut or connection.unacknowledged > UNACKNOWLEDGED_MAX or any(connection.held):
                 self._hold(connection, data)
                 return
             self._hold(connection, b"")
@@ -427,6 +451,13 @@ class Network:
             node = self.nodes[connection.source]
             node.later(TCP_TIMEOUT_S + node.node.state.link_allowance_s, time_out)
         connection.held.append(data)
+
+    def _resume(self, connection: _Connection) -> None:
+        connection.unacknowledged = 0
+        if connection.held:
+            waited_s = self._world.now_s - connection.held_since_s
+            backoff_s = self._world.random.uniform(0.0, min(waited_s, 2.0))
+            self._resend_later(connection, waited_s if self.has_worst_backoff else backoff_s)
 
     def _resend_later(self, connection: _Connection, seconds: float) -> None:
         def resend() -> None:

@@ -91,6 +91,11 @@ class SimNode(Machine):
         #: When the daemon last took a step while it was suspended, banned or stopped.
         self.out_of_service_s = -inf
         self.version = VERSION
+        self.probes_parts = False
+        #: Its probes find that. Public addresses stay reachable for the checkers.
+        self.has_dead_port = False
+        #: When a probe last met a dead disk or port, and last met neither.
+        self.part_failed_s = self.parts_worked_s = -inf
         self.host = SimAddresses(world, self, lambda: self.guard.hold_until_s)
         self._has_fence_devices = has_fence_devices
         self.watchdog = SimWatchdog(world, self, watchdog_s) if watchdog_s else None
@@ -141,6 +146,7 @@ class SimNode(Machine):
             has_fence_devices=self._has_fence_devices,
             watchdog_ms=round(self.watchdog.timeout_s * 1000) if self.watchdog is not None else 0,
             version=self.version,
+            probes_parts=self.probes_parts,
         )
         self.node = Node(config, self.records)
         error_s = self.world.random.uniform(*CLOCK_ERROR_S)

@@ -5,8 +5,9 @@ from __future__ import annotations
 
 from typing import Final
 
+from ctdbpy.conditions import codes
 from ctdbpy.core import effects, inputs
-from ctdbpy.sim.machine.addresses import AddressOperation
+from ctdbpy.sim.machine.addresses import INTERFACE, AddressOperation
 from ctdbpy.sim.machine.arbiter import SimArbiter
 from ctdbpy.sim.machine.locks import SimClusterLock
 from ctdbpy.sim.machine.node import SimNode
@@ -31,6 +32,7 @@ class SimNodeHost:
         self._lock = lock
         self._switch = switch
         self._arbiter = arbiter
+        self._probed: tuple[int, inputs.HostProbed] | None = None
 
     @property
     def version(self) -> int:
@@ -114,7 +116,21 @@ class SimNodeHost:
         raise AssertionError("simulated nodes have no storage driver")
 
     def probe_host(self, effect: effects.ProbeHost) -> None:
-        """A simulated host has neither of these faults."""
+        node = self._node
+        disk = codes.DATABASE_DISK_FAILING(path="/var/lib/ctdb", error="the disk does not answer")
+        port = codes.PUBLIC_PORT_DEAD(interface=INTERFACE)
+        probed = inputs.HostProbed(
+            disk if node.workers.hangs else None,
+            port if node.has_dead_port else None,
+            knows_public=bool(node.public_addresses),
+        )
+        if node.workers.hangs or node.has_dead_port:
+            node.part_failed_s = node.world.now_s
+        else:
+            node.parts_worked_s = node.world.now_s
+        if (node.incarnation, probed) != self._probed:
+            self._probed = (node.incarnation, probed)
+            node.post(probed)
 
     def probe_storage(self) -> None:
         raise AssertionError("simulated nodes have no storage driver")

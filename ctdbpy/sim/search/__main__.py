@@ -58,7 +58,7 @@ def _replay(path: Path, moves: Sequence[Move]) -> int:
 def _search_all(bounds: Iterable[Bound], jobs: int, *, keep_going: bool) -> int:
     for name, group in GROUPS.items():
         print(f"{name}: {', '.join(group)}")
-    print(f"a path goes on for {HOLD_S} s after its last move, then is repaired and must come to rest")
+    print(f"a path is repaired {HOLD_S} s and its tolerance after its last move, and must come to rest")
     print(f"{'paths':>6} {'states':>9} {'steps':>6} {'CPU s':>6}  bound", flush=True)
     total = SearchResult()
     for bound in bounds:

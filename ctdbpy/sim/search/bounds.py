@@ -110,4 +110,8 @@ FULL: Final = _table(
     "3-lock cold first=nodes,links,lock",
     "3-files rest first=nodes,links",
     "3-files cold changes=power,reset",
+    "2-paths rest first=paths changes=paths,restart,repair",
+    "2-paths cold first=paths",
+    "3-paths rest first=paths",
+    "3-paths rest first=first_switch ends=cut_second_one_way,power,restart",
 )

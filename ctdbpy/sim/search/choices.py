@@ -41,6 +41,7 @@ def list_moves(path: Path, choice: Choice, only: Collection[str] = FAULTS) -> li
         for name, fault in FAULTS.items()
         if name in only and (path.setup.has_lock or not fault.needs_lock)
         if path.setup.has_arbiter or not fault.needs_arbiter
+        if path.setup.has_second_path or not fault.needs_second_path
         if name != "repair" or any(move.name in FAULTS for move in path.moves)
         for pnns in fault.target.instances(len(path.nodes))
     ]
@@ -148,6 +149,7 @@ class _StepObserver:
             bool(state.lease.suspended),
             tuple(state.connected()),
             self._path.lock.holder == node.pnn,
+            [self._path.paths.route(node.pnn, each.pnn) for each in self._path.nodes],
         )
 
 

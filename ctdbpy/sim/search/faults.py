@@ -14,6 +14,7 @@ from ctdbpy.sim.faults.arbiter import ArbiterFaults
 from ctdbpy.sim.faults.lost_disks import LostDisks
 from ctdbpy.sim.machine.locks import SimClusterLock
 from ctdbpy.sim.machine.node import SimNode
+from ctdbpy.sim.machine.second_path import FIRST, SECOND
 
 #: A daemon that restarts is away for this time: less than the others need to continue without it.
 RESTART_S: Final = 0.005
@@ -58,6 +59,7 @@ class Fault:
     is_possible: Callable[..., bool] = _all_up
     needs_lock: bool = False
     needs_arbiter: bool = False
+    needs_second_path: bool = False
     #: It only delays the answers of the lock's storage.
     is_lock_delay: bool = False
     #: The cluster need not serve until the repair.
@@ -90,6 +92,14 @@ def _arbiter_fault(target: FaultTarget, inject: Callable[[ArbiterFaults, SimNode
         lambda cluster, *nodes: inject(cluster.faults.arbiter, (*nodes, *cluster.nodes)[0]),
         needs_arbiter=True,
     )
+
+
+def _path_fault(target: FaultTarget, path: int) -> Fault:
+    def inject(cluster: SimCluster, *nodes: SimNode) -> None:
+        pairs = list(permutations((node.pnn for node in nodes or cluster.nodes), 2))
+        cluster.paths.cut(path, pairs[:1] if target is FaultTarget.PATH else pairs)
+
+    return Fault(target, inject, needs_second_path=True)
 
 
 def _is_not_last(cluster: SimCluster, node: SimNode) -> bool:
@@ -179,6 +189,12 @@ _ARBITER_FAULTS: Final = {
     "arbiter_cut": _arbiter_fault(FaultTarget.NODE, ArbiterFaults.arbiter_cut),
     "cut_from_both": _arbiter_fault(FaultTarget.NODE, ArbiterFaults.cut_from_both),
 }
+_PATH_FAULTS: Final = {
+    "cut_first_one_way": _path_fault(FaultTarget.PATH, FIRST),
+    "cut_second_one_way": _path_fault(FaultTarget.PATH, SECOND),
+    "first_switch": _path_fault(FaultTarget.CLUSTER, FIRST),
+    "second_switch": _path_fault(FaultTarget.CLUSTER, SECOND),
+}
 #: A bound may name a group instead of its faults.
 GROUPS: Final = {
     "nodes": _NODE_FAULTS,
@@ -186,6 +202,7 @@ GROUPS: Final = {
     "lock": _LOCK_FAULTS,
     "data": _DATA_FAULTS,
     "arbiter": _ARBITER_FAULTS,
+    "paths": _PATH_FAULTS,
     "repair": {"repair": Fault(FaultTarget.CLUSTER, lambda cluster: cluster.faults.heal())},
 }
 FAULTS: Final = {name: fault for group in GROUPS.values() for name, fault in group.items()}

@@ -17,8 +17,9 @@ from ctdbpy.sim.testbed import DATABASE, LOSSLESS_FAULTS
 from ctdbpy.sim.workloads.clients import CounterClient, own_key
 from ctdbpy.sim.workloads.files import FileClient
 from ctdbpy.sim.workloads.transactions import PERSISTENT, Transactor
+from ctdbpy.wire.tunables import Tunables
 
-#: A path continues for this time after its last move. Then everything is repaired.
+#: A path continues for this time after its last move, and for its tolerance. Then everything is repaired.
 HOLD_S: Final = 2.0
 #: A path with more steps before its repair has nodes that never stop sending.
 STEPS_MAX: Final = 20_000
@@ -41,6 +42,8 @@ class Topology:
     #: Its clients open files.
     has_files: bool = False
     has_arbiter: bool = False
+    #: It has two networks, and the default PauseTolerance, within which the traffic moves.
+    has_second_path: bool = False
 
 
 SETUPS: Final = {
@@ -50,6 +53,8 @@ SETUPS: Final = {
     "3-majority-lock": Topology(3, Quorum.MAJORITY),
     "3-lock": Topology(3, Quorum.LOCK),
     "3-files": Topology(3, Quorum.MAJORITY, has_lock=False, has_files=True),
+    "2-paths": Topology(2, Quorum.LOCK, has_second_path=True),
+    "3-paths": Topology(3, Quorum.MAJORITY, has_lock=False, has_second_path=True),
 }
 #: cold: all nodes boot at once, for the first time. rest: they serve, and have committed two transactions.
 STARTS: Final = ("cold", "rest")
@@ -87,7 +92,10 @@ class Path(SimCluster):
             quorum=self.setup.quorum,
             files=self.setup.has_files,
             arbiter=self.setup.has_arbiter,
+            second_path=self.setup.has_second_path,
+            pause_tolerance_s=Tunables().pause_tolerance if self.setup.has_second_path else 0,
         )
+        self._hold_s = HOLD_S + self.history.pause_allowance_s
         self.lock.is_used_with_majority = self.setup.has_lock and self.setup.quorum is Quorum.MAJORITY
         self.timing = self.world.random = Timing()
         for node in self.nodes:
@@ -145,7 +153,7 @@ class Path(SimCluster):
         """Go on to the step of this move, and have the move happen in it."""
         self.advance_to(move.step)
         self.moves.append(move)
-        self._end_s = self.world.now_s + HOLD_S
+        self._end_s = self.world.now_s + self._hold_s
         if move.name in FAULTS:
             self._fault = move
         else:
@@ -168,6 +176,8 @@ class Path(SimCluster):
         move, self._fault = self._fault, None
         self.world.log(f"move {move}")
         self.committed_in.clear()
+        if self._first_leadership is not None:
+            self._one_path.expect({each.name for each in self.moves} - {LATE, RESENT})
         FAULTS[move.name].inject(self, *(self.nodes[pnn] for pnn in move.numbers))
 
     def finish(self) -> None:
