@@ -189,6 +189,7 @@ class Runner:
         self._ready: OrderedDict[Procedure[Any], None] = OrderedDict()
         self._sleepers: list[tuple[float, int, Promise[None]]] = []
         self._sleep_count = 0
+        self._prune_at = 0
 
     @property
     def has_ready(self) -> bool:
@@ -215,6 +216,10 @@ class Runner:
     def sleep(self, seconds: float) -> Promise[None]:
         """A promise that is done after this many seconds."""
         promise: Promise[None] = Promise()
+        if len(self._sleepers) > self._prune_at:
+            # The timeouts of answered requests would stay until they are due. A sorted list is a heap.
+            self._sleepers = sorted(each for each in self._sleepers if not each[2].done)
+            self._prune_at = 2 * len(self._sleepers)
         self._sleep_count += 1
         heapq.heappush(self._sleepers, (self.now_s + seconds, self._sleep_count, promise))
         return promise

@@ -68,6 +68,7 @@ from ctdbpy.daemon.files.quorum_file import QuorumFile
 from ctdbpy.daemon.files.rollback_file import restore_at_start
 from ctdbpy.daemon.guard import Guard
 from ctdbpy.daemon.host_probes import HostProbes
+from ctdbpy.daemon.loop.garbage import collect_periodically
 from ctdbpy.daemon.loop.poller import Poller
 from ctdbpy.daemon.loop.selector import EngineSelector
 from ctdbpy.daemon.loop.tasks import Tasks
@@ -301,6 +302,7 @@ class _Daemon:
         notifier = Notifier.from_environment(os.environ)
         loop.set_exception_handler(on_loop_error)
         tasks = Tasks(on_crash)
+        tasks.spawn("collect garbage", collect_periodically())
         udp_socket = await bind_udp_socket(configuration.nodes[self.pnn].address, configuration.port)
         children = Children()
         for directory in (paths.state, paths.persistent):

@@ -14,9 +14,9 @@ from tests.cluster.committer import Committers
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(1800)]
 
-ROUNDS, RECOVERIES = 20, 50
-#: In the second half. One leaked kB for each recovery is more.
-GROWTH_MAX_KB = 400
+ROUNDS, RECOVERIES = 10, 100
+#: In the second half. Python takes memory in steps of this size.
+GROWTH_MAX_KB = 1024
 _ENVIRONMENT = {"PYTHONPATH": str(Path(__file__).resolve().parents[2])}
 #: Before each recovery a new client does what an smbd does, with some keys that other nodes have used.
 _RECOVER = """
@@ -44,7 +44,8 @@ for turn in range(int(sys.argv[1])):
                     record.store(bytes(200))
             with records.locked(connection, tdb, database, os.urandom(16)) as record:
                 record.delete()
-        Cluster(connection).recover(connection.pnn)
+        cluster = Cluster(connection)
+        cluster.recover(cluster.leader(60))
 """
 
 
@@ -63,6 +64,7 @@ def test_memory_levels_off_over_a_thousand_recoveries():
             tunables={"RecoveryBanPeriod": 1, "MonitorInterval": 1},
             secure=True,
             patient=True,
+            priority=True,
         )
         cluster.configure()
         for host in lab.nodes:
@@ -82,7 +84,7 @@ def test_memory_levels_off_over_a_thousand_recoveries():
                 cluster.start(victim)
             cluster.wait_healthy()
             argv = [sys.executable, "-c", _RECOVER, str(RECOVERIES)]
-            lab.run(lab.nodes[turn % 3], argv, timeout_s=300, env=_ENVIRONMENT)
+            lab.run(lab.nodes[turn % 3], argv, timeout_s=600, env=_ENVIRONMENT)
             for host, series in sizes.items():
                 series.append(_size(cluster, host))
             print((turn + 1) * RECOVERIES, *(series[-1] for series in sizes.values()), flush=True)

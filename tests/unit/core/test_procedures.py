@@ -173,3 +173,13 @@ def test_a_cancelled_procedure_passes_the_semaphore_on(order):
     runner.wake(1)
     runner.run()
     assert (entered, semaphore.is_taken, semaphore.waiting) == ([0, 2], False, 0)
+
+
+def test_the_timeouts_of_answered_requests_do_not_pile_up() -> None:
+    runner = Runner()
+    later, sooner = runner.sleep(2), runner.sleep(1)
+    for _ in range(1000):
+        runner.with_timeout(Promise(), 120, None).resolve(None)
+    assert len(runner._sleepers) < 10
+    runner.wake(1)
+    assert (sooner.done, later.done, runner.deadline_s) == (True, False, 2)
