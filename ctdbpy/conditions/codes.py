@@ -983,6 +983,14 @@ STORAGE_DRIVER_FAILING: Final = _code(
 STORAGE_DRIVER_ERROR: Final = _code(
     "storage_driver_error", _WARNING, "{error}", "What the storage driver has reported."
 )
+CEPH_KEY_REFUSED: Final = _code(
+    "ceph_key_refused",
+    _WARNING,
+    "{error}",
+    "The storage driver has rehearsed an eviction, and its Ceph key is unusable or lacks a right.",
+    "check that node's keyring; 'ceph auth caps' has to give its user mds 'allow *' and "
+    "mon 'allow r, allow command \"osd blocklist\"'",
+)
 CEPHFS_SESSION_MISSING: Final = _code(
     "cephfs_session_missing",
     _WARNING,

@@ -7,8 +7,13 @@ import json
 from contextlib import contextmanager
 
 import pytest
+import yaml
 
-from ctdbpy.lab import wait_until
+from ctdbpy.lab import Lab, wait_until
+from ctdbpy.lab.services import Cluster
+from ctdbpy.lab.stack import Stack, StackSpec
+from ctdbpy.lab.stack.storage import CephFs
+from tests.cluster.test_fence_devices import ctdbctl
 from tests.cluster.test_storage import LIMIT_S, keep_writing, nas, releases, take_over
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(3600)]
@@ -27,6 +32,12 @@ _PROBE = """
 import json
 from ctdbpy.admin.configuration.storage_driver import probe_driver
 print(json.dumps(probe_driver()))
+"""
+_COVERAGE = """
+import os
+from ctdbpy.daemon.helpers.storage_drivers.cephfs import CephFsDriver
+CephFsDriver().check_coverage()
+os._exit(0)
 """
 _HOLD = """
 import fcntl, signal
@@ -220,6 +231,86 @@ def test_on_cephfs_the_cluster_goes_on_after_the_session_timeout_if_the_eviction
         wait_log(stack, leader, "the cluster goes on without fencing it")
         lab.wait_for(leader, f"smbclient -N -L //{address}")
         assert not releases(stack)
+
+
+def test_on_cephfs_only_a_confirmed_eviction_that_covers_all_shares_replaces_a_silent_fence_device():
+    stack = Stack(StackSpec(3, "4.25", "cephfs"), "ctdbpy", clients=2, storage_driver=True, cluster_file=True)
+    lab, cluster, configure = stack.lab, stack.cluster, stack.cluster.configure
+
+    def configure_with_devices():
+        configure()
+        # This host stands for controllers without power.
+        lab.cut("c1", manner="silent")
+        device = {"ipmi": lab.address("c1"), "username": "fencer", "password file": "/etc/ctdbpy/secret"}
+        for host in lab.nodes:
+            lab.shell(host, "umask 077; echo word >/etc/ctdbpy/secret")
+            file = lab.path(host, "/etc/ctdbpy/cluster.yaml")
+            document = yaml.safe_load(file.read_text())
+            document["settings"]["cluster"]["fence by eviction"] = "yes"
+            for node in document["nodes"]:
+                node["fence"] = [device | {"port": 623 + node["number"]}]
+            file.write_text(yaml.safe_dump(document))
+
+    cluster.configure = configure_with_devices
+    with stack:
+        leader, victim = roles(stack)
+        lab.shell("ceph", "ceph fs set nas session_timeout 3000")
+        (address,) = stack.holders()[victim]
+        writer = keep_writing(lab, victim, "/cluster/file")
+        lab.freeze(victim, silent=True)
+        take_over(lab, leader, "/cluster/file")
+        wait_log(stack, leader, "is fenced: CephFS says that it has evicted the node")
+        lab.wait_for(leader, f"smbclient -N -L //{address}")
+        print(cluster.log_end(leader, 30))
+        assert "the next device is tried" in cluster.log(leader).read_text()
+        lab.thaw(victim)
+        assert writer.wait(timeout_s=LIMIT_S) != 0
+        assert lab.shell(leader, "cat /cluster/file") == "new"
+
+        lab.shell(leader, "printf '[far]\\npath=/\\nvfs objects=glusterfs\\n' >>/etc/samba/smb.conf")
+        lab.wait_for(leader, f"python3 -c '{_COVERAGE}' 2>&1 | grep 'samba uses glusterfs'")
+
+
+def test_on_cephfs_rights_that_are_revoked_later_are_reported_until_they_are_back():
+    with Lab(nodes=2, clients=0, servers=["ceph"]) as lab:
+        for host in (*lab.nodes, "ceph"):
+            lab.shell(host, "mkdir -p /etc/ceph")
+        CephFs(lab).create()
+        blocklist = 'allow r, allow command "osd blocklist"'
+
+        def grant(mds, mon):
+            lab.shell("ceph", f"ceph auth caps client.ctdbpy mds '{mds}' mon '{mon}'")
+
+        def wait_until_tested(refusal):
+            def agrees():
+                tested = ctdbctl(cluster, "n0", "fence", "test", "1")
+                print(tested.stdout, tested.stderr)
+                return refusal in tested.stdout + tested.stderr if refusal else tested.returncode == 0
+
+            wait_until(f"the rehearsal says '{refusal}'", agrees, timeout_s=45, pause_s=3)
+
+        grant("allow *", "allow r")
+        cluster = Cluster(lab, "ctdbpy", storage_driver=CephFs.driver, patient=True)
+        cluster.configure()
+        for host in lab.nodes:
+            cluster.start(host)
+        cluster.wait_healthy()
+        wait_until(
+            "status names the key",
+            lambda: "ceph_key_refused" in ctdbctl(cluster, "n0", "status", "--json").stdout,
+            timeout_s=45,
+        )
+        assert "refuses 'osd blocklist'" in ctdbctl(cluster, "n0", "status").stdout
+        grant("allow *", f"{blocklist} with blocklistop=add")
+        wait_until_tested("")
+        grant("allow rw", blocklist)
+        wait_until_tested("refuses 'session ls'")
+        grant("allow *", blocklist)
+        lab.shell("n0", "mv /etc/ceph/keyring /etc/ceph/away")
+        wait_until_tested("cannot connect to Ceph")
+        lab.shell("n0", "mv /etc/ceph/away /etc/ceph/keyring")
+        wait_until_tested("")
+        assert not json.loads(lab.shell("ceph", "ceph osd dump --format json"))["blocklist"]
 
 
 def test_on_glusterfs_a_live_host_and_other_volumes_keep_their_connections():

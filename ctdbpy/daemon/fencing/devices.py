@@ -106,13 +106,12 @@ class FenceDevices:
     async def _run_storage(self, device: FenceDevice, operation: FenceOperation) -> FenceReply:
         storage = self.storage
         assert storage is not None, "only the daemon has a storage driver"
-        if device.is_last_resort and storage.coverage_gap:
-            return FenceReply(0, error=f"an eviction is no fence, because {storage.coverage_gap}")
         if operation.action is FenceAction.STATUS:
-            error = await storage.check()
+            error = await storage.check(is_last_resort=device.is_last_resort)
             return FenceReply(0, state="" if error else "ready", error=error)
         operation.on_cancel(lambda: storage.stop(f"the fencing of node {operation.pnn} was cancelled"))
-        return FenceReply(0, error=await storage.fence(operation.pnn, operation.address, operation.boot))
+        fence = storage.fence_as_last_resort if device.is_last_resort else storage.fence
+        return FenceReply(0, error=await fence(operation.pnn, operation.address, operation.boot))
 
     async def _run_agent(self, device: FenceDevice, operation: FenceOperation) -> FenceReply:
         if operation.action is FenceAction.STATUS and device.why_unsupported:
@@ -140,7 +139,7 @@ class FenceDevices:
         result = await self._run(device, operation, [_agent_path(device.target)], lines + b"verbose=1\n")
         if b"'SUSPENDED'" in result.output:
             return FenceReply(0, error="the machine is only suspended, and could resume: power it off")
-        if result.status != _STATUS_OFF or result.timed_out:
+        if result.status != _STATUS_OFF or result.timed_out or b"'POWERED_OFF'" not in result.output:
             return FenceReply(0, error="it has not confirmed that the machine is off")
         return FenceReply(0, state="off")
 

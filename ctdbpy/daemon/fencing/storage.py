@@ -6,6 +6,7 @@ from __future__ import annotations
 import asyncio
 import json
 import logging
+import math
 import time
 from collections.abc import Callable
 from contextlib import suppress
@@ -13,6 +14,7 @@ from dataclasses import KW_ONLY, asdict, dataclass, replace
 from pathlib import Path
 from typing import Any, Final
 
+from ctdbpy.conditions import codes
 from ctdbpy.config.schema.storage import driver_of, file_system_of
 from ctdbpy.core.effects import DisconnectStorage, LostBoot, ReleaseNode, Remount
 from ctdbpy.core.inputs import (
@@ -36,6 +38,8 @@ log = logging.getLogger("ctdbpy.daemon")
 #: The driver is prepared again after this time, sooner if it has failed, and at once after a new mount.
 INTERVAL_S: Final = 30.0
 RETRY_S: Final = 5.0
+#: The driver's rights are tried at this interval, and at INTERVAL_S while anything fails.
+REHEARSAL_INTERVAL_S: Final = 600.0
 _REMOUNT_MODULE: Final = "ctdbpy.daemon.helpers.storage_drivers.remount"
 #: Each command of that program has a shorter timeout.
 _REMOUNT_TIMEOUT_S: Final = 600.0
@@ -74,18 +78,22 @@ class StorageDriverClient:
 
     def __post_init__(self) -> None:
         self._process: HelperProcess | None = None
-        #: See `Prepared`.
-        self.coverage_gap = "the storage driver is not ready"
+        #: Why the file system has refused the last rehearsal, and when that ended.
+        self._refusal, self._rehearsed_s = "", -math.inf
+        self._is_failing = False
+        self._rehearsal_lock = asyncio.Lock()
         self._received = b""
         self._request_id = 0
         self._pending: dict[int, asyncio.Future[_Reply]] = {}
         #: Nodes that need no `ReleaseNode`: the driver has fenced them, or the cluster has given that up.
         self._fenced: set[int] = set()
-        self._has_remounted = asyncio.Event()
+        self._must_prepare = asyncio.Event()
 
     def start(self) -> None:
         """Keep the driver prepared. Without a driver, only report what a failover costs."""
         self.spawn("prepare the storage driver", self._prepare_periodically())
+        if self._evicts:
+            self.spawn("rehearse an eviction", self._rehearse_periodically())
 
     def stop(self, reason: str) -> None:
         """Kill the helper and fail its pending requests. The next request restarts it."""
@@ -130,10 +138,17 @@ class StorageDriverClient:
             self._fenced.add(pnn)
         return error
 
-    async def check(self) -> str:
-        """Why the driver could not release a node now, "" if it could."""
-        error, _prepared = await self._await_reply(self._request("prepare"))
+    async def fence_as_last_resort(self, pnn: int, address: str, boot: LostBoot) -> str:
+        """Evict a node whose own fence devices have failed. Returns why that is no fence, or ""."""
+        if not (error := await self._release(pnn, address, boot, self.timeout_s, "fence")):
+            self._fenced.add(pnn)
         return error
+
+    async def check(self, *, is_last_resort: bool = False) -> str:
+        """Why the driver could not fence a node now, "" if it could."""
+        await self._rehearse()
+        error, _ = await self._await_reply(self._request("check_coverage" if is_last_resort else "prepare"))
+        return self._refusal or error
 
     def probe(self) -> None:
         """Probe this host's mounts. `StorageProbed` follows."""
@@ -156,7 +171,7 @@ class StorageDriverClient:
                 error = "" if ended.is_success else last or f"cannot mount: {ended}"
             except HostError as failure:
                 error = str(failure)
-            self._has_remounted.set()
+            self._must_prepare.set()
             self.step(Remounted(error))
 
         self.spawn("mount again", run())
@@ -176,7 +191,7 @@ class StorageDriverClient:
                     answer = self._request("prepare")
                 error, found = await self._await_reply(answer)
             prepared = Prepared(**found) if found else Prepared(reported.addresses, reported.timeout_s)
-            self.coverage_gap = prepared.coverage_gap if found else self.coverage_gap
+            self._is_failing = bool(error or self._refusal)
             current = StoragePrepared(
                 tuple(prepared.addresses),
                 error or prepared.problem,
@@ -186,12 +201,37 @@ class StorageDriverClient:
                 earlier_clients=tuple(prepared.earlier_clients),
                 error_code=prepared.problem_code,
             )
+            if self._refusal:
+                current = replace(current, error=self._refusal, error_code=codes.CEPH_KEY_REFUSED.name)
             if current != reported:
                 reported = current
                 self.step(current)
             with suppress(TimeoutError):
-                await asyncio.wait_for(self._has_remounted.wait(), RETRY_S if current.error else INTERVAL_S)
-            self._has_remounted.clear()
+                await asyncio.wait_for(self._must_prepare.wait(), RETRY_S if current.error else INTERVAL_S)
+            self._must_prepare.clear()
+
+    async def _rehearse_periodically(self) -> None:
+        while True:
+            if self._is_failing or time.monotonic() >= self._rehearsed_s + REHEARSAL_INTERVAL_S:
+                await self._rehearse()
+            await asyncio.sleep(INTERVAL_S)
+
+    async def _rehearse(self) -> None:
+        """Try the rights in a new helper, because a connection keeps those with which it began."""
+        async with self._rehearsal_lock:
+            if time.monotonic() < self._rehearsed_s + RETRY_S:
+                return  # The checks for all nodes come in a row.
+            fresh = replace(self)
+            try:
+                error, refusal = await fresh._await_reply(fresh._request("rehearse"))
+            finally:
+                fresh.stop("the rehearsal is over")
+            if not (error or refusal) and (await self._await_reply(self._request("rehearse")))[1]:
+                self.stop("its rights have changed")
+            self._rehearsed_s = time.monotonic()
+            if not error and refusal != self._refusal:
+                self._refusal = refusal
+                self._must_prepare.set()
 
     async def _release_with_retries(self, effect: ReleaseNode) -> None:
         """On CephFS the MDS may have died with the host. That was fenced, so no eviction comes too late."""
@@ -202,8 +242,10 @@ class StorageDriverClient:
                 return
             await asyncio.sleep(_EVICT_RETRY_S)
 
-    async def _release(self, pnn: int, address: str, boot: LostBoot, timeout_s: float) -> str:
-        answer = self._request("release", pnn, address, asdict(boot))
+    async def _release(
+        self, pnn: int, address: str, boot: LostBoot, timeout_s: float, method: str = "release"
+    ) -> str:
+        answer = self._request(method, pnn, address, asdict(boot))
         error, summary = await self._await_reply(answer, timeout_s)
         if not answer.done():
             # Otherwise the helper could evict the node after it has rejoined.

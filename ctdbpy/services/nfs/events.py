@@ -135,6 +135,7 @@ def _file_server(server: NfsServer) -> FileServer:
         stop=server.stop_nfs,
         restart=restart,
         kill=server.kill_nfs,
+        direct_storage=server.direct_storage,
     )
 
 

@@ -132,6 +132,17 @@ class SambaConfiguration:
                 found.append(Share(directory, is_writable or bool(self._option(options, "write list"))))
         return list(dict.fromkeys(found))
 
+    def direct_storage(self) -> set[tuple[str, str]]:
+        """See `FileServer`."""
+        found = set()
+        for name in self.sections.keys() - {"global"}:
+            for module in filter(is_remote_module, split_list(self.text(name, MODULES))):
+                if (module := _module_name(module)) == "glusterfs":
+                    found.add((module, self.text(name, "glusterfs:volume")))
+                else:
+                    found.add(("cephfs", self.text(name, f"{module}:filesystem")))
+        return found
+
     def directory_of(self, name: str) -> Share | None:
         """What `shares` has for one section."""
         single = SambaConfiguration({each: self.sections[each] for each in ("global", name)})
@@ -270,7 +281,11 @@ def programs_of(parameters: Iterable[tuple[str, str]]) -> list[str]:
 
 def is_remote_module(module: str) -> bool:
     """Whether smbd reaches the file system itself with this VFS module."""
-    return os.path.basename(module.partition(":")[0]).removesuffix(".so") in _REMOTE_MODULES
+    return _module_name(module) in _REMOTE_MODULES
+
+
+def _module_name(module: str) -> str:
+    return os.path.basename(module.partition(":")[0]).removesuffix(".so")
 
 
 def main_file() -> Path:

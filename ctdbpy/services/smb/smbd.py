@@ -203,6 +203,7 @@ def _file_server(event: ScriptEvent, smbd: Daemon) -> FileServer:
         restart=lambda: service_control.restart(event, smbd),
         kill=lambda: service_control.kill(event, smbd),
         refuses_missing=True,
+        direct_storage=lambda: (_cache(event).load() or _cache(event).run_testparm()).direct_storage(),
         find_conflict=lambda: file_id_claims.find_conflict(
             event, is_stopped=event.name == "startup" or shares.is_stopped(event, "samba")
         ),

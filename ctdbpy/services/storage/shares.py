@@ -61,6 +61,7 @@ class FileServer:
     kill: ends it like a power loss, so that it cleans up nothing that other nodes have taken over.
     refuses_missing: it refuses a share while its directory is missing, and serves it again afterwards.
     find_conflict: why it must not run beside the other nodes with the present mounts.
+    direct_storage: the kind and the name of each file system that it reaches without a mount.
     """
 
     service: str
@@ -74,10 +75,12 @@ class FileServer:
     kill: Callable[[], None]
     refuses_missing: bool = False
     find_conflict: Callable[[], Condition | None] = lambda: None
+    direct_storage: Callable[[], Collection[tuple[str, str]]] = tuple
 
 
 def before_start(event: ScriptEvent, file_server: FileServer) -> None:
     """Raise ServiceError, and stop the server, if it must not run because a file system is not mounted."""
+    _save_served(event, file_server)
     with checks.locked(_state_dir(event, file_server) / "mounts.lock"):
         reason, must_stop = _find_obstacle(event, file_server)
         if must_stop:
@@ -154,6 +157,7 @@ def check(
     snapshot, and then no node would ever become healthy and take an address. A full file system is a status
     error, because no node is better. check_alive, after_s: as for `checks.report_long_wait`.
     """
+    _save_served(event, file_server)
     if _is_skipped(event, file_server):
         return False
     all_shares, state_dir, what = (
@@ -431,6 +435,18 @@ def _save_mounts(event: ScriptEvent, file_server: FileServer, mount_points: dict
     watcher_lock = _state_dir(event, file_server) / WATCH_EVENT
     if mount_points and configured.daemon_socket(event).exists() and not checks.is_locked(watcher_lock):
         commands.spawn_event(file_server.service, WATCH_EVENT)
+
+
+def _save_served(event: ScriptEvent, file_server: FileServer) -> None:
+    """Tell the storage driver what an eviction has to cover, also if the checks fail or are turned off."""
+    file = state.persistent_path(event, f"{file_server.service}.served")
+    with suppress(CtdbpyError):
+        served = {
+            "directories": sorted({share.directory for share in file_server.shares()}),
+            "direct": sorted(map(list, file_server.direct_storage())),
+        }
+        if served != state.read(file):
+            state.write(file, served)
 
 
 def _mounts_file(event: ScriptEvent, file_server: FileServer) -> Path:

@@ -19,17 +19,25 @@ import time
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor, wait
 from contextlib import suppress
+from dataclasses import replace
 from functools import partial
 from typing import Any, Final, NamedTuple
 
 from ctdbpy.conditions import codes
 from ctdbpy.config.parsing.addresses import is_local_address
-from ctdbpy.config.schema.mounts import Mount, cluster_mounts
+from ctdbpy.config.schema.mounts import Mount, read_mounts
 from ctdbpy.config.schema.storage import CEPHFS, mounts_of
 from ctdbpy.core.effects import LostBoot
-from ctdbpy.daemon.helpers.storage_drivers.driver import SILENT, WORKS, MountFinding, NoteSessions, Prepared
-from ctdbpy.daemon.helpers.storage_drivers.libceph import CephClient
-from ctdbpy.daemon.helpers.storage_drivers.mount_probes import share_mounts
+from ctdbpy.daemon.helpers.storage_drivers.coverage import find_gap
+from ctdbpy.daemon.helpers.storage_drivers.driver import (
+    SILENT,
+    WORKS,
+    EvictingDriver,
+    MountFinding,
+    NoteSessions,
+    Prepared,
+)
+from ctdbpy.daemon.helpers.storage_drivers.libceph import CephClient, CephError
 from ctdbpy.errors import HostError
 from ctdbpy.wire.profiles import NO_ADDRESS
 
@@ -114,9 +122,11 @@ class Session(NamedTuple):
     is_reconnecting: bool = False
     #: If its client is an NFS-Ganesha, the id of that process.
     server_pid: str = ""
+    #: Its client is ceph-fuse or the kernel.
+    is_mount: bool = False
 
 
-class CephFsDriver:
+class CephFsDriver(EvictingDriver):
     """Keeps connections to the monitors and to each active MDS. It has no session of its own."""
 
     def __init__(
@@ -157,12 +167,49 @@ class CephFsDriver:
         # A container may have a boot id of its own, and share its address with the mounts of its host.
         ours = [each.client_id for each in _from(sessions, own) if each.hostname == socket.gethostname()]
         used = sorted(each["fs_name"] for each in maps)
-        return Prepared(own, timeout_s, problem, used, self._note_sessions(ours), code, self._coverage_gap())
+        return Prepared(own, timeout_s, problem, used, self._note_sessions(ours), code)
 
     def check_rights(self) -> None:
         """Raise HostError unless the user may change the blocklist. Changes nothing."""
-        # No client has this address: the network is reserved for documentation, and the port is not 0.
-        self._ceph.ask_monitors("osd blocklist", blocklistop="rm", addr="192.0.2.0:1/1")
+        try:
+            # The monitors check the rights first, and then find that this is no address.
+            self._blocklist("rehearsal/0")
+        except CephError as error:
+            if error.number != errno.EINVAL:
+                raise
+
+    def rehearse(self) -> str:
+        """See `EvictingDriver`."""
+        try:
+            self._sessions()  # An MDS requires the same rights for all its commands.
+            self.check_rights()
+        except CephError as error:
+            is_key_unusable = self._client is None and error.number != errno.ETIMEDOUT
+            if is_key_unusable or error.number in (errno.EACCES, errno.EPERM):
+                return str(error)
+            raise
+        return ""
+
+    def check_coverage(self) -> None:
+        """See `EvictingDriver`."""
+        own = _from(self._sessions(), hosts_in(self._ceph.addresses()))
+        dump = self._ceph.ask_monitors("fs dump")
+        names = {each["id"]: each["mdsmap"]["fs_name"] for each in dump["filesystems"]}
+        covered = set(filter(self._is_used, names.values()))
+        if names.get(dump["default_fscid"]) in covered:
+            covered.add("")
+        if gap := find_gap(read_mounts(), covered, len({each.client_id for each in own if each.is_mount})):
+            raise HostError(f"an eviction is no fence, because {gap}")
+
+    def fence(self, pnn: int, private: str, boot: LostBoot) -> str:
+        """See `EvictingDriver`. It spares no session, even if the host answers or may have booted again."""
+        self.check_coverage()
+        summary = self.release(pnn, private, replace(boot, was_closed=False, silent_s=None))
+        # To find no session proves nothing: it may have timed out, or have another address.
+        blocked = hosts_in(" ".join(self._ceph.ask_monitors("osd dump")["blocklist"]))
+        if mounts_of(CEPHFS) and set(blocked).isdisjoint(boot.addresses or [private]):
+            raise HostError(f"Ceph has neither a session nor a blocklist entry for the mount of node {pnn}")
+        return summary
 
     def disconnect(self, private: str, boot: LostBoot) -> None:
         """Does nothing: only Ceph's monitors can mark a server as down."""
@@ -223,16 +270,6 @@ class CephFsDriver:
             return False
         return True
 
-    def _coverage_gap(self) -> str:
-        """All nodes serve the same storage, so this host's mounts stand for those of a lost one."""
-        ours = mounts_of(CEPHFS)
-        if others := sorted({*cluster_mounts(), *share_mounts()} - {each.mount_point for each in ours}):
-            return f"'{others[0]}' is not on CephFS"
-        unused = {rank.fs for rank in self._ranks() if not self._is_used(rank.fs)}
-        if self._fs and unused and len({each.device for each in ours}) > 1:
-            return f"the storage driver is limited to {self._fs!r}, and a mount may be of {min(unused)!r}"
-        return ""
-
     def _is_used(self, fs: str) -> bool:
         return fs in self._used or not self._used
 
@@ -271,6 +308,7 @@ class CephFsDriver:
                 asked_s - each["uptime"],
                 each["reconnecting"],
                 _server_pid(each.get("client_metadata", {})),
+                not {"mount_point", "kernel_version"}.isdisjoint(each.get("client_metadata", {})),
             )
             for each in self._ask(rank, "session ls")
             if each["state"] != "closed"

@@ -35,8 +35,6 @@ class Prepared:
     earlier_clients: Sequence[int] = ()
     #: The name of the problem's code, if it has one of its own.
     problem_code: str = ""
-    #: Why an evicted node could still write to something that the cluster serves.
-    coverage_gap: str = ""
 
 
 class Driver(Protocol):
@@ -53,6 +51,19 @@ class Driver(Protocol):
 
         It is idempotent. private: the node's private address. The times of `boot` are on the monotonic clock.
         """
+
+
+class EvictingDriver(Driver, Protocol):
+    """The driver of a file system with `FileSystem.evicts`."""
+
+    def rehearse(self) -> str:
+        """Why the file system would refuse an eviction, or "". Changes nothing, and raises if in doubt."""
+
+    def check_coverage(self) -> None:
+        """Raise HostError if an evicted node could still write to something that the cluster serves."""
+
+    def fence(self, pnn: int, private: str, boot: LostBoot) -> str:
+        """Like `release`, in the place of a power switch: it succeeds only if the host is shut out."""
 
 
 class DriverModule(Protocol):

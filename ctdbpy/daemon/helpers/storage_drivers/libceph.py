@@ -18,6 +18,14 @@ from typing import Any
 from ctdbpy.errors import HostError
 
 
+class CephError(HostError):
+    """A call of Ceph's libraries has failed with the errno `number`."""
+
+    def __init__(self, text: str, number: int) -> None:
+        super().__init__(text)
+        self.number = number
+
+
 class CephClient:
     """A connection to a Ceph cluster. It opens no CephFS session. Several threads may use it at once."""
 
@@ -76,10 +84,10 @@ def _command(
     for data, _size in buffers:
         free(data)
     if status:
-        raise HostError(f"Ceph refuses '{prefix}': {text.strip() or os.strerror(abs(status))}")
+        raise CephError(f"Ceph refuses '{prefix}': {text.strip() or os.strerror(abs(status))}", abs(status))
     return json.loads(answer) if answer.strip() else None
 
 
 def _check(action: str, status: int) -> None:
     if status < 0:
-        raise HostError(f"cannot {action}: {os.strerror(-status)}")
+        raise CephError(f"cannot {action}: {os.strerror(-status)}", -status)

@@ -112,10 +112,15 @@ def share_mounts() -> list[str]:
     return [each for each, is_local in _saved_mounts().items() if not is_local]
 
 
+def saved_files(pattern: str) -> list[Path]:
+    """Files that the event scripts have saved."""
+    saved = Path(os.environ.get("CTDB_SCRIPT_VARDIR", "/var/lib/ctdb/scripts"), "lasting")
+    return sorted(saved.glob(pattern))
+
+
 def _saved_mounts() -> dict[str, bool]:
     found: dict[str, bool] = {}
-    saved = Path(os.environ.get("CTDB_SCRIPT_VARDIR", "/var/lib/ctdb/scripts"), "lasting")
-    for file in saved.glob("*.mounts"):
+    for file in saved_files("*.mounts"):
         with suppress(OSError, ValueError, TypeError):
             found.update(json.loads(file.read_bytes()))
     return found

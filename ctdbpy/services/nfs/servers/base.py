@@ -287,6 +287,10 @@ class NfsServer(ABC):
     def exports(self) -> list[Share]:
         """The directories of this host that it exports."""
 
+    def direct_storage(self) -> set[tuple[str, str]]:
+        """See `shares.FileServer`."""
+        return set()
+
     @abstractmethod
     def profile(self) -> ServerProfile:
         """What it is configured to serve."""

@@ -296,6 +296,9 @@ class Ganesha(NfsServer):
     def exports(self) -> list[Share]:
         return self.configuration().exports()
 
+    def direct_storage(self) -> set[tuple[str, str]]:
+        return self.configuration().direct_storage()
+
     def profile(self) -> ServerProfile:
         configuration = self.configuration()
         address = configuration.value("Bind_addr")

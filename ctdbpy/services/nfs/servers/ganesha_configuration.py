@@ -55,6 +55,15 @@ class GaneshaConfiguration:
                 found += [Share(path, self._is_writable(export)) for path in _values(export, "Path") if path]
         return found
 
+    def direct_storage(self) -> set[tuple[str, str]]:
+        """See `shares.FileServer`."""
+        return {
+            (CEPHFS, _first(export, "Filesystem")) if fsal == "CEPH" else (f"FSAL {fsal}", "")
+            for export in _blocks(self._text, "EXPORT")
+            if not _is_local(export)
+            for fsal in _fsals(export) - _MEMORY_FSALS
+        }
+
     def describe_exports(self) -> list[ConfiguredExport]:
         """All exports, also those of storage that is not mounted here."""
         found = []
