@@ -37,11 +37,10 @@ async def check(state: State, node: Node, who: User, wanted: int) -> None:
 
 
 async def prepare_for_outage(state: State, parent: Node, node: Node) -> None:
-    """If the server hides ACLs, ask it for the users who have entered the parent."""
-    if not state.source.has_acls:
-        users = [who for who, (bits, *_) in parent.rights.items() if bits & SEARCH and _needs_acl(node, who)]
-        if users:
-            await state.runner.gather("rights", (check(state, node, who, 0) for who in users[-_USERS:]))
+    """If the server hides the ACL, ask it for the users who have entered the parent."""
+    users = [who for who, (bits, *_) in parent.rights.items() if bits & SEARCH and _needs_acl(node, who)]
+    if users and _ACL_IS_KNOWN not in _stored(state, node):
+        await state.runner.gather("rights", (check(state, node, who, 0) for who in users[-_USERS:]))
 
 
 async def acl(state: State, node: Node, who: User) -> bytes:

@@ -285,9 +285,11 @@ def _sattr(new: NewAttr) -> list[Any]:
     return numbers + [special.get(ns, [lib.SET_TO_CLIENT_TIME, [divmod(ns or 0, 10**9)]]) for ns in new[4:6]]
 
 
-def _acl(ok: Any) -> bytes:
+def _acl(ok: Any) -> bytes | None:
     """As in the attribute system.posix_acl_access. NFSACL turns a plain mode into four entries."""
     entries = sorted((each.type, each.id, each.perm) for each in ok.ace.ace_val[0 : ok.ace.ace_len])
+    if not entries:
+        return None  # NFS-Ganesha also answers so for an ACL that it does not read.
     if len(entries) < 4 or (len(entries) == 4 and entries[1][2] == entries[2][2]):
         return b""
     return struct.pack("<I", 2) + b"".join(struct.pack("<HHI", tag, bits, who) for tag, who, bits in entries)
