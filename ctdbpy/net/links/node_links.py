@@ -38,6 +38,7 @@ from ctdbpy.net.links.log_rate_limit import UNTRUSTED_LOG_INTERVAL_S, RateLimite
 from ctdbpy.net.links.path_mtu import PathMtu, ProbeLost
 from ctdbpy.net.links.peers import RETRY_FIRST_S, LinkPeer
 from ctdbpy.net.links.pending_accepts import PendingAccept, PendingAccepts
+from ctdbpy.net.links.second_routes import FIRST_PROBE_PORT, SECOND_PROBE_PORT
 from ctdbpy.net.links.security import TlsPolicy
 from ctdbpy.net.links.source_ports import PRIVILEGED_PORTS
 from ctdbpy.net.links.tcp_info import tcp_info
@@ -326,7 +327,10 @@ class NodeLinks:
                 loop.remove_reader(self._listener.fileno())
                 self._accept_timer = loop.call_later(ACCEPT_RETRY_S, self.start)
                 return
-            self._handle_accepted(connection, address[0], address[1])
+            if address[1] in (FIRST_PROBE_PORT, SECOND_PROBE_PORT):
+                connection.close()  # A busy node has not reset its probe before the kernel completed it.
+            else:
+                self._handle_accepted(connection, address[0], address[1])
 
     def _handle_accepted(self, connection: socket.socket, address: str, port: int) -> None:
         peer = next((peer for peer in self._peers.values() if peer.address == address), None)
