@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import os
 import sys
-import time
+import threading
 from pathlib import Path
 
 from ctdbpy.client.connection import Connection
@@ -29,7 +29,8 @@ def main(need: str, go: Path) -> None:
         with open_file(connection, outer) as outer_file, locked(connection, outer_file, outer, b"file"):
             print(f"holds {os.getpid()}", flush=True)
             while not go.exists():
-                time.sleep(0.005)
+                # A wait for a futex may be one for the storage. A program that only sleeps is killed sooner.
+                threading.Event().wait(0.005)
             inner = attach(connection, NEEDS[need], DbFlag(0))
             with open_file(connection, inner) as file, locked(connection, file, inner, b"lease") as record:
                 count = int(record.value or b"0") + 1
