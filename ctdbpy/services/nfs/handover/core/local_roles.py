@@ -265,6 +265,8 @@ class LocalRoles:
         is_early |= any(each.has_late_requests for each in (self._peers.own, *self._peers.live.values()))
         if is_early and role.waited_s < traits.client_timeout_s:
             return False
+        if self._peers.may_miss_a_server and role.waited_s < peers.NOTICE_S:
+            return False  # It may have late requests. This clock stands still until a recovery has decided.
         is_routed = role.name != LOCK_NODE or self._locks.is_routed_everywhere
         are_peers_ready = (is_routed and self._peers.have_confirmed()) or role.waited_s >= peers.TIMEOUT_S
         return are_peers_ready and role.waited_s >= self._storage_wait_s(role)

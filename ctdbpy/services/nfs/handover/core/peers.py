@@ -30,6 +30,8 @@ class Peers:
         #: Since this agent's start, each node has reported, or has had the time for that.
         self.are_known = False
         self._heard_s: dict[int, float] = {}
+        #: The nodes whose server ran when their reports ended, until the cluster has gone on without them.
+        self._missing: set[int] = set()
         self._sent_s = self._lost_s = NEVER
 
     def on_report(self, pnn: int, report: Report) -> None:
@@ -40,7 +42,8 @@ class Peers:
         """Forget the reports of nodes that are disconnected or silent."""
         for pnn in list(self.reports):
             if pnn not in self._state.nodes or self._age_s(pnn) > _DOUBTFUL_S:
-                del self.reports[pnn]
+                if self.reports.pop(pnn).server:
+                    self._missing.add(pnn)
                 self._lost_s = self._state.now_s
 
     @property
@@ -59,8 +62,16 @@ class Peers:
         active = {pnn for pnn, health in self._state.nodes.items() if health != "inactive"}
         return active - self.reports.keys() - {self._state.pnn}
 
+    @property
+    def may_miss_a_server(self) -> bool:
+        """Whether a node that was cut off has neither been left out, nor reported again."""
+        return bool(self._missing)
+
     def reconcile(self) -> None:
         state = self._state
+        self._missing -= self.reports.keys()
+        if state.is_in_service:
+            self._missing &= self.unheard
         self.are_known |= (
             bool(state.nodes) and not self.unheard
         ) or state.now_s >= state.started_s + NOTICE_S

@@ -331,6 +331,23 @@ def test_no_client_reclaims_before_a_stalled_server_has_released_what_late_reque
     assert log.index(f"released the state of the clients of {C}") < log.index("may reclaim")
 
 
+def test_no_client_reclaims_while_a_stalled_server_is_cut_off_but_not_left_out():
+    world = busy()
+    for node, stall_s in zip(world.nodes, (2, 2, 16), strict=True):
+        node.stalls_until_s = world.now_s + stall_s
+    world.log.clear()
+    world.is_recovering = True
+    world.set_health(world.nodes[2], None)
+    world.nodes[2].post(inputs.ClusterChanged({2: "healthy"}, frozenset({C}), world.configured, True))
+    world.nodes[2].addresses.clear()  # They are silent.
+    world.run(15)
+    assert "has released" in "".join(world.log) and "may reclaim" not in "".join(world.log)
+    world.is_recovering = False
+    world.nodes[2].addresses.add(C)
+    world.set_health(world.nodes[2], "healthy")
+    world.settle()
+
+
 def test_an_address_is_served_although_the_database_cannot_be_written():
     world = busy()
     world.is_disk_full = True

@@ -135,7 +135,9 @@ class Node:
     def show_cluster(self):
         if self.pnn in self.world.health:
             health, configured = dict(self.world.health), self.world.configured
-            self.post(inputs.ClusterChanged(health, frozenset(self.addresses), configured, False))
+            self.post(
+                inputs.ClusterChanged(health, frozenset(self.addresses), configured, self.world.is_recovering)
+            )
 
     def read(self):
         if self.world.health.get(self.pnn, "inactive") != "inactive":
@@ -282,7 +284,7 @@ class World:
         self.now_s, self.grace_s, self.is_disk_full = 0.0, 0.0, False
         self.values, self.health, self.sentinels, self.servers = {}, {}, {}, {}
         self.clients, self.log, self._timers = [], [], []
-        self.configured = frozenset(ADDRESSES)
+        self.configured, self.is_recovering = frozenset(ADDRESSES), False
         self.nodes = [Node(self, pnn) for pnn in range(3)]
         self._tick()
         for node, address in zip(self.nodes, ADDRESSES, strict=True):
