@@ -8,6 +8,8 @@ therefore has the nodes checked (CHECK_HEALTH):
 2. Then the unhealthy nodes that have addresses. A node loses them only if its new check fails. This step is
    skipped for a node that has only just failed, if the checks of step 1 took no longer than usual.
 
+Neither is needed for a node that `leader.partial_failures` has found clearly worse already.
+
 Any change of flags discards the result. For nodes without CHECK_HEALTH, the flags decide.
 
 Source: docs/decisions/027.
@@ -17,11 +19,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
+from itertools import product, starmap
 from typing import Final
 
 from ctdbpy.core.effects import LogLevel
 from ctdbpy.core.failover.allocation import AddressState
 from ctdbpy.core.messaging.routing import ControlRouter
+from ctdbpy.core.model.parts import Report, has_lost_to, parse_report
 from ctdbpy.core.procedures import Procedure, Promise, Runner
 from ctdbpy.core.quorum import format_ranges
 from ctdbpy.core.state import State
@@ -41,6 +45,8 @@ RETRY_S: Final = 1.0
 RESULT_TTL_S: Final = 5.0
 #: The end of a run that has moved nothing waits this long at most for a comparison.
 RESULT_TIMEOUT_S: Final = 5.0
+#: A node's report of its parts follows its flags within this time.
+REPORT_DELAY_S: Final = 0.2
 
 _RESULTS: Final = {U32.pack(each): each for each in CheckResult}
 
@@ -131,12 +137,12 @@ class HealthComparison:
         just_failed = {pnn for pnn, at_s in self._failed_s.items() if current.began_s - at_s <= JUST_FAILED_S}
         # Restarted checks, as after a recovery, would not show for how long they have hung already.
         self._failed_s = {}
-        better = await self._check_until(current.targets, (CheckResult.GOOD, CheckResult.DELAYED))
-        if CheckResult.DELAYED in better.values() or not current.sources <= just_failed:
-            current.worse = frozenset(await self._check_until(current.sources, (CheckResult.BAD,)))
-        else:
-            current.worse = current.sources
-        current.better = frozenset(better)
+        worse, better = current.sources, dict.fromkeys(current.targets, CheckResult.GOOD)
+        if not await self._have_parts_decided(current):
+            better = await self._check_until(current.targets, (CheckResult.GOOD, CheckResult.DELAYED))
+            if CheckResult.DELAYED in better.values() or not current.sources <= just_failed:
+                worse = frozenset(await self._check_until(current.sources, (CheckResult.BAD,)))
+        current.worse, current.better = worse, frozenset(better)
         current.ended.resolve(True)
         self._request_run()
         await self._runner.sleep(RESULT_TTL_S)
@@ -144,6 +150,16 @@ class HealthComparison:
         if (current.worse, current.better) != (current.sources, current.targets):
             # Some addresses may depend on a node that was too slow.
             self._request_run()
+
+    async def _have_parts_decided(self, current: _Round) -> bool:
+        def reports(pnns: frozenset[int]) -> list[Report]:
+            profiles = map(self._state.profiles.get, pnns)
+            return [parse_report(each.get("parts")) if each else {} for each in profiles]
+
+        if any(all(each.values()) for each in reports(current.sources)):
+            return False
+        await self._runner.sleep(REPORT_DELAY_S)
+        return all(starmap(has_lost_to, product(reports(current.sources), reports(current.targets))))
 
     async def _check_until(
         self, pnns: frozenset[int], expected: tuple[CheckResult, ...]

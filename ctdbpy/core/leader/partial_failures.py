@@ -23,7 +23,15 @@ from ctdbpy.core.fencing.storage import StorageRelease
 from ctdbpy.core.inputs import HostProbed
 from ctdbpy.core.membership.bans import Bans
 from ctdbpy.core.membership.promptness import Promptness
-from ctdbpy.core.model.parts import Part, Report, format_report, is_clearly_worse, parse_report, still_fails
+from ctdbpy.core.model.parts import (
+    COMPARISON,
+    Part,
+    Report,
+    format_report,
+    is_clearly_worse,
+    parse_report,
+    still_fails,
+)
 from ctdbpy.core.procedures import Runner
 from ctdbpy.core.state import NOBODY, State
 from ctdbpy.wire.constants import NodeFlag
@@ -62,6 +70,7 @@ class PartialFailures:
 
     def __post_init__(self) -> None:
         self._probed = HostProbed()
+        self._own_report: dict[str, bool] = {}
         self._reports: dict[int, Report] = {}
         #: By node and part: since when it is clearly worse. All nodes keep that, for a new leader.
         self._worse_since_s: dict[tuple[int, Part], float] = {}
@@ -76,7 +85,7 @@ class PartialFailures:
         while True:
             await self._runner.sleep(INTERVAL_S)
             pnns = [pnn for pnn in state.connected() if pnn not in state.sites.remote]
-            self._publish(pnns)
+            self._probe(pnns)
             if not state.own.is_remote:
                 worse = self._compare(pnns)
                 self._set_fault([part for pnn, part in worse if pnn == state.pnn and part is not Part.LINK])
@@ -88,9 +97,13 @@ class PartialFailures:
                     ]
                 )
                 self._evict({pnn for pnn, part in worse if part is Part.STORAGE})
+            state.parts.text = format_report(
+                self._own_report | ({COMPARISON: False} if state.parts.fault else {})
+            )
 
     def on_probed(self, probed: HostProbed) -> None:
         self._probed, self._state.parts.probes[Part.DISK] = probed, probed.disk_fault
+        self._state.parts.has_disk_error = probed.has_disk_error
 
     def _evaluate_public_side(self) -> None:
         probed, probes = self._probed, self._state.parts.probes
@@ -101,14 +114,14 @@ class PartialFailures:
         else:
             probes.pop(Part.PUBLIC, None)
 
-    def _publish(self, pnns: list[int]) -> None:
+    def _probe(self, pnns: list[int]) -> None:
         state, probes = self._state, self._state.parts.probes
         state.emit(ProbeHost(self._public_targets()))
         self._evaluate_public_side()
         peers = [pnn for pnn in pnns if pnn != state.pnn and self._report_of(pnn) and not state.own.is_remote]
         links = self._promptness.measure(peers)
         works = {str(part): fault is None for part, fault in probes.items()}
-        state.parts.text = format_report(works | {str(pnn): each for pnn, each in links.items()})
+        self._own_report = works | {str(pnn): each for pnn, each in links.items()}
         slow = [pnn for pnn, is_prompt in links.items() if not is_prompt]
         state.set_warning("slow nodes", codes.NODE_SLOW(peers=slow) if slow else None)
         for part in (Part.STORAGE, Part.DISK, Part.PUBLIC):
@@ -157,7 +170,7 @@ class PartialFailures:
         """It lasts as long as the probe fails, whatever the other nodes find once they have its work."""
         state, facts = self._state, self._state.parts
         worse_s = state.now_s - self._worse_since_s.get((state.pnn, Part.DISK), state.now_s)
-        if self._probed.has_disk_error and worse_s >= ERROR_CONFIRM_S:
+        if facts.has_disk_error and worse_s >= ERROR_CONFIRM_S:
             parts = [*parts, Part.DISK]
         self._failed_part = next((e for e in (self._failed_part, *parts) if e and facts.probes.get(e)), None)
         facts.fault = facts.probes[self._failed_part] if self._failed_part else None

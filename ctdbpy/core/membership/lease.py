@@ -331,6 +331,10 @@ class NodeLease:
             return False
         if state.holds_addresses:
             return False
+        serving = (each.has_served or each.connections for each in state.clients.values())
+        if state.is_inactive and state.parts.has_disk_error and not any(serving):
+            # No freeze can open the files, so all nodes would wait in vain. Nor can a new server.
+            return True
         return all(database.is_frozen for database in state.databases.values())
 
     def _exit_unless_frozen(self) -> None:

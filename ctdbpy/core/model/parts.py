@@ -6,12 +6,15 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
+from typing import Final
 
 from ctdbpy.conditions.condition import Condition
 
 #: Whether each part works, by its name. A link has the pnn of its other end as its name. What a node does not
 #: know is missing.
 Report = Mapping[str, bool]
+#: In a report, this fails while the node is unhealthy because it was clearly worse than the others.
+COMPARISON: Final = "comparison"
 
 
 class Part(StrEnum):
@@ -31,11 +34,13 @@ class PartFacts:
     """probes: by part, its fault or None. text: the report in this node's profile.
 
     fault: why this node is unhealthy, because it alone has that fault.
+    has_disk_error: the disk of the databases fails writes, and does not merely hang.
     """
 
     probes: dict[Part, Condition | None] = field(default_factory=dict)
     text: str = ""
     fault: Condition | None = None
+    has_disk_error: bool = False
 
 
 def format_report(report: Report) -> str:
@@ -55,6 +60,13 @@ def is_clearly_worse(pnn: int, part: Part, reports: Mapping[int, Report], others
         return False  # Its check may wait for another node's locks, or theirs may pass from a cache.
     theirs = {reports[each].get(part) for each in others}
     return reports[pnn].get(part) is False and True in theirs and False not in theirs
+
+
+def has_lost_to(report: Report, other: Report) -> bool:
+    """Whether a node is unhealthy for its parts, while those of another one work."""
+    failed = [part for part in Part if report.get(part) is False]
+    is_other_well = all(other.get(part, part not in failed) for part in Part)
+    return report.get(COMPARISON) is False and bool(failed) and is_other_well
 
 
 def still_fails(pnn: int, part: Part, reports: Mapping[int, Report], others: Collection[int]) -> bool:

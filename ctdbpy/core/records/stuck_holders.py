@@ -70,7 +70,7 @@ class StuckHolders:
         """A process that waits for another g_lock is asleep, too. But it runs to retry every 5 to 10 s."""
         state, holder = self._state, lock.holder
         if holder.is_stopped:
-            return True
+            return not state.lease.suspended  # A silent node pauses its servers itself.
         if lock.unique_id and state.databases[lock.db_id].name == LOCKS:
             return False  # A transaction may wait for its input, or for a domain controller.
         if state.is_recovering or state.parts.probes.get(Part.STORAGE):

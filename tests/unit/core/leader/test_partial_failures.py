@@ -9,7 +9,7 @@ import pytest
 
 from ctdbpy.conditions import codes
 from ctdbpy.core.inputs import HostProbed
-from ctdbpy.core.model.parts import Part, is_clearly_worse, parse_report
+from ctdbpy.core.model.parts import Part, has_lost_to, is_clearly_worse, parse_report
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.tunables import Tunables
 from tests.unit.core.addressed import Addressed
@@ -98,3 +98,16 @@ def test_a_port_that_has_never_worked_is_dead_if_those_of_others_work(cluster, s
         cluster.give(pnn, HostProbed(never_answered=DEAD_PORT.public_fault))
     cluster.advance(12)
     assert cluster.counts() == counts
+
+
+@pytest.mark.parametrize(
+    ("own", "other", "has_lost"),
+    [
+        ("-disk -comparison", "+disk", True),
+        ("-disk", "+disk", False),
+        ("-public -comparison", "+disk", False),
+        ("-disk -comparison", "+disk -storage", False),
+    ],
+)
+def test_addresses_move_without_a_check_only_after_a_comparison_of_parts(own, other, has_lost):
+    assert has_lost_to(parse_report(own), parse_report(other)) == has_lost

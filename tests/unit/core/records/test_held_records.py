@@ -10,6 +10,7 @@ from ctdbpy.core.effects import Exit, JobKind, KillProcess, Log, StartJob
 from ctdbpy.core.inputs import JobAnswered, LocksSampled, NodeControlArrived, TimeElapsed
 from ctdbpy.core.membership.profiles import EMPTY_COPIES
 from ctdbpy.core.model.parts import Part
+from ctdbpy.core.records.stuck_holders import StuckHolders
 from ctdbpy.core.state import Quorum
 from ctdbpy.errors import ProtocolError
 from ctdbpy.wire.codecs import Str0
@@ -381,3 +382,13 @@ def test_a_holder_that_sleeps_for_a_reason_is_only_named(cluster, excuse):
     cluster.nodes[0].records.awaits_call = lambda _client_id: excuse == "record"
     gap_s = 30 if excuse == "paused host" else 1
     assert sample(cluster, 120, lambda _: ContendedLock(OUTER, ASLEEP, 1), gap_s) == (True, False)
+
+
+def test_a_server_that_its_silent_node_has_paused_is_not_killed(cluster):
+    state = cluster.nodes[0].node.state
+    cluster.ask(0, Control.GET_PNN)
+    state.lease.suspended, holders = codes.NOTE(text="no majority"), StuckHolders(state)
+    for _ in range(40):
+        state.now_s += 1
+        holders.on_sampled([ContendedLock(OUTER, STOPPED, 1)])
+    assert state.history.warnings and not of_kind(state.effects, KillProcess)
