@@ -190,6 +190,7 @@ class Client:
     #: The databases whose transaction lock this client held when the node last checked.
     transactions: set[int] = field(default_factory=set)
     is_killed: bool = False
+    is_dropped: bool = False
     #: The number of its controls that the core has received, and not answered yet.
     pending_controls: int = 0
 

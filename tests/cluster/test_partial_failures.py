@@ -217,6 +217,8 @@ def test_a_node_that_loses_its_storage_is_evicted_but_a_stall_of_all_moves_nothi
         with session_kept(bed, "n0"), connect(bed, bed.holders()["n2"][0]) as client:
             write(client, sharing=0)
             bed.lab.silence("n2", "ceph")
+            with pytest.raises(TimeoutError):
+                write(client, "new")  # Its smbd now hangs in the kernel, where SIGKILL does not end it.
             wait_served_without(bed, "n2")
             assert "'/cluster' does not answer" in status(bed)
         bed.lab.mend("n2")

@@ -6,7 +6,8 @@ Source: docs/decisions/026.
 
 from __future__ import annotations
 
-from ctdbpy.core.effects import KillProcess, LogLevel
+from ctdbpy.core.effects import DropClient, KillProcess, LogLevel
+from ctdbpy.core.model.parts import Part
 from ctdbpy.core.state import Client, State
 from ctdbpy.wire.samba_messages import MSG_SHUTDOWN, message_header
 from ctdbpy.wire.srvids import SRVID_RELEASE_IP
@@ -31,10 +32,20 @@ def shut_down(state: State, address: str) -> None:
 def kill_if_inactive(state: State) -> None:
     """On a banned or stopped node smbd cannot close its files, and its locks count as long as it exists.
 
-    The databases are frozen first, so that no smbd dies while it stores a record.
+    The databases are frozen first, so that no smbd dies while it stores a record. Without its disk or its
+    storage, the node may never get that far.
     """
-    if state.is_inactive and all(each.is_frozen for each in state.databases.values()):
+    if not state.is_inactive:
+        return
+    parts, databases = state.parts, state.databases.values()
+    has_lost_storage = bool(parts.fault and parts.probes.get(Part.STORAGE))
+    if parts.has_disk_error or all(e.is_closed if has_lost_storage else e.is_frozen for e in databases):
         _kill(state, "this node is banned or stopped")
+    for client in state.clients.values() if has_lost_storage else ():
+        if client.is_killed and not client.is_dropped:
+            # It cannot exit while it waits in the kernel. Without its connection, it counts as dead.
+            client.is_dropped = True
+            state.emit(DropClient(client.client_id, "it was killed, and may hang in the file system"))
 
 
 def kill_stale(state: State) -> None:
