@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import os
 import threading
+import time
 from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
@@ -63,11 +64,12 @@ class Hardware:
     @contextmanager
     def disk_dead(self, host: str) -> Iterator[None]:
         """A file system that has shut down works again after a reboot."""
+        began_s = time.monotonic()
         with self._lock, suppress(OSError):  # It may be dead already.
             self._if_on(partial(partial_faults.fail_disk, self._lab), host)
         yield
         with self.without_power(host):
-            pass
+            self._nas.dead_disks.append((host, began_s, time.monotonic()))
 
     def disk_full(self, host: str) -> AbstractContextManager[None]:
         return self._broken(("disk", host), partial(self._fill_disk, host), partial(self._free_disk, host))

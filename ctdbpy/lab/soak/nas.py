@@ -36,6 +36,7 @@ _SMB_OPTIONS: Final = {"posix locking": "no"}
 _POSIX_SECTION: Final = (
     f"[{POSIX_SHARE}]\n\tpath = /cluster/{SHARE}\n\tread only = no\n\tposix locking = yes\n"
 )
+_CANNOT_START: Final = 1
 _CONNECT_TIMEOUT_S: Final = 1.0
 _COMMAND_TIMEOUT_S: Final = 30.0
 #: Sets the shell variable `pid` to the process id of the daemon.
@@ -143,6 +144,8 @@ class Nas:
         self.cluster.is_supervised = True
         self.lab = self.cluster.lab
         self.hosts = self.lab.nodes
+        #: A node, and from when to when its disk was dead. A daemon rightly refuses to start there.
+        self.dead_disks: list[tuple[str, float, float]] = []
         self._logs_read: dict[Path, int] = {}
 
     @property
@@ -229,7 +232,8 @@ class Nas:
             for path in sorted(filter(Path.is_file, self.cluster.log(host).parent.iterdir())):
                 text = self._read_new(path)
                 for at_s, kind, number in unit.read_events(text):
-                    if kind == unit.ENDED:
+                    lacks_disk = any(each == host and a <= at_s <= b for each, a, b in self.dead_disks)
+                    if kind == unit.ENDED and not (lacks_disk and number == _CANNOT_START):
                         yield Crash(at_s, host, f"the daemon ended with status {number}")
                     elif kind == unit.START_LIMIT:
                         yield Crash(at_s, host, f"the daemon stays down after {number} starts")
