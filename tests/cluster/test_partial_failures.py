@@ -212,20 +212,36 @@ class TestOnOneCluster:
                 bed.boot("n2")
 
 
-def test_a_node_that_loses_its_storage_is_evicted_but_a_stall_of_all_moves_nothing():
+@pytest.fixture(scope="module")
+def ceph_bed():
     with Bed(StackSpec(3, "4.25", "cephfs"), ["smb"]) as bed:
-        with session_kept(bed, "n0"), connect(bed, bed.holders()["n2"][0]) as client:
-            write(client, sharing=0)
-            bed.lab.silence("n2", "ceph")
-            with pytest.raises(TimeoutError):
-                write(client, "new")  # Its smbd now hangs in the kernel, where SIGKILL does not end it.
-            wait_served_without(bed, "n2")
-            assert "'/cluster' does not answer" in status(bed)
-        bed.lab.mend("n2")
-        wait(bed, "the node is back", lambda: bed.is_balanced() and serves(bed), 180)
-        bed.wait_balanced()
-        with session_kept(bed, "n0"), session_kept(bed, "n1"), session_kept(bed, "n2"):
-            bed.storage.stall()
-            time.sleep(120)
-            bed.storage.resume()
-            wait(bed, "the stall is over", lambda: serves(bed) and status(bed).startswith("OK"), 120)
+        yield bed
+
+
+def test_a_node_that_loses_its_storage_is_evicted_but_a_stall_of_all_moves_nothing(ceph_bed):
+    bed = ceph_bed
+    with session_kept(bed, "n0"), connect(bed, bed.holders()["n2"][0]) as client:
+        write(client, sharing=0)
+        bed.lab.silence("n2", "ceph")
+        with pytest.raises(TimeoutError):
+            write(client, "new")  # Its smbd now hangs in the kernel, where SIGKILL does not end it.
+        wait_served_without(bed, "n2")
+        assert "'/cluster' does not answer" in status(bed)
+    bed.lab.mend("n2")
+    wait(bed, "the node is back", lambda: bed.is_balanced() and serves(bed), 180)
+    bed.wait_balanced()
+    with session_kept(bed, "n0"), session_kept(bed, "n1"), session_kept(bed, "n2"):
+        bed.storage.stall()
+        time.sleep(120)
+        bed.storage.resume()
+        wait(bed, "the stall is over", lambda: serves(bed) and status(bed).startswith("OK"), 120)
+
+
+def test_a_node_that_boots_before_its_storage_is_ready_mounts_later(ceph_bed):
+    bed = ceph_bed
+    bed.lab.power_off("n2")
+    bed.lab.silence("n2", "ceph")
+    bed.boot("n2")
+    bed.lab.wait_for("n2", "ctdb pnn; ! mountpoint /cluster", timeout_s=240)
+    bed.lab.mend("n2")
+    wait(bed, "the node is back", lambda: bed.is_balanced() and serves(bed), 240)
