@@ -241,7 +241,9 @@ def test_a_node_that_boots_before_its_storage_is_ready_mounts_later(ceph_bed):
     bed = ceph_bed
     bed.lab.power_off("n2")
     bed.lab.silence("n2", "ceph")
+    log = bed.cluster.log("n2")
+    before = log.read_text().count("mounting again")
     bed.boot("n2")
-    bed.lab.wait_for("n2", "ctdb pnn; ! mountpoint /cluster", timeout_s=240)
+    wait(bed, "the daemon retries", lambda: log.read_text().count("mounting again") > before, 240)
     bed.lab.mend("n2")
     wait(bed, "the node is back", lambda: bed.is_balanced() and serves(bed), 240)

@@ -40,7 +40,8 @@ class MountProbes:
         hung = set(filter(self._is_hung, self._probes))
         found = self._run()
         if journal:
-            remount.note_failed_boot(Path(journal), share_mounts())
+            # No server runs during the retries, so a node that has some of its storage is left alone.
+            remount.note_failed_boot(Path(journal), () if found else share_mounts())
             for each in remount.read_journal(Path(journal))["mounts"]:
                 if found.get(each, SILENT)[0] not in _DEAD:
                     found[each] = ("unmounted", f"'{each}' did not work, and was unmounted")

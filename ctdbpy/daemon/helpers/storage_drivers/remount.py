@@ -55,15 +55,16 @@ def read_journal(path: Path) -> Journal:
 
 
 def note_failed_boot(path: Path, needed: Collection[str]) -> None:
-    """Put the mounts that the shares need into the journal, if the boot has made none of them.
+    """Put those of these mounts into the journal that the boot should have made, but has not.
 
     Nothing else retries a mount whose servers were not ready. This acts once for each boot, so a mount that
     an administrator has removed stays away.
     """
     with suppress(OSError):
         Path(f"{path}.booted").touch(exist_ok=False)
-        wanted = [each for each in map(os.path.normpath, mounts.fstab_mount_points(_FSTAB)) if each in needed]
-        if wanted and not path.exists() and mounts.read_mounts().keys().isdisjoint(needed):
+        missing = set(needed) - mounts.read_mounts().keys()
+        wanted = [e for e in map(os.path.normpath, mounts.fstab_mount_points(_FSTAB)) if e in missing]
+        if wanted and not path.exists():
             replace_file(path, json.dumps(Journal(mounts=wanted, units=[])).encode(), 0o600)
 
 
