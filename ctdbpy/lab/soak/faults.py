@@ -13,10 +13,12 @@ from itertools import permutations
 from random import Random
 from typing import Final
 
+from impacket import ntlm
+
 from ctdbpy.errors import LabError
 from ctdbpy.lab import arbiter, partial_faults, unit
 from ctdbpy.lab.bed import CLIENT_NETWORK, GANESHA_PID_FILE
-from ctdbpy.lab.services import PASSWORD
+from ctdbpy.lab.services import PASSWORD, USER
 from ctdbpy.lab.soak.hardware import Hardware
 from ctdbpy.lab.soak.nas import FIND_DAEMON, Nas
 from ctdbpy.lab.soak.plan import COMMANDS, Fault, Kind
@@ -36,8 +38,10 @@ _NEED_POWER: Final = (Kind.POWER_LOSS, Kind.QUICK_REBOOT, Kind.PAUSE, Kind.STARV
 #: The second path would hide a fault of the private network. So it fails, too, for this share of them.
 _BOTH_PATHS: Final = 0.7
 #: An administrator dismisses the damaged copy, once it is replaced. Any other kept copy stays a warning.
+#: None is kept if the bit has flipped while a recovery was rewriting that copy anyway.
 _DISMISS: Final = (
-    "test \"$(ctdbctl db kept | grep -o '[a-z_]*\\.tdb' | sort -u)\" = passdb.tdb && ctdbctl db dismiss"
+    f"pdbedit -Lw {USER} | grep -qi {ntlm.compute_nthash(PASSWORD).hex()} && kept=$(ctdbctl db kept) && "
+    '{ test "$(echo "$kept" | grep -o \'[a-z_]*\\.tdb\' | sort -u)" != passdb.tdb || ctdbctl db dismiss; }'
 )
 _SMBD_PID_FILE: Final = "/run/samba/smbd.pid"
 #: For faults that hit a program: a file that shows that it has started since the boot.
