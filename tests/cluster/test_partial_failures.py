@@ -239,6 +239,8 @@ def test_a_node_that_loses_its_storage_is_evicted_but_a_stall_of_all_moves_nothi
 
 def test_a_node_that_boots_before_its_storage_is_ready_mounts_later(ceph_bed):
     bed = ceph_bed
+    # A node learns in its first health check of the share which mount that needs.
+    bed.lab.wait_for("n2", "grep /cluster /var/lib/ctdb/scripts/lasting/samba.mounts; sync -f /var/lib/ctdb")
     bed.lab.power_off("n2")
     bed.lab.silence("n2", "ceph")
     log = bed.cluster.log("n2")
