@@ -46,6 +46,7 @@ _FLAG: Final = struct.Struct("=h")
 _FLOCK: Final = struct.Struct("@hhqqi4x")
 #: Parts of the names of the kernel's functions in which a process sleeps, or waits for input.
 _IDLE_WAITS: Final = (b"poll", b"select", b"sleep", b"pause", b"sigsuspend", b"pipe_read")
+_LOCK_WAITS: Final = (b"futex", b"fcntl_setlk", b"do_lock_file_wait")
 #: libtdb's ACTIVE_LOCK: each process that opens a file with CLEAR_IF_FIRST keeps a read lock on this byte.
 _ACTIVE_LOCK: Final = 4
 _END: Final = 1 << 62
@@ -154,15 +155,15 @@ def process_of(thread_id: int) -> LockHolder:
         return LockHolder(thread_id, "")
     printable = "".join(each if each.isascii() and each.isprintable() else "?" for each in name)
     state = next(line.split()[1].decode() for line in lines if line.startswith(b"State:"))
-    return LockHolder(pid, printable, _is_idle(thread_id, state), state)
+    function = _kernel_wait(thread_id) if state == "S" else b""
+    # A wait that is not known here may be one for a file system. So it does not count as idle.
+    is_idle = state in ("T", "t") or any(each in function for each in _IDLE_WAITS)
+    awaits_lock = any(each in function for each in _LOCK_WAITS)
+    return LockHolder(pid, printable, is_idle, "L" if awaits_lock else state)
 
 
-def _is_idle(thread_id: int, state: str) -> bool:
-    """A wait that is not known here may be one for a lock or a file system. So it does not count."""
-    if state != "S":
-        return state in ("T", "t")
+def _kernel_wait(thread_id: int) -> bytes:
     try:
-        function = Path(f"/proc/{thread_id}/wchan").read_bytes()
+        return Path(f"/proc/{thread_id}/wchan").read_bytes()
     except OSError:
-        return False
-    return any(each in function for each in _IDLE_WAITS)
+        return b""

@@ -24,7 +24,7 @@ class LockHolder:
     """A process that holds a lock. `program` is its name in the kernel, "" if that is unknown.
 
     is_idle: it is stopped or asleep, and waits neither for a CPU, nor for a lock, nor for a file system.
-    state: its letter in proc_pid_stat(5).
+    state: its letter in proc_pid_stat(5), or "L" as on BSD if it waits for a mutex or an fcntl lock.
     """
 
     pid: int
@@ -39,6 +39,10 @@ class LockHolder:
     @property
     def is_runnable(self) -> bool:
         return self.state == "R"
+
+    @property
+    def awaits_lock(self) -> bool:
+        return self.state == "L"
 
     def __str__(self) -> str:
         return f"process {self.pid} ({self.program})" if self.program else f"process {self.pid}"

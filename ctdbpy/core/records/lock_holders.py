@@ -18,11 +18,12 @@ from typing import Final
 
 from ctdbpy.conditions import codes
 from ctdbpy.core.effects import KillProcess, LogLevel
+from ctdbpy.core.inputs import PeerState
 from ctdbpy.core.messaging.requests import ControlReply, refuse
 from ctdbpy.core.messaging.routing import TIMED_OUT
 from ctdbpy.core.model.parts import Part
 from ctdbpy.core.procedures import Promise
-from ctdbpy.core.state import NOBODY, Database, State
+from ctdbpy.core.state import NOBODY, Database, FreezeState, State
 from ctdbpy.wire.lock_holders import LockHolder, LockHolders
 
 #: The log names the holders when a freeze has waited for this long.
@@ -83,11 +84,11 @@ class FreezeBlockers:
 
     def _kill_idle(self, database: Database, holders: LockHolders) -> None:
         state = self._state
+        before = self._idle_since_s.pop(database.db_id, {})
         if not state.is_recovering or state.leader == NOBODY:
             return  # No other node waits for this freeze.
         if state.parts.probes.get(Part.STORAGE):
             return  # A server may wait for the storage on a socket.
-        before = self._idle_since_s.get(database.db_id, {})
         idle = {
             each: before.get(each, state.now_s)
             for each in holders.processes
@@ -109,8 +110,7 @@ class FreezeBlockers:
         blocking = self._blocking_since_s[database.db_id] = {
             each: before.get(each, state.now_s)
             for each in holders.processes
-            # Without a probe, a process that waits in the kernel may wait for the storage of all nodes.
-            if (Part.STORAGE in probes or each.is_idle or each.is_runnable) and not awaits_daemon(state, each)
+            if not self._may_wait_for_others(database, each)
         }
         budget_s = max(
             state.configured_tunables.recover_timeout - EXIT_S, IDLE_S + state.tunables.pause_tolerance
@@ -121,6 +121,19 @@ class FreezeBlockers:
             can_be_left_out = state.tunables.enable_bans and len(state.main_active()) > 1
             if waited_s >= budget_s + EXIT_S and can_be_left_out and database.db_id in self._answers:
                 self._answers.pop(database.db_id).resolve(refuse(TIMED_OUT))
+
+    def _may_wait_for_others(self, database: Database, holder: LockHolder) -> bool:
+        state = self._state
+        if awaits_daemon(state, holder):
+            return True
+        if holder.is_idle or holder.is_runnable:
+            return False
+        if holder.awaits_lock and any(
+            _is_blocked(each) for each in state.databases.values() if each is not database
+        ):
+            return True
+        # Without a probe, a process that waits in the kernel may wait for the storage of all nodes.
+        return Part.STORAGE not in state.parts.probes or _lost_node_may_hold_files(state)
 
     def _log_holders(self, database: Database, processes: tuple[LockHolder, ...], waited_s: float) -> None:
         self._logged[database.db_id] = processes
@@ -162,6 +175,21 @@ def kill_holder(state: State, database: Database, holder: LockHolder, reason: st
         text = f"killed {holder}: it keeps a record of {database.name!r} locked, and {reason}"
         state.log(LogLevel.WARNING, text)
         state.emit(KillProcess(holder.pid))
+
+
+def _is_blocked(database: Database) -> bool:
+    """True if its freeze locks clients out. Holders that all wait for locks may be in a deadlock instead."""
+    holders = database.holders.processes if database.holders else ()
+    return database.freeze is FreezeState.FROZEN or any(not each.awaits_lock for each in holders)
+
+
+def _lost_node_may_hold_files(state: State) -> bool:
+    """Members do not learn when an eviction has succeeded, so the file system's own timeout decides."""
+    return any(
+        state.now_s < broken_s + state.storage.timeout_s
+        for pnn, broken_s in state.liveness.link_broken_since_s.items()
+        if pnn not in state.linked and state.liveness.peers.get(pnn) is not PeerState.QUIESCED
+    )
 
 
 def _warning_key(database: Database) -> str:

@@ -392,3 +392,36 @@ def test_a_server_that_its_silent_node_has_paused_is_not_killed(cluster):
         state.now_s += 1
         holders.on_sampled([ContendedLock(OUTER, STOPPED, 1)])
     assert state.history.warnings and not of_kind(state.effects, KillProcess)
+
+
+@pytest.mark.parametrize(("inner", "is_killed"), [("frozen", False), ("D", False), ("L", True), ("", True)])
+def test_a_holder_that_waits_for_another_freeze_is_spared_but_not_in_a_deadlock(cluster, inner, is_killed):
+    _, pnn, other = roles(cluster)
+    holder = Holder(cluster, pnn, LockHolder(SMBD.pid, "smbd", False, "L"))
+    cluster.nodes[pnn].node.state.parts.probes[Part.STORAGE] = None
+    held = inner and HeldJobs(cluster, other if inner == "frozen" else pnn, JobKind.FREEZE, INNER)
+    recover(cluster, pnn)
+    if len(inner) == 1:
+        report = LockHolders((LockHolder(9, "smbd", False, inner),)).pack()
+        cluster.give(pnn, JobAnswered(held.jobs[0].job_id, False, 0, report, ""))
+    holder.keep(28)
+    assert bool(of_kind(cluster.nodes[pnn].effects, KillProcess)) is is_killed
+
+
+def test_a_holder_may_wait_for_a_file_of_a_lost_node(cluster):
+    _, pnn, lost = roles(cluster)
+    holder = Holder(cluster, pnn, LockHolder(SMBD.pid, "smbd", False, "D"))
+    cluster.nodes[pnn].node.state.parts.probes[Part.STORAGE] = None
+    cluster.kill(lost)
+    holder.keep(29)
+    assert not of_kind(cluster.nodes[pnn].effects, KillProcess)
+
+
+def test_a_stall_of_the_storage_is_no_idle_time(cluster):
+    holder = Holder(cluster, roles(cluster)[1], ASLEEP)
+    harness = cluster.nodes[holder.pnn]
+    recover(cluster, holder.pnn)
+    for probe, seconds in ((None, 1), (HANG, 21), (None, 1)):
+        harness.node.state.parts.probes[Part.STORAGE] = probe
+        holder.keep(seconds)
+    assert not of_kind(harness.effects, KillProcess)
