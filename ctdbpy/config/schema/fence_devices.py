@@ -7,7 +7,7 @@ Source: docs/how-to/fencing.md.
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from enum import Enum
 from typing import Final
 
@@ -17,6 +17,8 @@ TIMEOUT_S: Final = 20
 DISK_TIMEOUT_S: Final = 5
 #: The same for an agent. Agents have their own timeouts, but wait up to 150 s for a cloud host to stop.
 AGENT_TIMEOUT_S: Final = 180
+#: The least that a device gets if several levels share TIMEOUT_S.
+_SHARE_MIN_S: Final = 5
 #: These agents remove a node's SCSI reservation key, and the node has to register it again at each start.
 _NEED_UNFENCING: Final = ("fence_scsi", "fence_mpath")
 #: Agents for the BMC of one host. They fence that host, whatever name they get.
@@ -81,6 +83,8 @@ class FenceDevice:
     name: str = field(default="", compare=False)
     trust_status: bool | None = None
     is_last_resort: bool = False
+    #: The file sets `timeout`, if only to the default.
+    has_timeout: bool = field(default=False, compare=False)
 
     @property
     def agent(self) -> str:
@@ -165,6 +169,20 @@ PDU_MODELS: Final = {
         2,
     ),
 }
+
+
+def shortened_for_eviction(levels: FenceLevels) -> FenceLevels:
+    """If an eviction is the last resort, the levels before it share TIMEOUT_S. Configured timeouts stay."""
+    *own, last = levels
+    if not (own and last[0].is_last_resort):
+        return levels
+    share_s = max(TIMEOUT_S // len(own), _SHARE_MIN_S)
+
+    def shorten(device: FenceDevice) -> FenceDevice:
+        is_set = device.has_timeout or device.timeout_s != device.kind.timeout_s
+        return device if is_set else replace(device, timeout_s=min(device.timeout_s, share_s))
+
+    return (*(tuple(map(shorten, level)) for level in own), last)
 
 
 def format_device(device: FenceDevice) -> str:

@@ -87,6 +87,7 @@ class FenceReader(TreeReader):
             secrets=tuple(secrets),
             delay_s=self._seconds(fields, "delay", 0, 0, _DELAY_S_MAX),
             timeout_s=self._seconds(fields, "timeout", kind.timeout_s, 1, _TIMEOUT_S_MAX),
+            has_timeout="timeout" in fields,
             line=tree.line,
             trust_status=self._trust_status(fields),
         )

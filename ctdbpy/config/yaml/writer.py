@@ -110,7 +110,7 @@ def _device(device: FenceDevice) -> Iterator[str]:
         yield f"trust status: {'yes' if device.trust_status else 'no'}"
     if device.delay_s:
         yield f"delay: {device.delay_s}"
-    if device.timeout_s != device.kind.timeout_s:
+    if device.has_timeout or device.timeout_s != device.kind.timeout_s:
         yield f"timeout: {device.timeout_s}"
 
 

@@ -13,7 +13,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import KW_ONLY, dataclass, replace
 from typing import Final
 
-from ctdbpy.config.schema.fence_devices import FenceDevice, FenceKind, FenceLevels
+from ctdbpy.config.schema.fence_devices import FenceDevice, FenceKind, FenceLevels, shortened_for_eviction
 from ctdbpy.core.effects import CheckFence, Fence, PowerOn
 from ctdbpy.core.inputs import DeviceState, FenceChecked, Fenced, Input, PoweredOn
 from ctdbpy.daemon.fencing.devices import FenceDevices, FenceOperation
@@ -41,6 +41,8 @@ class FenceRunner:
     def __post_init__(self) -> None:
         self._levels: Mapping[int, FenceLevels] = {}
         self._operations: dict[int, FenceOperation] = {}
+        #: By pnn: `LostBoot.expires_s` of a loss whose eviction keeps failing. Devices get their full time.
+        self._not_evicted: dict[int, float] = {}
         #: By pnn: the queries that run because its heartbeats are late.
         self._queries: dict[int, list[FenceOperation]] = {}
 
@@ -79,6 +81,8 @@ class FenceRunner:
         if not levels:
             self.step(Fenced(effect.pnn, "no fence device is configured for it"))
             return
+        if self._not_evicted.get(effect.pnn) != effect.boot.expires_s:
+            levels = shortened_for_eviction(levels)
         number = effect.attempt % len(levels)
         answers = await asyncio.gather(
             *(self._power_off(each, operation, decided_s) for each in levels[number])
@@ -90,6 +94,8 @@ class FenceRunner:
             for device, answer in zip(levels[number], answers, strict=True)
             if answer.error
         ]
+        if errors and levels[number][0].is_last_resort and time.monotonic() >= effect.boot.expires_s:
+            self._not_evicted[effect.pnn] = effect.boot.expires_s
         names = " and ".join(device.title for device in levels[number])
         fenced = Fenced(effect.pnn, "; ".join(errors), device=names, is_last=number == len(levels) - 1)
         if all(device.kind is FenceKind.DISK for device in levels[number]):

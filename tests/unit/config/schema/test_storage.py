@@ -9,7 +9,7 @@ import pytest
 
 from ctdbpy.config.fences import command_fences, unusable_fencing
 from ctdbpy.config.parsing.values import InvalidValue, ParseContext, QuorumSetting
-from ctdbpy.config.schema.fence_devices import FenceKind
+from ctdbpy.config.schema.fence_devices import FenceDevice, FenceKind, shortened_for_eviction
 from ctdbpy.config.schema.nodes import ConfiguredNode
 from ctdbpy.config.schema.settings import Settings
 from ctdbpy.config.schema.storage import failover_delay_note, read_storage_driver
@@ -90,3 +90,17 @@ def test_the_cost_of_a_failover_is_named_until_it_is_gone_or_accepted(tmp_path, 
 def test_an_eviction_can_follow_the_devices(driver, command, last_resorts):
     settings = Settings(storage_driver=driver, fence_command=command, fences_by_eviction=True)
     assert [each.is_last_resort for (each,) in command_fences(settings, _NODES)[0][1]] == last_resorts
+
+
+def test_devices_before_an_eviction_share_its_budget_unless_they_have_a_timeout():
+    def timeouts(*devices):
+        return [each.timeout_s for (each,) in shortened_for_eviction(tuple((each,) for each in devices))]
+
+    agent, patient = (
+        FenceDevice(FenceKind.AGENT, "a", timeout_s=180, has_timeout=each) for each in (False, True)
+    )
+    eviction = FenceDevice(FenceKind.STORAGE, "CephFS", is_last_resort=True)
+    assert timeouts(agent, agent) == [180, 180]
+    assert timeouts(agent, eviction) == [20, 20]
+    assert timeouts(agent, agent, eviction) == [10, 10, 20]
+    assert timeouts(patient, eviction) == [180, 20]
