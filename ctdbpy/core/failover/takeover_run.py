@@ -85,6 +85,7 @@ class TakeoverRun:
     def __post_init__(self) -> None:
         self._began_s = self._state.now_s
         self._notifications: list[tuple[int, Control, Promise[ControlReply]]] = []
+        self._announcements: dict[int, Promise[ControlReply]] = {}
         #: The first error of each node that failed.
         self.failures: dict[int, str] = {}
         #: Nodes that refused individual addresses, or whose scripts failed for them. They get no ban credits.
@@ -126,6 +127,7 @@ class TakeoverRun:
             views[answer.pnn] = {ip.address.host: ip.pnn for ip in answer.known}
             await self._slicer.spend(len(answer.known))
         await self._run_transfers(transfers, views)
+        await self._wait_until_ready(self._announcements)
         for pnn, opcode, promise in self._notifications:
             self._check_reply(pnn, opcode, await promise)
 
@@ -283,19 +285,32 @@ class TakeoverRun:
         """Tell all nodes that addresses are about to move, and wait until they are ready.
 
         With `scripts first` they run their event scripts before they answer. Remote nodes are waited for
-        only if they are involved.
+        only if they are involved, and a straggler delays only the addresses that it takes or releases.
         """
         replies = [(pnn, self._call(pnn, Control.START_IPREALLOCATE)) for pnn in nodes]
-        for pnn, promise in replies:
-            if pnn in self._state.sites.remote and pnn not in involved:
-                continue
-            reply = await promise
-            if reply.error:
-                self._check_reply(pnn, Control.START_IPREALLOCATE, reply)
+        replies = [
+            (pnn, each) for pnn, each in replies if pnn in involved or pnn not in self._state.sites.remote
+        ]
+        await self._routing.stragglers.wait(self._runner, replies)
+        self._announcements = dict(replies)
+        await self._wait_until_ready(pnn for pnn, each in replies if each.done)
+
+    async def _wait_until_ready(self, nodes: Iterable[int | None]) -> None:
+        for pnn in nodes:
             # Upstream's daemons before 4.21 do not know this control. They answer with a bad status and no
             # error text, which is no failure.
+            if pnn in self._announcements and (reply := await self._announcements[pnn]).error:
+                self._check_reply(pnn, Control.START_IPREALLOCATE, reply)
 
     async def _transfer(self, transfer: Transfer, unaware: list[int]) -> None:
+        involved = (transfer.target, *transfer.holders)
+        if late := [
+            pnn for pnn in involved if pnn in self._announcements and not self._announcements[pnn].done
+        ]:
+            # The address stays in service for as long as a straggler could not complete its move.
+            await self._wait_until_ready(late)
+            if not self._check_continue():
+                return
         request = transfer.request.pack()
         releases = [(pnn, self._call(pnn, Control.RELEASE_IP, request)) for pnn in transfer.holders]
         for pnn in unaware:

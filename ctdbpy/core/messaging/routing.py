@@ -24,6 +24,7 @@ from ctdbpy.core.messaging.requests import (
     Requester,
     refuse,
 )
+from ctdbpy.core.messaging.stragglers import Stragglers
 from ctdbpy.core.procedures import Promise
 from ctdbpy.core.state import Client, State
 from ctdbpy.wire.constants import BROADCASTS, CONTROL_TIMED_OUT, CURRENT_NODE, ControlFlag
@@ -63,6 +64,7 @@ class ControlRouter:
         self.inbox: deque[ControlRequest] = deque()
         self._pending: dict[int, _Pending] = {}
         self._local: dict[int, Promise[ControlReply]] = {}
+        self.stragglers = Stragglers(self._state)
         self._deadlines: list[tuple[float, int]] = []
         self._last_reqid = _FIRST_REQID
         self.timeouts = 0

@@ -683,3 +683,13 @@ def test_a_node_that_cannot_add_an_address_is_not_banned_and_the_address_is_serv
         harness.host.refusing.clear()
     cluster.advance(30)
     cluster.check_hosted()
+
+
+def test_a_straggler_delays_only_its_own_addresses_and_these_stay_in_service() -> None:
+    cluster = Addressed(scripts_first=True)
+    nodes = _, slow, drained = [(cluster.leader + offset) % 3 for offset in range(3)]
+    cluster.nodes[slow].hold_events = True
+    cluster.ask(drained, Control.DISABLE_NODE)
+    for seconds, counts in ((8, [4, 4, 4]), (3, [6, 4, 2])):
+        cluster.advance(seconds)
+        assert [len(cluster.nodes[pnn].host.carried) for pnn in nodes] == counts
