@@ -455,6 +455,7 @@ class LostBoot:
     was_closed: its link broke just as it fell silent, so its daemon may have ended without the host.
     has_rebooted: the node has told another boot since.
     client_ids: if the host is this one, the file system's ids of that boot's clients.
+    mounts: the addresses of its mounts' sessions, as the node has told them last.
     """
 
     addresses: tuple[str, ...] = ()
@@ -464,6 +465,7 @@ class LostBoot:
     was_closed: bool = False
     has_rebooted: bool = False
     client_ids: tuple[int, ...] = ()
+    mounts: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

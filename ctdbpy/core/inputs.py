@@ -625,6 +625,8 @@ class StoragePrepared:
     earlier_clients: tuple[int, ...] = ()
     #: The name of the error's code, if it has one of its own.
     error_code: str = ""
+    #: The addresses of the sessions of this boot's mounts.
+    mounts: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

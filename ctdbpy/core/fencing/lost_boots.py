@@ -73,4 +73,5 @@ def _margin_s(state: State) -> float:
 def _describe(state: State, pnn: int, silent_s: float | None, lost_s: float) -> LostBoot:
     storage = state.storage
     others = {each for other in state.connected() if other != pnn for each in storage.peers.get(other, ())}
-    return LostBoot(storage.peers.get(pnn, ()), tuple(sorted(others)), silent_s, lost_s + storage.timeout_s)
+    boot = LostBoot(storage.peers.get(pnn, ()), tuple(sorted(others)), silent_s, lost_s + storage.timeout_s)
+    return replace(boot, mounts=storage.peer_mounts.get(pnn, ()))

@@ -27,7 +27,8 @@ from ctdbpy.core.fencing.fencing import is_unclean
 from ctdbpy.core.fencing.indirect_isolation import IndirectIsolation
 from ctdbpy.core.fencing.lost_boots import earlier_boot, lost_boot, own_earlier_boot, track_silences
 from ctdbpy.core.inputs import StorageDisconnected, StoragePrepared
-from ctdbpy.core.messaging.routing import ControlRouter
+from ctdbpy.core.messaging.requests import refuse
+from ctdbpy.core.messaging.routing import TIMED_OUT, ControlRouter
 from ctdbpy.core.procedures import PendingRequests, Runner
 from ctdbpy.core.state import State
 from ctdbpy.wire.codecs import U32
@@ -87,6 +88,7 @@ class StorageRelease:
                 self._note_boot(pnn, profile.get("boot"))
             if addresses := profile.get("storage").split():
                 state.storage.peers[pnn] = tuple(addresses)
+                state.storage.peer_mounts[pnn] = tuple(profile.get("storage_mounts").split())
         self._warn_of_shared_address()
 
     def on_paused(self) -> None:
@@ -98,6 +100,8 @@ class StorageRelease:
         state = self._state
         state.storage.addresses, state.storage.delay_reason = prepared.addresses, prepared.delay_reason
         state.storage.timeout_s, self._evicts = prepared.timeout_s, prepared.evicts
+        # An evicted mount has no session. Its blocklist entry is the proof until it is replaced.
+        state.storage.mounts = prepared.mounts or state.storage.mounts
         self._earlier_clients = prepared.earlier_clients
         error = codes.CATALOGUE.get(prepared.error_code, codes.STORAGE_DRIVER_ERROR)(error=prepared.error)
         state.set_warning(
@@ -144,8 +148,13 @@ class StorageRelease:
             for member in state.main_active()
         ]
         for member, answer in pending:
+            if member == state.pnn:  # The router has no timeout for local calls.
+                self._runner.with_timeout(answer, max(timeout_s, 1), refuse(TIMED_OUT))
+        await self._routing.stragglers.wait(self._runner, pending)
+        for member, answer in pending:
+            reply = answer.result() if answer.done else refuse(TIMED_OUT)
             # An older release refuses the control, which matters only with NFS.
-            if not (reply := await answer).is_good and state.scripts_first:
+            if not reply.is_good and state.scripts_first:
                 text = f"node {member} is not ready for the release of a lost node: {reply.error}"
                 state.log(LogLevel.WARNING, f"{text}; NFS clients may lose their locks")
         self._announced_until_s |= dict.fromkeys(due, state.now_s + ANNOUNCEMENT_TTL_S)

@@ -67,6 +67,7 @@ def own_profile(state: State) -> Profile:
         "lmaster": "" if state.capabilities & Capability.LMASTER else "no",
         "shut_out": " ".join(map(str, (generation, *sorted(shut_out)))) if shut_out else "",
         "storage": " ".join(state.storage.addresses),
+        "storage_mounts": " ".join(state.storage.mounts),
         "boot": state.config.boot_id if state.config.has_storage_driver else "",
         "file": state.file_digest,
         "storage_cost": state.storage.delay_reason,
@@ -137,6 +138,7 @@ class NodeProfiles:
             ),
             *(state.link_states, state.keys, state.disk.state, state.capabilities, state.sites.shut_out),
             *(state.data_status, state.storage.addresses, state.storage.delay_reason, state.file_digest),
+            state.storage.mounts,
             state.parts.text,
             _arbiter_field(state),
         )

@@ -299,6 +299,9 @@ class StorageFacts:
     #: The IP addresses by which the file system knows this host, and by pnn those of the other nodes.
     addresses: tuple[str, ...] = ()
     peers: dict[int, tuple[str, ...]] = field(default_factory=dict)
+    #: The addresses of the sessions of this host's mounts, and by pnn those of the other nodes.
+    mounts: tuple[str, ...] = ()
+    peer_mounts: dict[int, tuple[str, ...]] = field(default_factory=dict)
     #: By pnn: the last silence of each other node.
     silences: dict[int, HeartbeatGap] = field(default_factory=dict)
     #: When the last pause of this host ended, however short it was.

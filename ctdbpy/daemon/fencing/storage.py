@@ -86,7 +86,8 @@ class StorageDriverClient:
         self._request_id = 0
         self._pending: dict[int, asyncio.Future[_Reply]] = {}
         #: Nodes that need no `ReleaseNode`: the driver has fenced them, or the cluster has given that up.
-        self._fenced: set[int] = set()
+        #: The value is `LostBoot.expires_s`, which tells that loss from a later one.
+        self._fenced: dict[int, float] = {}
         self._must_prepare = asyncio.Event()
 
     def start(self) -> None:
@@ -125,8 +126,8 @@ class StorageDriverClient:
             is_due = known is not None
         else:
             is_local = known is not None and not known.evicts
-            is_due = is_local or (effect.is_leader and effect.pnn not in self._fenced)
-            self._fenced.discard(effect.pnn)
+            is_fenced = self._fenced.pop(effect.pnn, None) == effect.boot.expires_s
+            is_due = is_local or (effect.is_leader and not is_fenced)
         if is_due:
             self.spawn(f"release node {effect.pnn}", self._release_with_retries(effect))
 
@@ -135,13 +136,13 @@ class StorageDriverClient:
         remaining_s = max(round(boot.expires_s - time.monotonic()), RETRY_S)
         error = await self._release(pnn, address, boot, min(self.timeout_s, remaining_s))
         if not error or time.monotonic() >= boot.expires_s:
-            self._fenced.add(pnn)
+            self._fenced[pnn] = boot.expires_s
         return error
 
     async def fence_as_last_resort(self, pnn: int, address: str, boot: LostBoot) -> str:
         """Evict a node whose own fence devices have failed. Returns why that is no fence, or ""."""
         if not (error := await self._release(pnn, address, boot, self.timeout_s, "fence")):
-            self._fenced.add(pnn)
+            self._fenced[pnn] = boot.expires_s
         return error
 
     async def check(self, *, is_last_resort: bool = False) -> str:
@@ -200,6 +201,7 @@ class StorageDriverClient:
                 evicts=self._evicts,
                 earlier_clients=tuple(prepared.earlier_clients),
                 error_code=prepared.problem_code,
+                mounts=tuple(prepared.mounts),
             )
             if self._refusal:
                 current = replace(current, error=self._refusal, error_code=codes.CEPH_KEY_REFUSED.name)

@@ -5,18 +5,14 @@ from __future__ import annotations
 
 import os
 import re
-from contextlib import suppress
 from dataclasses import dataclass
 from functools import cache
-from pathlib import Path, PurePosixPath
-from typing import Final
+from pathlib import PurePosixPath
 
 from ctdbpy.config.schema import mounts
+from ctdbpy.config.schema.fuse_clients import FUSE_CLIENTS, fuse_command, parse_options
 from ctdbpy.config.schema.storage import CEPHFS, FILE_SYSTEMS
 from ctdbpy.errors import ServiceError
-
-#: By the kind of a FUSE mount, the program that serves it.
-_FUSE_CLIENTS: Final = {"fuse.ceph-fuse": "ceph-fuse", "fuse.glusterfs": "glusterfs"}
 
 _read_mounts = cache(mounts.read_mounts)
 
@@ -51,14 +47,14 @@ def locate(path: str) -> Location:
     mount, kind = mounts.containing_mount(path, _read_mounts()), kind_of(path)
     assert mount is not None and kind
     below = f"{mount.root}/{PurePosixPath(path).relative_to(mount.mount_point)}"
-    if mount.kind in _FUSE_CLIENTS:
+    if mount.kind in FUSE_CLIENTS:
         return from_command_line(kind, _fuse_command(mount), below)
     return from_kernel_mount(mount.source, mount.options, below)
 
 
 def from_command_line(kind: str, words: tuple[str, ...], below: str) -> Location:
     """The location of a path below the root of a FUSE mount, by its client's command line."""
-    options = _parse_options(words)
+    options = parse_options(words)
 
     def option(*names: str) -> str:
         return next((options[each] for each in names if each in options), "")
@@ -83,32 +79,13 @@ def from_kernel_mount(source: str, options: str, below: str) -> Location:
 
 def fuse_options(mount: mounts.Mount) -> dict[str, str]:
     """The options of the process that serves a FUSE mount, with "_" in their names. Raises ServiceError."""
-    return _parse_options(_fuse_command(mount))
-
-
-def _parse_options(words: tuple[str, ...]) -> dict[str, str]:
-    options: dict[str, str] = {}
-    for word, following in zip(words, (*words[1:], ""), strict=True):
-        if word.startswith("-"):
-            name, has_value, value = word.lstrip("-").partition("=")
-            options.setdefault(name.replace("-", "_"), value if has_value else following)
-    return options
+    return parse_options(_fuse_command(mount))
 
 
 @cache
 def _fuse_command(mount: mounts.Mount) -> tuple[str, ...]:
-    # A bind mount has the device of its source.
-    places = {each.mount_point for each in _read_mounts().values() if each.device == mount.device}
-    for process in Path("/proc").glob("[0-9]*"):
-        with suppress(OSError):
-            # Any user can give a process this name.
-            if (
-                process.stat().st_uid == 0
-                and (process / "comm").read_text() == f"{_FUSE_CLIENTS[mount.kind]}\n"
-            ):
-                words = tuple(os.fsdecode((process / "cmdline").read_bytes()).split("\0"))
-                if places.intersection(map(os.path.normpath, words)):
-                    return words
+    if words := fuse_command(mount, _read_mounts()):
+        return words
     raise ServiceError(f"cannot find the process that serves '{mount.mount_point}'")
 
 

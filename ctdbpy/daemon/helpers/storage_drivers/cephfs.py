@@ -62,6 +62,7 @@ _ANSWER_TIMEOUT_S: Final = 0.5
 _BLOCKLIST_S: Final = 365 * 86400.0
 #: Finds the host in "v1:10.0.0.1:0/123" and in "[fd00::1]:0/123".
 _HOST: Final = re.compile(r"(?:(\d+(?:\.\d+){3})|\[([0-9a-f:.]+)\]):\d+/")
+_ADDRESS_TYPE: Final = re.compile(r"^(?:v1|v2|any):")
 _TIMEOUTS: Final = {"client_mount_timeout": "15", "rados_mon_op_timeout": "15"}
 #: What ceph-fuse and the kernel's client return after an eviction.
 _EVICTED: Final = (errno.ESHUTDOWN, errno.EACCES, errno.EIO)
@@ -149,6 +150,8 @@ class CephFsDriver(EvictingDriver):
         #: The file systems that this host has mounted, and its mounts when they were last searched.
         self._used: set[str] = {fs} if fs else set()
         self._mounts: list[Mount] = []
+        #: By pnn and `LostBoot.expires_s`: the mounts that attempts to fence this loss have found.
+        self._found: dict[tuple[int, float], set[str]] = {}
 
     def prepare(self) -> Prepared:
         own = hosts_in(self._ceph.addresses())
@@ -167,7 +170,9 @@ class CephFsDriver(EvictingDriver):
         # A container may have a boot id of its own, and share its address with the mounts of its host.
         ours = [each.client_id for each in _from(sessions, own) if each.hostname == socket.gethostname()]
         used = sorted(each["fs_name"] for each in maps)
-        return Prepared(own, timeout_s, problem, used, self._note_sessions(ours), code)
+        earlier = self._note_sessions(ours)
+        mounts = {each.address for each in sessions if each.is_mount and each.client_id not in earlier}
+        return Prepared(own, timeout_s, problem, used, earlier, code, sorted(mounts))
 
     def check_rights(self) -> None:
         """Raise HostError unless the user may change the blocklist. Changes nothing."""
@@ -204,10 +209,15 @@ class CephFsDriver(EvictingDriver):
     def fence(self, pnn: int, private: str, boot: LostBoot) -> str:
         """See `EvictingDriver`. It spares no session, even if the host answers or may have booted again."""
         self.check_coverage()
+        # The node may have replaced a mount since it has told them.
+        found = self._found.setdefault((pnn, boot.expires_s), set())
+        found.update(
+            each.address for each in _from(self._sessions(), boot.addresses or [private]) if each.is_mount
+        )
         summary = self.release(pnn, private, replace(boot, was_closed=False, silent_s=None))
         # To find no session proves nothing: it may have timed out, or have another address.
-        blocked = hosts_in(" ".join(self._ceph.ask_monitors("osd dump")["blocklist"]))
-        if mounts_of(CEPHFS) and set(blocked).isdisjoint(boot.addresses or [private]):
+        blocked = self._ceph.ask_monitors("osd dump")["blocklist"]
+        if mounts_of(CEPHFS) and not is_any_blocked((*found, *boot.mounts), blocked):
             raise HostError(f"Ceph has neither a session nor a blocklist entry for the mount of node {pnn}")
         return summary
 
@@ -399,6 +409,12 @@ def opened_before(
 def clients_with_stats(dump: Any) -> set[int]:
     """The clients with a getattr or lookup in the answer to `dump_ops_in_flight`."""
     return {int(found[1]) for op in (dump or {}).get("ops", ()) if (found := _STAT.match(op["description"]))}
+
+
+def is_any_blocked(addresses: Iterable[str], blocklist: Iterable[str]) -> bool:
+    """True if the blocklist has one of these clients. The nonce tells it from earlier ones of its host."""
+    blocked = {_ADDRESS_TYPE.sub("", each) for each in blocklist}
+    return any(_ADDRESS_TYPE.sub("", each) in blocked for each in addresses)
 
 
 def hosts_in(text: str) -> list[str]:

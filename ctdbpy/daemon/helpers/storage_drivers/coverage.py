@@ -10,6 +10,7 @@ import json
 import os
 from collections.abc import Collection, Iterator, Mapping
 
+from ctdbpy.config.schema.fuse_clients import FUSE_CLIENTS, fuse_command, parse_options
 from ctdbpy.config.schema.mounts import Mount, cluster_mounts, containing_mount, mount_of
 from ctdbpy.config.schema.storage import CEPHFS, FILE_SYSTEMS
 from ctdbpy.daemon.helpers.storage_drivers.mount_probes import saved_files, share_mounts
@@ -40,6 +41,9 @@ def find_gap(table: Mapping[str, Mount], covered: Collection[str], mount_session
     for at, each in ours.items():
         if "recover_session=clean" in each.options.split(","):
             return f"'{at}' would reconnect by itself (recover_session=clean)"
+        options = parse_options(fuse_command(each, table)) if each.kind in FUSE_CLIENTS else {}
+        if options.get("client_reconnect_stale", "false").lower() not in ("false", "0", "no", "off"):
+            return f"'{at}' would reconnect by itself (client_reconnect_stale)"
     if len({each.device for each in ours.values()}) > mount_sessions:
         return f"the storage driver does not find a session for each of the mounts {', '.join(sorted(ours))}"
     return ""

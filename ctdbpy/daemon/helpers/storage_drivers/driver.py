@@ -35,6 +35,8 @@ class Prepared:
     earlier_clients: Sequence[int] = ()
     #: The name of the problem's code, if it has one of its own.
     problem_code: str = ""
+    #: The addresses of the sessions of this boot's mounts.
+    mounts: Sequence[str] = ()
 
 
 class Driver(Protocol):

@@ -268,3 +268,24 @@ def test_nodes_that_an_eviction_would_hit_together_warn_of_it(evicts):
     assert bool(warnings()) is evicts
     cluster.give(1, StoragePrepared(("10.9.0.7",), evicts=evicts))
     assert not warnings()
+
+
+def test_the_scripts_of_the_leader_delay_a_release_no_longer_than_those_of_a_member():
+    cluster = running(scripts_first=True, has_fence_devices=True)
+    cluster.nodes[2].hold_events = True
+    lose(cluster, 0)
+    cluster.advance(3)
+    disconnect(cluster, 1)
+    disconnect(cluster, 2)
+    cluster.advance(10)
+    assert of_kind(cluster.nodes[2].effects, Fence)
+
+
+def test_a_new_leader_knows_the_last_mounts_of_a_lost_node():
+    cluster = running()
+    for mounts in (("10.9.0.2:0/1",), ("10.9.0.2:0/2",), ()):
+        cluster.give(2, StoragePrepared(("10.9.0.2",), mounts=mounts))
+        cluster.advance(1)
+    lose(cluster, 2)
+    cluster.advance(10)
+    assert {each.boot.mounts for each in releases(cluster)} == {("10.9.0.2:0/2",)}

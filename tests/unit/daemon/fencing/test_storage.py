@@ -80,3 +80,16 @@ def test_a_release_that_hangs_ends_and_the_driver_works_again(tmp_path):
             return await said.get()
 
     assert asyncio.run(run()) == StorageProbed(())
+
+
+def test_a_fence_replaces_only_the_release_for_the_same_loss(tmp_path):
+    async def run():
+        async with driver(tmp_path, "true") as (storage, _said):
+            started, boot = [], LostBoot(expires_s=time.monotonic() + LIMIT_S)
+            storage.spawn = lambda name, work: (started.append(name), work.close())
+            for pnn, released in ((1, boot), (2, LostBoot(expires_s=boot.expires_s + 5))):
+                assert not await storage.fence(pnn, "10.0.0.3", boot)
+                storage.release(ReleaseNode(pnn, "10.0.0.3", released, is_leader=True))
+            return started
+
+    assert asyncio.run(run()) == ["release node 2"]

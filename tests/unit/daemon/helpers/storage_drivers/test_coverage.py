@@ -87,3 +87,10 @@ def test_an_unreadable_list_covers_nothing(tmp_path, gap):
     serve(tmp_path, list, set)
     (tmp_path / "state/lasting/samba.served").write_text("")
     assert "unreadable" in gap()
+
+
+@pytest.mark.parametrize(("value", "is_gap"), [("=true", True), ("", True), ("=false", False)])
+def test_ceph_fuse_must_not_reconnect(gap, monkeypatch, value, is_gap):
+    words = ("ceph-fuse", f"--client-reconnect-stale{value}", "/ceph")
+    monkeypatch.setattr(coverage, "fuse_command", lambda _mount, _table: words)
+    assert ("client_reconnect_stale" in gap("/ceph rw - fuse.ceph-fuse ceph-fuse rw")) is is_gap

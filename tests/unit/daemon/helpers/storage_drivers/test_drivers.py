@@ -13,6 +13,7 @@ from ctdbpy.daemon.helpers.storage_drivers.cephfs import (
     Session,
     clients_with_stats,
     hosts_in,
+    is_any_blocked,
     opened_before,
     ranks_in,
 )
@@ -132,3 +133,9 @@ def test_only_a_getattr_or_lookup_holds_up_an_eviction():
     requests = ("4349:119 getattr XsFa #0x1", "7:2 lookup #0x1/a", "8:3 open #0x1", "9:4 lookupino #0x1")
     dump = {"ops": [{"description": f"client_request(client.{each} 2026-01-01)"} for each in requests]}
     assert (clients_with_stats(dump), clients_with_stats(None)) == ({4349, 7}, set())
+
+
+@pytest.mark.parametrize("host", ["10.0.0.1", "[fd00::1]"])
+def test_the_blocklist_entry_of_an_earlier_mount_confirms_nothing(host):
+    assert is_any_blocked([f"v1:{host}:0/12"], [f"{host}:0/12"])
+    assert not is_any_blocked([f"v1:{host}:0/12"], [f"{host}:0/123"])
