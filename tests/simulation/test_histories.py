@@ -363,3 +363,16 @@ def test_the_old_main_site_keeps_its_copies_after_a_promotion() -> None:
 def test_each_fault_loses_nothing_in_silence(fault: str, nodes: int) -> None:
     result = run_spec(RunSpec(1, nodes, 8, (fault, "blackout", "power", "revive"), everyday=True))
     assert not result.failure, f"{result.failure}\n{result.spec.command}"
+
+
+def test_accepting_an_unreachable_site_does_not_accept_stale_databases() -> None:
+    stage = Stage(3, remote=1)
+    last, first, remote = stage.nodes
+    remote.power_off()
+    first.power_off()
+    stage.commit(last)
+    last.power_off()
+    first.boot()
+    stage.until(lambda: any("promoted" in each.text for each in first.node.state.history.warnings))
+    stage.cluster.send_control(first, Control.ACCEPT_STALE)
+    assert "waiting for node 0," in stage.waits(first)

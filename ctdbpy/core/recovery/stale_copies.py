@@ -21,6 +21,7 @@ class StaleCopies:
         self._state = state
         self._reason: Condition | None = None
         self._is_accepted = False
+        self._is_promotion_ruled_out = False
 
     def why_wait(self) -> str:
         """Why this leader must not recover now, "" if it may. Ask after all connected nodes have answered."""
@@ -46,7 +47,10 @@ class StaleCopies:
         """An administrator lets the cluster serve with the copies that it has. Returns why not, or ""."""
         if not self._reason:
             return f"node {self._state.pnn} does not wait for newer databases"
-        self._is_accepted = True
+        if self._reason.involves(codes.SITE_MAY_BE_PROMOTED):
+            self._is_promotion_ruled_out = True
+        else:
+            self._is_accepted = True
         self._state.log(LogLevel.WARNING, f"continuing with databases that may be stale: {requester}")
         self._report(None)
         return ""
@@ -55,6 +59,7 @@ class StaleCopies:
         """Reset the wait and the administrator's override when this node serves. Only a leader waits."""
         state = self._state
         self._is_accepted &= state.is_recovering
+        self._is_promotion_ruled_out &= state.is_recovering
         if self._reason and not (state.is_leader and state.is_recovering):
             self._report(None)
 
@@ -64,7 +69,7 @@ class StaleCopies:
         return state.is_recovering and not (state.membership.trusted_generations or self._is_accepted)
 
     def _find_reason(self) -> Condition | None:
-        """The gravest reason to wait, since an administrator's override ends all of them."""
+        """The gravest reason to wait. Ruling out a promotion does not end the wait for absent nodes."""
         present = data_statuses(self._state)
         if are_databases_lost(present):
             return codes.DATABASES_LOST()
@@ -76,7 +81,7 @@ class StaleCopies:
     def _sites_in_doubt(self) -> set[str]:
         """The remote sites of which no node has sent its profile, which would show a promotion."""
         state = self._state
-        if state.sites.is_newly_promoted:
+        if state.sites.is_newly_promoted or self._is_promotion_ruled_out:
             return set()
         heard = {state.nodes[pnn].site for pnn in state.sites.remote if pnn in state.profiles}
         return {state.nodes[pnn].site for pnn in state.sites.remote} - heard
