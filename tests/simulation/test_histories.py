@@ -3,6 +3,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 
 from ctdbpy.core.procedures import Promise
@@ -309,6 +311,24 @@ def test_a_commit_waits_for_the_history_file_and_a_failover_does_not(monkeypatch
     write(*arguments)
     stage.commit(survivor)
     assert len(held) == 1
+
+
+def test_a_commit_does_not_wait_for_a_hung_disk_whose_node_was_left_out(monkeypatch) -> None:
+    stage = Stage(3)
+    *others, hung = stage.nodes
+    stage.pause()
+    for node in others:
+        node.node.state.tunables = replace(node.node.state.tunables, control_timeout=1000)
+    monkeypatch.setattr(hung.node.components.commits, "_write", lambda *_arguments: Promise())
+    stage.cluster.start_clients()
+    stage.cluster.kill_clients(hung)
+    stage.until(
+        lambda: any(each.committing for node in others for each in node.node.state.databases.values())
+    )
+    stage.cluster.world.run(1.0)
+    stage.cluster.faults.set_stopped(hung, True)
+    stage.cluster.node_gone(hung)
+    stage.commit(*others)
 
 
 def test_a_disk_from_a_snapshot_is_only_outdated() -> None:

@@ -124,6 +124,17 @@ def knows_replacements(copy: Copy, other: Copy) -> bool:
     return not any(each.flags & REPLACED for each in _epochs_after(other.history, fork))
 
 
+def has_changed_at_rest(history: History, content: Content) -> bool:
+    """True if a copy has other records than its daemon has shut down with, but no further commit."""
+    return any(each.flags & FINAL and _contradicts(each, content) for each in history.epochs[-1:])
+
+
+def is_contradicted(copy: Copy, history: History) -> bool:
+    """True if another history has ended the copy's epoch with the same commits, but other records."""
+    last = {each.epoch_id for each in copy.history.epochs[-1:]}
+    return any(each.epoch_id in last and _contradicts(each, copy.content) for each in history.epochs[:-1])
+
+
 def validated_history(history: History, content: Content) -> History:
     """A history from disk, without its epochs if commits cannot have led from them to this content.
 
@@ -168,6 +179,10 @@ def final_history(history: History, content: Content) -> History:
     last = history.epochs[-1]
     final = Epoch(last.epoch_id, content.number, content.digest, last.flags | FINAL)
     return replace(history, epochs=(*history.epochs[:-1], final))
+
+
+def _contradicts(epoch: Epoch, content: Content) -> bool:
+    return epoch.number == content.number > 0 and epoch.digest != content.digest
 
 
 def _is_replaceable(copy: Copy, copies: Mapping[int, Copy]) -> bool:

@@ -63,6 +63,8 @@ class Commits:
     def __post_init__(self) -> None:
         #: On a remote node: commits that wait until it is readmitted, or until another commit has ended.
         self._waiters: list[tuple[Database, Promise[None]]] = []
+        #: The updates that other nodes have not answered yet: pnn, generation, and the answer.
+        self._updates: list[tuple[int, int, Promise[ControlReply]]] = []
 
     async def commit(self, client: Client, database: Database, buffer: bytes) -> ControlReply:
         """Make every node store these records. The commit is certain only with status 0."""
@@ -140,9 +142,7 @@ class Commits:
             probed_generation = state.generation
             # Probe with an empty update: a node replies only once it serves the database.
             empty_update = RecBuffer(database.db_id, ()).pack()
-            answers = [
-                self._routing.call(pnn, Control.UPDATE_RECORD, empty_update) for pnn in state.storing_nodes()
-            ]
+            answers = [self._send_update(pnn, empty_update) for pnn in state.storing_nodes()]
             if all([(await answer).is_good for answer in answers]):
                 return True
         return not state.is_recovering
@@ -152,10 +152,7 @@ class Commits:
         nodes = self._state.storing_nodes()
         database.committing = client_id
         try:
-            answers = [
-                self._routing.call(pnn, Control.UPDATE_RECORD, buffer, client_id=max(client_id, 0))
-                for pnn in nodes
-            ]
+            answers = [self._send_update(pnn, buffer, max(client_id, 0)) for pnn in nodes]
             error = ""
             for pnn, answer in zip(nodes, answers, strict=True):
                 reply = await answer
@@ -164,6 +161,12 @@ class Commits:
         finally:
             database.committing = 0
         return error
+
+    def _send_update(self, pnn: int, buffer: bytes, client_id: int = 0) -> Promise[ControlReply]:
+        answer = self._routing.call(pnn, Control.UPDATE_RECORD, buffer, client_id=client_id)
+        if pnn != self._state.pnn:
+            self._updates.append((pnn, self._state.generation, answer))
+        return answer
 
     async def _commit_via_leader(self, client: Client, database: Database, buffer: bytes) -> ControlReply:
         """Have the leader commit, and wait until this remote node has the commit, too."""
@@ -264,7 +267,12 @@ class Commits:
         return OK
 
     def reconcile(self) -> None:
-        """Let waiting commits begin."""
+        """Let waiting commits begin. Stop waiting for a node that was left out, as for a hung disk."""
+        if self._updates:
+            for pnn, generation, answer in self._updates:
+                if generation != self._state.generation and pnn not in self._state.storing_nodes():
+                    answer.resolve(refuse("the cluster has gone on without it"))
+            self._updates = [each for each in self._updates if not each[2].done]
         if self._waiters:
             for database, waiter in self._waiters:
                 if not self._state.is_recovering and not database.committing:

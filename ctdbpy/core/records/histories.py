@@ -28,6 +28,8 @@ from ctdbpy.core.records.ancestry import (
     Relation,
     compare,
     final_history,
+    has_changed_at_rest,
+    is_contradicted,
     validated_history,
     with_new_epoch,
 )
@@ -159,6 +161,9 @@ class Histories:
         if not outcome.is_good:
             raise StoreError(f"cannot read {database.name!r}: {outcome.error}")
         content = Content.unpack(outcome.data)
+        if not entry.is_live and has_changed_at_rest(entry.history, content):
+            entry.expected.reset(entry.history.epochs[-1].digest)
+            version, is_known = entry.expected.version, True
         return content, is_known and (
             entry.expected.is_damaged(version, content.digest) or entry.is_malformed
         )
@@ -178,12 +183,15 @@ class Histories:
         state, entry = self._state, self._entry(database)
         if not database.is_frozen:
             raise StoreError(f"cannot read {database.name!r}: it is not frozen")
-        if entry.session != (session := database.session):
+        # A freeze lasts as long as a ban, so only the reading at the start of a transaction is reused.
+        if entry.session != (session := database.session) or database.transaction is None:
             entry.content, entry.is_damaged = await self.verify(database, session)
             entry.session = session
         return Copy(
             entry.content,
-            entry.history if entry.is_live else validated_history(entry.history, entry.content),
+            entry.history
+            if entry.is_live or entry.is_damaged
+            else validated_history(entry.history, entry.content),
             entry.is_live,
             entry.is_complete,
             is_unbroken=bool(state.membership.trusted_generations) and not state.is_inactive,
@@ -244,6 +252,8 @@ class Histories:
         is_comparable = own.is_unbroken or incoming.history.is_undecided or own.history.is_undecided
         if is_comparable and content.number == own.content.number > 0 and not relation.is_loss:
             relation = Relation.CORRUPTED  # If it differs: all members have stored the same commits.
+        if relation is Relation.ANCESTOR and is_contradicted(own, incoming.history):
+            relation = Relation.CORRUPTED
         if own.is_damaged or (relation.is_loss and content != own.content):
             await self.keep_copy(database, state.pnn, own.content, relation)
         if entry.announced is not None:

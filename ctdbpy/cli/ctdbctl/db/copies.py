@@ -38,7 +38,7 @@ def accept_stale(session: Session) -> None:
         if (leader := cluster.leader(_LEADER_WAIT_S)) is None:
             raise ClientError("cannot accept stale databases: no node leads; 'ctdbctl status' says why")
         cluster.connection.ask(Control.ACCEPT_STALE, destnode=leader)
-    session.done("the cluster goes on with the databases that it has")
+    session.done("the cluster goes on with the databases that it has, unless the status names another wait")
 
 
 @db.command("kept")

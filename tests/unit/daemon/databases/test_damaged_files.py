@@ -182,6 +182,28 @@ def test_if_nothing_decides_each_node_has_its_own_copy_until_one_is_restored(mak
     wait_until(lambda: not warns(first, "database_copies_undecided"), "the end of the warning")
 
 
+def test_a_copy_that_was_damaged_at_rest_loses_although_its_node_starts_first(make):
+    first, second = daemons = fill(make(2))
+    second.end()
+    first.end()
+    flip(first)
+    start([first])
+    assert warns(first, "database_copies_undecided")
+    start(daemons)
+    assert is_sound(first) and is_sound(second)
+    wait_until(lambda: not warns(first, "database_copies_undecided"), "the end of the warning")
+
+
+def test_the_damaged_copy_of_a_node_that_has_crashed_is_kept(make):
+    first, second = daemons = fill(make(2))
+    commit(first, {b"new": b"1"})
+    first.end(signal.SIGKILL)
+    recover([second])
+    flip(first)
+    start(daemons)
+    assert is_sound(first) and list(path(first).parent.glob("*.corrupted.*"))
+
+
 def test_damage_at_a_remote_site_is_repaired(make):
     main, remote = daemons = make(2)
     nodes = "".join(
