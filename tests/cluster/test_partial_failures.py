@@ -11,7 +11,7 @@ import pytest
 
 from ctdbpy.errors import LabError
 from ctdbpy.lab import partial_faults, wait_until
-from ctdbpy.lab.bed import Bed
+from ctdbpy.lab.bed import GANESHA_PID_FILE, Bed
 from ctdbpy.lab.clients import smb
 from ctdbpy.lab.services import PASSWORD
 from ctdbpy.lab.stack import StackSpec
@@ -249,3 +249,16 @@ def test_a_node_that_boots_before_its_storage_is_ready_mounts_later(ceph_bed):
     wait(bed, "the daemon retries", lambda: log.read_text().count("mounting again") > before, 240)
     bed.lab.mend("n2")
     wait(bed, "the node is back", lambda: bed.is_balanced() and serves(bed), 240)
+
+
+def test_an_nfs_server_that_ends_before_it_answers_keeps_no_capabilities():
+    with Bed(StackSpec(2, "4.25", "cephfs"), ["nfs"]) as bed:
+        lab, first = bed.lab, bed.lab.shell("n0", f"cat {GANESHA_PID_FILE}").strip()
+        count = """$(ceph tell mds.a session ls | grep -c '"uuid": "ganesha-')"""
+        chain = "chain in { type filter hook input priority 0; tcp dport 2049 reject with tcp reset; }"
+        lab.shell("n0", f"nft 'table inet mute {{ {chain}; }}'")
+        bed.kill_nfs_server("n0")
+        lab.wait_for("n0", f"test $(cat {GANESHA_PID_FILE}) != {first}; sleep 1; test {count} = 2")
+        lab.shell("n0", "mount --bind /bin/false /usr/bin/ganesha.nfsd")  # No successor ends its session.
+        bed.kill_nfs_server("n0")
+        lab.wait_for("ceph", f"test {count} = 1", timeout_s=CLIENT_TIMEOUT_S)

@@ -56,6 +56,8 @@ class LocalServer:
         self._lock = threading.RLock()
         self._grace_lock = threading.Lock()
         self._incarnation = ""
+        #: The incarnation of a server that runs, but has not answered yet.
+        self._starting = ""
         self._pidfd: int | None = None
         #: While reclaims are counted: the counter of unfinished ones at the start, and the NLM calls.
         self._unfinished_before: int | None = None
@@ -106,6 +108,10 @@ class LocalServer:
                 os.close(self._pidfd)
                 self._pidfd = None
         with suppress(CtdbpyError, OSError):
+            before = self._starting
+            self._starting = self.server.incarnation() if isinstance(self.server, Ganesha) else ""
+            if before and not self._starting:
+                self._post(inputs.StartFailed(before))
             with suppress(oncrpc.RpcRefusedError):
                 service = oncrpc.RpcService("nfs", oncrpc.NFS, 4, self.nfs_port)
                 oncrpc.null(self._address, service, timeout_s=_PING_TIMEOUT_S)
@@ -113,7 +119,7 @@ class LocalServer:
                 with self._lock:
                     if isinstance(self.server, Ganesha):
                         self._pidfd = os.pidfd_open(int(incarnation.split()[0]))
-                    self._incarnation, self._unfinished_before = incarnation, None
+                    self._incarnation, self._starting, self._unfinished_before = incarnation, "", None
                     self.refresh(is_new=True)
 
     def _has_ended(self) -> bool:

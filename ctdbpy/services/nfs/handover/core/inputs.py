@@ -43,6 +43,13 @@ class ServerChanged:
 
 
 @dataclass(frozen=True, slots=True)
+class StartFailed:
+    """This incarnation of the server has ended before it answered. It may have a session in CephFS."""
+
+    server: str
+
+
+@dataclass(frozen=True, slots=True)
 class ReportReceived:
     pnn: int
     report: Report
@@ -119,6 +126,7 @@ Input = (
     | ClusterChanged
     | DaemonEnded
     | ServerChanged
+    | StartFailed
     | ReportReceived
     | HoldReceived
     | RecordsRead

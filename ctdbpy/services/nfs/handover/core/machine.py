@@ -119,6 +119,9 @@ class Handover:
                 state.traits, self._has_traits = event.traits, True
                 if event.server != state.server:
                     self._on_new_server(event.server)
+            case inputs.StartFailed():
+                state.log("the NFS server has ended before it answered")
+                self._ended |= {event.server}
             case inputs.ReportReceived():
                 self._peers.on_report(event.pnn, event.report)
             case inputs.HoldReceived():
