@@ -9,6 +9,7 @@ from __future__ import annotations
 from ctdbpy.core.effects import DropClient, KillProcess, LogLevel
 from ctdbpy.core.model.parts import Part
 from ctdbpy.core.state import Client, State
+from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.samba_messages import MSG_SHUTDOWN, message_header
 from ctdbpy.wire.srvids import SRVID_RELEASE_IP
 
@@ -33,13 +34,15 @@ def kill_if_inactive(state: State) -> None:
     """On a banned or stopped node smbd cannot close its files, and its locks count as long as it exists.
 
     The databases are frozen first, so that no smbd dies while it stores a record. Without its disk or its
-    storage, the node may never get that far.
+    storage, the node may never get that far. And a hung smbd has to be gone before its client reconnects:
+    the new smbd asks only once whether the old one exists, and then waits for it to end its session.
     """
     if not state.is_inactive:
         return
     parts, databases = state.parts, state.databases.values()
-    has_lost_storage = bool(parts.fault and parts.probes.get(Part.STORAGE))
-    if parts.has_disk_error or all(e.is_closed if has_lost_storage else e.is_frozen for e in databases):
+    is_confirmed = parts.fault or (parts.has_lost_storage and state.own.flags & NodeFlag.BANNED)
+    has_lost_storage = bool(is_confirmed and parts.probes.get(Part.STORAGE))
+    if parts.has_disk_error or has_lost_storage or all(each.is_frozen for each in databases):
         _kill(state, "this node is banned or stopped")
     for client in state.clients.values() if has_lost_storage else ():
         if client.is_killed and not client.is_dropped:

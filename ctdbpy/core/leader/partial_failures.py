@@ -41,6 +41,8 @@ INTERVAL_S: Final = 0.5
 CONFIRM_S: Final = 6.0
 #: The same for an I/O error of this node's disk, which no pause explains. It only makes the node unhealthy.
 ERROR_CONFIRM_S: Final = 3.0
+#: A node without storage leaves the leader this long to ban it. Only the ban ends its hung smbd processes.
+BAN_FIRST_S: Final = 2.0
 #: A ban ends when the part has worked for this time, and twice as long after each relapse.
 RECOVERED_S: Final = 10.0
 #: With these, the node holds up the records or the files of all nodes.
@@ -163,8 +165,13 @@ class PartialFailures:
             for pnn in pnns
             if is_clearly_worse(pnn, part, reports, self._others(pnn))
         }
-        wait_s = CONFIRM_S + state.tunables.pause_tolerance
-        return [key for key, since_s in self._worse_since_s.items() if state.now_s - since_s >= wait_s]
+        return [
+            key for key, since_s in self._worse_since_s.items() if state.now_s - since_s >= self._confirm_s
+        ]
+
+    @property
+    def _confirm_s(self) -> float:
+        return CONFIRM_S + self._state.tunables.pause_tolerance
 
     def _set_fault(self, parts: list[Part]) -> None:
         """It lasts as long as the probe fails, whatever the other nodes find once they have its work."""
@@ -172,6 +179,10 @@ class PartialFailures:
         worse_s = state.now_s - self._worse_since_s.get((state.pnn, Part.DISK), state.now_s)
         if facts.has_disk_error and worse_s >= ERROR_CONFIRM_S:
             parts = [*parts, Part.DISK]
+        lost_s = self._worse_since_s.get((state.pnn, Part.STORAGE))
+        facts.has_lost_storage = lost_s is not None
+        if lost_s is not None and state.now_s < lost_s + self._confirm_s + BAN_FIRST_S:
+            parts = [each for each in parts if each is not Part.STORAGE]
         self._failed_part = next((e for e in (self._failed_part, *parts) if e and facts.probes.get(e)), None)
         facts.fault = facts.probes[self._failed_part] if self._failed_part else None
 

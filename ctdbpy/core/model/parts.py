@@ -35,12 +35,14 @@ class PartFacts:
 
     fault: why this node is unhealthy, because it alone has that fault.
     has_disk_error: the disk of the databases fails writes, and does not merely hang.
+    has_lost_storage: this node alone cannot reach the storage, however briefly.
     """
 
     probes: dict[Part, Condition | None] = field(default_factory=dict)
     text: str = ""
     fault: Condition | None = None
     has_disk_error: bool = False
+    has_lost_storage: bool = False
 
 
 def format_report(report: Report) -> str:

@@ -8,7 +8,7 @@ from dataclasses import replace
 import pytest
 
 from ctdbpy.conditions import codes
-from ctdbpy.core.inputs import HostProbed
+from ctdbpy.core.inputs import ClientConnected, HostProbed
 from ctdbpy.core.model.parts import Part, has_lost_to, is_clearly_worse, parse_report
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.tunables import Tunables
@@ -58,6 +58,23 @@ def test_a_fault_of_all_nodes_moves_nothing(cluster, fault):
             cluster.give(pnn, found)
             cluster.advance(wait_s)
             assert cluster.holders() == holders and not banned(cluster)
+
+
+@pytest.mark.parametrize("ahead_s", [-1, 1], ids=["the leader decides first", "the node decides first"])
+def test_the_smbd_of_a_node_without_storage_is_gone_before_its_address_moves(cluster, ahead_s):
+    pnn = (cluster.leader + 1) % 3
+    node = cluster.nodes[pnn].node
+    cluster.give(pnn, ClientConnected(101, 101, 0, "smbd"))
+    smbd = node.state.clients[101]
+    smbd.has_served = True
+    for each in cluster.nodes:
+        each.node.state.parts.probes[Part.STORAGE] = codes.NOTE(text="hung") if each.node is node else None
+    cluster.advance(3)
+    node.components.partial_failures._worse_since_s[pnn, Part.STORAGE] -= ahead_s
+    for _ in range(100):
+        cluster.advance(0.1)
+        assert smbd.is_dropped == (cluster.counts()[pnn] == 0)
+    assert smbd.is_dropped
 
 
 def test_only_one_node_is_left_out(cluster):
