@@ -87,7 +87,7 @@ class Bed:
       machine's packages, this source tree, and a shared directory.
     - services: those of `SERVICES` to add at the start. The packages of all of them are installed.
     - init_options: more words for `cluster init`. tunables: added to its file. A test says why it needs any.
-    - fencing: the lab's power switch is each node's fence device.
+    - fencing: the lab's power switch is each node's fence device, unless it is Pacemaker's.
     - can_stall: a shared directory is mounted through FUSE, which NFS-Ganesha cannot export.
     - packages: for the image. environ: for the daemon. logs: the block's end copies all logs there.
 
@@ -117,6 +117,7 @@ class Bed:
         self.spec = spec = spec if isinstance(spec, StackSpec) else StackSpec(spec, images.default_samba())
         check_size(spec)
         kind = FILE_SYSTEMS[spec.fs]
+        fencing = fencing and not kind.has_pacemaker
         wanted = [*kind.packages, *_PACKAGES, kind.fsal_package, *domain.PACKAGES * spec.domain, *packages]
         self.lab = Lab(
             name,
@@ -126,6 +127,7 @@ class Bed:
             servers=[*kind.servers, *[domain.CONTROLLER] * spec.domain, *[arbiter.HOST] * spec.arbiter],
             image=str(images.prepare(spec.samba, "ctdbpy", wanted)) if self._has_image else "/",
             cluster="directory" if kind.cluster == "fuse" and not can_stall else kind.cluster,
+            kernel=kind.kernel(),
         )
         self.storage = kind(self.lab)
         self.cluster = Cluster(self.lab, "ctdbpy", fencing=fencing, environ=environ)
@@ -343,10 +345,7 @@ class Bed:
             return len(unit.read_events(self.lab.path(host, DAEMON_OUTPUT).read_text("utf-8", "replace")))
 
         before = events()
-        try:
-            unit.send_request(self.lab.path(host, unit.NOTIFY_SOCKET), request)
-        except OSError:
-            raise LabError(f"cannot end the daemon of '{host}': it does not run") from None
+        self.cluster.ask_unit(host, request)
         wait_until(f"the daemon of '{host}' has ended", lambda: events() > before, timeout_s=_TIMEOUT_S)
 
     def _running(self) -> list[str]:

@@ -96,5 +96,4 @@ def install(lab: Lab) -> None:
 
 def jump(lab: Lab, host: str, ahead_s: int) -> None:
     """Set one host's clock ahead of the machine's (or behind, if negative), for all its programs."""
-    with lab.path(host, _OFFSET_FILE).open("r+b") as file:
-        file.write(struct.pack("=q", ahead_s))
+    lab.overwrite(host, _OFFSET_FILE, 0, struct.pack("=q", ahead_s))

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import base64
 import contextlib
 import itertools
 import json
@@ -103,8 +104,8 @@ class Lab:
 
     As a context manager, the lab is up inside the block. It is taken down when its owner (this process) ends
     for any reason, unless it was made with `stays_up`. The hosts' files are in memory, or with `on_disk`
-    in the directory for temporary files. `state_dirs.Layout` explains `servers`, `image`, `cluster` and
-    `disk`. With `on_disk` the latter is always a directory, so that benchmarks measure the machine's disk.
+    in the directory for temporary files. `state_dirs.Layout` explains `servers`, `image`, `cluster`,
+    `kernel` and `disk`. With `on_disk` the latter is a directory, so that benchmarks measure the machine's.
     """
 
     def __init__(
@@ -119,11 +120,14 @@ class Lab:
         image: str = "/",
         cluster: ClusterMount = "directory",
         disk: DiskKind = "ext4",
+        kernel: str = "",
     ) -> None:
         self.name = name or f"lab-{os.getpid()}-{next(_serial)}"
         self.nodes = [f"n{number}" for number in range(nodes)]
         self.clients = [f"c{number}" for number in range(clients)]
-        self.layout = Layout(nodes, clients, servers, image, cluster, "directory" if on_disk else disk)
+        self.layout = Layout(
+            nodes, clients, servers, image, cluster, "directory" if on_disk else disk, kernel
+        )
         self.stays_up = stays_up
         self._is_on_disk = on_disk
         self._state_dir: StateDir | None = None
@@ -353,6 +357,17 @@ class Lab:
         raise LabError(
             f"cannot find '{inside}' on the disk of '{host}': it is the machine's own, not the host's"
         )
+
+    def overwrite(self, host: str, inside: str, offset: int, data: bytes) -> None:
+        """Change bytes of a host's file, also for programs that have mapped it. Raises `OSError`, too."""
+        if self.layout.kernel and self.power(host) != "off":
+            # The node's kernel has a cache of its own.
+            argv = ["sh", "-c", f'base64 -d | dd of="$0" bs=1 seek={offset} conv=notrunc,fsync', inside]
+            self.run(host, argv, timeout_s=_SHELL_TIMEOUT_S, input=base64.b64encode(data).decode())
+            return
+        with self.path(host, inside).open("r+b") as file:
+            os.pwrite(file.fileno(), data, offset)
+            os.fsync(file.fileno())
 
     def save_logs(self, directory: Path) -> None:
         """Copy /var/log of each node and server to a directory with its name, also if it has no power."""

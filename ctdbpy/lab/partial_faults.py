@@ -57,12 +57,11 @@ def fail_disk(lab: Lab, host: str) -> None:
 
 def flip_bit(lab: Lab, host: str, database: str, pattern: bytes) -> None:
     """Change one bit wherever a node's copy of a persistent database has these bytes."""
-    with lab.path(host, f"{DATABASE_DIR}/persistent/{database}.{lab.nodes.index(host)}").open("r+b") as file:
-        if not (places := [each.start() for each in re.finditer(re.escape(pattern), file.read())]):
-            raise LabError(f"cannot damage '{database}': it does not contain {pattern!r}")
-        for place in places:
-            os.pwrite(file.fileno(), bytes([pattern[0] ^ 1]), place)
-        os.fsync(file.fileno())
+    file = f"{DATABASE_DIR}/persistent/{database}.{lab.nodes.index(host)}"
+    if not (places := list(re.finditer(re.escape(pattern), lab.path(host, file).read_bytes()))):
+        raise LabError(f"cannot damage '{database}': it does not contain {pattern!r}")
+    for place in places:
+        lab.overwrite(host, file, place.start(), bytes([pattern[0] ^ 1]))
 
 
 def damage_password(lab: Lab, host: str, password: str) -> None:

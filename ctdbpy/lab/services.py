@@ -239,6 +239,16 @@ class Cluster:
         foreground = ["--interactive"] if self.flavour == "debian" else []
         return [self._python, "-IS", _UNIT_PROGRAM, _UNIT_FILE, "env", *variables, *argv, *foreground]
 
+    def ask_unit(self, host: str, request: str) -> None:
+        """Send a request of `lab.unit`. Raises `LabError` if the daemon does not run."""
+        try:
+            if self.lab.layout.kernel:
+                self.lab.run(host, [self._python, "-IS", _UNIT_PROGRAM, request], timeout_s=_TOOL_TIMEOUT_S)
+            else:
+                unit.send_request(self.lab.path(host, unit.NOTIFY_SOCKET), request)
+        except (OSError, LabError):
+            raise LabError(f"cannot end the daemon of '{host}': it does not run") from None
+
     def enable_script(self, host: str, name: str) -> None:
         """Enable an event script of the installed package on a running node, and start its service."""
         if self.flavour == "ctdbpy":

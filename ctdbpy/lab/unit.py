@@ -2,6 +2,7 @@
 """Runs a daemon on a lab host as systemd runs a service: with restarts, a start limit and a watchdog.
 
     unit.py UNIT_FILE COMMAND...
+    unit.py REQUEST                 sends a request to the unit of this host
 
 The times and limits are those of the unit file. Each start and end is a line of output, which `read_events`
 parses. This is a program of its own that imports only the standard library, because a stack's nodes do not
@@ -33,12 +34,17 @@ NOTIFY_SOCKET = "/run/lab-notify"
 #: struct ucred: pid, uid and gid.
 _SENDER = struct.Struct("iII")
 _WATCHDOG = "watchdog"
+#: Events have the time of day, because a node with a kernel of its own has its own monotonic clock.
+_BOOTED_S = time.time() - time.monotonic()
 #: With `Restart=on-failure`, a daemon stays down after these exit codes.
 _CLEAN = (0, -signal.SIGHUP, -signal.SIGINT, -signal.SIGTERM, -signal.SIGPIPE)
 
 
 def main() -> int:
     """Run the daemon until it ends for good. Returns 0 if it has ended cleanly."""
+    if sys.argv[1] in (KILL, RESTART, STOP):
+        send_request(NOTIFY_SOCKET, sys.argv[1])
+        return 0
     with open(sys.argv[1], encoding="utf-8") as file:
         unit = dict(re.findall(r"^(\w+)=(.*)$", file.read(), re.MULTILINE))
     interval_s = _seconds(unit.get("StartLimitIntervalSec", "10"))
@@ -71,10 +77,10 @@ def main() -> int:
 def read_events(output: str) -> list[tuple[float, str, int]]:
     """Return the events in this program's output: monotonic time, kind, and pid, exit code or limit."""
     lines = re.findall(r"^unit: at ([\d.]+): ([\w-]+) (-?\d+)$", output, re.MULTILINE)
-    return [(float(at_s), kind, int(number)) for at_s, kind, number in lines]
+    return [(float(at_s) - _BOOTED_S, kind, int(number)) for at_s, kind, number in lines]
 
 
-def send_request(notify_socket: os.PathLike[str], request: str) -> None:
+def send_request(notify_socket: str | os.PathLike[str], request: str) -> None:
     """Send a request to a unit. Raises OSError if its daemon does not run, or is stopping."""
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK) as sender:
         sender.sendto(request.encode(), os.fspath(notify_socket))
@@ -139,7 +145,7 @@ def _seconds(text: str) -> float:
 
 
 def _report(kind: str, number: int) -> None:
-    print(f"unit: at {time.monotonic():.3f}: {kind} {number}", flush=True)
+    print(f"unit: at {time.time():.3f}: {kind} {number}", flush=True)
 
 
 if __name__ == "__main__":

@@ -4,7 +4,7 @@
 Each connection runs one command. The caller sends a JSON object and three file descriptors. The host answers
 with the process id, and later with the wait status. If the caller hangs up first, the command is killed with
 its group, unless it was started with "stay". When process 1 is killed, everything on the host ends at once:
-this is the power switch.
+this is the power switch. A node with a kernel of its own runs all commands in that guest.
 
     -> {"argv": [...], "env": {...}, "stay": false}  + stdin, stdout, stderr
     <- {"pid": 17}                                   or {"error": "..."}
@@ -21,6 +21,7 @@ import selectors
 import shutil
 import signal
 import socket
+import subprocess
 import sys
 import uuid
 from dataclasses import dataclass
@@ -39,6 +40,7 @@ from ctdbpy.lab.namespaces.state_dirs import (
     HostKind,
     StateDir,
 )
+from ctdbpy.lab.uml import node
 
 REQUEST_BYTES_MAX = 1 << 17
 ENVIRONMENT = {
@@ -48,6 +50,14 @@ ENVIRONMENT = {
     "TZ": "UTC",
 }
 _OWN_TREES = frozenset(("proc", "sys", "dev", "etc", "run", "tmp", "cluster", "power"))
+_IN_GUEST = ("python3", "-IS", node.AGENT, "run")
+#: The shell stays, to reap orphans.
+_BOOT_GUEST = f"""
+export {" ".join(f"{name}={value}" for name, value in ENVIRONMENT.items())}
+test ! -e {BOOT_SCRIPT} || setsid --fork sh {BOOT_SCRIPT} </dev/null >>/var/log/boot.log 2>&1
+python3 -IS {node.AGENT} serve
+exit
+"""
 
 
 def main() -> None:
@@ -62,12 +72,14 @@ def main() -> None:
         socket.sethostname(host)
         kernel.make_mounts_private()
         _build_root(state_dir, host, cast(HostKind, kind))
-        console = Console(socket.socket(fileno=int(console_fd)))
+        guest = _start_guest(state_dir, host) if kind == "node" and state_dir.layout().kernel else None
+        kernel.enter_root(str(state_dir.new_root(host)))
+        console = Console(socket.socket(fileno=int(console_fd)), guest)
     except (LabError, OSError) as error:
         os.write(ready, str(error).encode())
         sys.exit(1)
     # Before the host is reported as up: a script that is written after that belongs to the next boot.
-    if os.path.exists(BOOT_SCRIPT):
+    if guest is None and os.path.exists(BOOT_SCRIPT):
         _run_boot_script()
     os.write(ready, b"ok")
     os.close(ready)
@@ -79,8 +91,27 @@ def _run_boot_script() -> None:
         _spawn(["sh", BOOT_SCRIPT], ENVIRONMENT, [nothing.fileno(), log.fileno(), log.fileno()])
 
 
+def _start_guest(state_dir: StateDir, host: str) -> subprocess.Popen[bytes]:
+    """The guest's kernel keeps the machine's root directory, for whose C library it was built."""
+    root = state_dir.new_root(host)
+    machine = node.Machine(
+        host,
+        int(host[1:]),
+        state_dir.layout().kernel,
+        str(root),
+        str(root.parent),
+        str(state_dir.root / "shared.disk"),
+        ("priv0", "pub0"),
+        PERSISTENT_DIRS + VOLATILE_DIRS,
+        _BOOT_GUEST,
+        f"{root}{power.SOCKET}",
+    )
+    node.install_agent(root)
+    return subprocess.Popen(machine.argv, preexec_fn=lambda: kernel.unshare(kernel.CLONE_NEWNS))
+
+
 def _build_root(state_dir: StateDir, host: str, kind: HostKind) -> None:
-    """Build the host's root directory and enter it: the trees of its image, read-only, and its own parts."""
+    """Build the host's root directory: the trees of its image, read-only, and its own parts."""
     layout = state_dir.layout()
     image = layout.root_of(kind)
     disk = state_dir.disk(host)
@@ -122,7 +153,6 @@ def _build_root(state_dir: StateDir, host: str, kind: HostKind) -> None:
     # All hosts share one kernel, but each boot has an id of its own.
     Path(f"{new}/dev/shm/.boot_id").write_text(f"{uuid.uuid4()}\n", encoding="ascii")
     kernel.bind(f"{new}/dev/shm/.boot_id", f"{new}/proc/sys/kernel/random/boot_id")
-    kernel.enter_root(new)
 
 
 def _program_trees() -> list[str]:
@@ -147,9 +177,10 @@ class _Job:
 
 
 class Console:
-    """Runs commands for its callers, and reaps all orphans of the host."""
+    """Runs commands for its callers, and reaps all orphans of the host. If `guest` ends, the host does."""
 
-    def __init__(self, listener: socket.socket) -> None:
+    def __init__(self, listener: socket.socket, guest: subprocess.Popen[bytes] | None = None) -> None:
+        self._guest = guest
         self._listener = listener
         self._selector = selectors.DefaultSelector()
         self._selector.register(listener, selectors.EVENT_READ, self._accept)
@@ -180,7 +211,7 @@ class Console:
                 caller.close()  # The caller hung up before it sent a request.
                 return
             request = json.loads(message)
-            pid = _spawn(request["argv"], request["env"], descriptors)
+            pid = _spawn([*(_IN_GUEST if self._guest else ()), *request["argv"]], request["env"], descriptors)
         except OSError as error:
             _reply(caller, {"error": error.strerror or str(error)})
             caller.close()
@@ -223,6 +254,8 @@ class Console:
                 return
             if pid == 0:
                 return
+            if self._guest and pid == self._guest.pid:
+                os._exit(1)
             job = self._jobs.pop(pid, None)
             if job is not None and job.caller is not None:
                 _reply(job.caller, {"status": status})

@@ -10,6 +10,7 @@ A lab named NAME is one directory:
     control            Unix socket of the switch
     power/switch       Unix socket for fencing, /power/switch on every node
     cluster/           stands in for the cluster file system, /cluster on every node
+    shared.disk        the disk that nodes with a kernel of their own share
     hosts/HOST/console Unix socket on which the host takes commands
     hosts/HOST/disk/   the host's own /etc, /run, /tmp and parts of /var
 """
@@ -70,6 +71,7 @@ class Layout:
       same behind one FUSE server, which can be paused. "empty": a mount point for a cluster file system.
     - disk: what nodes find at /var/lib/ctdb. "ext4", "xfs": a file system that loses unsynced data in a power
       cut. "directory" loses nothing, and takes their place on a machine without loop devices.
+    - kernel: the directory of a kernel that each node boots (`uml.node`); "" if nodes share the machine's.
     """
 
     nodes: int
@@ -78,6 +80,7 @@ class Layout:
     image: str = "/"
     cluster: ClusterMount = "directory"
     disk: DiskKind = "ext4"
+    kernel: str = ""
 
     def root_of(self, kind: HostKind) -> Path:
         """Return the root directory that a host of this kind is made from."""

@@ -82,6 +82,10 @@ class LabHost:
         """Return the name of the cable's end in the host."""
         return f"{_CABLE[side]}0"
 
+    def mac(self, side: str) -> str:
+        """Return the hardware address. It stays: neighbours still know the one from before a power cut."""
+        return f"02:00:00:0{self.sides.index(side)}:0{list(_FIRST_OCTET).index(self.kind)}:{self.number:02x}"
+
 
 def hosts_of(layout: Layout) -> dict[str, LabHost]:
     """Return the hosts of a lab by name: n0, n1 …, c0, c1 … and its servers."""
@@ -300,7 +304,9 @@ class Switch:
             if each in self._sides(host, side) and (peer is None or address == peer.address(each))
         }
         host.silenced -= ended
-        if host.pid is not None and ended:
+        if host.pid is not None and self._has_guest(host):
+            self._set_neighbours(host)
+        elif host.pid is not None and ended:
             # When these entries are gone, the host asks for the true hardware addresses again.
             lines = [f"neigh del {address} dev {host.interface(each)}" for each, address in ended]
             _ip(lines, into=host.pid, keep_going=True)
@@ -330,12 +336,30 @@ class Switch:
 
     def _set_neighbours(self, host: LabHost) -> None:
         """Send packets for silenced peers to an unused MAC address. ARP replies still arrive."""
+        if self._has_guest(host):
+            self._filter_guest(host)
+            return
         lines = [
             f"neigh replace {address} lladdr {_UNUSED_MAC} dev {host.interface(side)} nud permanent"
             for side, address in host.silenced
         ]
         if lines:
             _ip(lines, into=host.pid)
+
+    def _has_guest(self, host: LabHost) -> bool:
+        return host.kind == "node" and bool(self._layout.kernel)
+
+    def _filter_guest(self, host: LabHost) -> None:
+        """The switch cannot wait for a guest's kernel, so the bridge in front of it drops the packets."""
+        lines = ["flush ruleset", "add table bridge lab"]
+        lines += ["add chain bridge lab out { type filter hook forward priority 0; }"]
+        lines += [
+            f"add rule bridge lab out ether daddr {peer.mac(side)} ether type ip drop"
+            for peer in self._hosts.values()
+            for side in peer.sides
+            if (side, peer.address(side)) in host.silenced
+        ]
+        _run_lines(["nft", "-f", "-"], lines, host.pid, keep_going=False)
 
     def _sides(self, host: LabHost, side: str) -> tuple[str, ...]:
         if side == "all":
@@ -476,11 +500,8 @@ class Switch:
         pid = self._pid(host)
         outside = []
         inside = ["link set lo up"]
-        for index, side in enumerate(host.sides):
-            kind = list(_FIRST_OCTET).index(host.kind)
-            # Always the same hardware address: neighbours still know the one from before a power cut.
-            mac = f"02:00:00:0{index}:0{kind}:{host.number:02x}"
-            far_end = f"name {host.interface(side)} address {mac} netns {pid}"
+        for side in host.sides:
+            far_end = f"name {host.interface(side)} address {host.mac(side)} netns {pid}"
             outside.append(f"link add {host.port(side)} type veth peer {far_end}")
             inside.append(f"addr add {host.address(side)}/24 broadcast + dev {host.interface(side)} nodad")
             inside.append(f"link set {host.interface(side)} up")
@@ -553,10 +574,15 @@ def _read_report(descriptor: int) -> str:
 
 def _ip(lines: list[str], *, into: int | None = None, keep_going: bool = False) -> None:
     """Run ip(8) commands in the switch's network, or in that of process `into`."""
+    _run_lines(["ip", *(["-force"] if keep_going else []), "-batch", "-"], lines, into, keep_going=keep_going)
+
+
+def _run_lines(argv: list[str], lines: list[str], into: int | None, *, keep_going: bool) -> None:
+    what = f"cannot run {argv[0]} commands {lines}"
     enter = [] if into is None else ["nsenter", f"--net=/proc/{into}/ns/net"]
     try:
         done = subprocess.run(
-            [*enter, "ip", *(["-force"] if keep_going else []), "-batch", "-"],
+            [*enter, *argv],
             input="\n".join(lines) + "\n",
             capture_output=True,
             text=True,
@@ -564,6 +590,6 @@ def _ip(lines: list[str], *, into: int | None = None, keep_going: bool = False) 
             check=False,
         )
     except subprocess.TimeoutExpired as error:
-        raise LabError(f"cannot run ip commands {lines}: no end within {error.timeout:g} s") from None
+        raise LabError(f"{what}: no end within {error.timeout:g} s") from None
     if done.returncode != 0 and not keep_going:
-        raise LabError(f"cannot run ip commands {lines}: {done.stderr.strip() or done.stdout.strip()}")
+        raise LabError(f"{what}: {done.stderr.strip() or done.stdout.strip()}")

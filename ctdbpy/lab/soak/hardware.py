@@ -74,9 +74,10 @@ class Hardware:
     def disk_full(self, host: str) -> AbstractContextManager[None]:
         return self._broken(("disk", host), partial(self._fill_disk, host), partial(self._free_disk, host))
 
-    def clock_ahead(self, host: str, ahead_s: int) -> AbstractContextManager[None]:
+    @contextmanager
+    def clock_ahead(self, host: str, ahead_s: int) -> Iterator[None]:
         jump = partial(clock.jump, self._lab, host)
-        return self._broken(("clock", host), partial(jump, ahead_s), partial(jump, 0))
+        yield from self._broken_inside(partial(jump, ahead_s), partial(jump, 0))
 
     @contextmanager
     def storage_stalled(self) -> Iterator[None]:

@@ -22,7 +22,7 @@ from ctdbpy.lab.namespaces.state_dirs import BOOT_SCRIPT, DATABASE_DIR
 from ctdbpy.lab.services import DAEMON_OUTPUT, PASSWORD, RUN_DIRECTORIES, USER, Cluster, Samba
 from ctdbpy.lab.soak.history import Crash, Size
 from ctdbpy.lab.stack import Stack, StackSpec
-from ctdbpy.lab.stack.storage import ClusterFileSystem
+from ctdbpy.lab.stack.storage import FILE_SYSTEMS, CephFs, ClusterFileSystem
 from ctdbpy.wire.tunables import Tunables
 
 #: On the first share only the cluster's databases keep two clients apart. The second has the same files, and
@@ -77,7 +77,9 @@ class NasSpec:
     @property
     def can_stall(self) -> bool:
         """A shared directory can be paused only behind FUSE, from where NFS-Ganesha cannot export it."""
-        return self.stack is not None and (self.stack.fs != "shared" or not self.serves("nfs"))
+        if self.stack is None or FILE_SYSTEMS[self.stack.fs].has_pacemaker:
+            return False
+        return self.stack.fs != "shared" or not self.serves("nfs")
 
     @property
     def lost_s(self) -> float:
@@ -151,7 +153,12 @@ class Nas:
     @property
     def stops_late_writes(self) -> bool:
         """Whether something keeps a lost node from writing: a power switch, or the eviction of CephFS."""
-        return self.spec.fencing or bool(self.is_ours and self.spec.stack and self.spec.stack.fs == "cephfs")
+        return self.is_fenced or (self.is_ours and isinstance(self.storage, CephFs))
+
+    @property
+    def is_fenced(self) -> bool:
+        """Whether the cluster daemon or Pacemaker powers lost nodes off."""
+        return self.spec.fencing or bool(self.storage and self.storage.has_pacemaker)
 
     def start(self) -> None:
         """Set the cluster up in its lab, which is up. Raises `LabError`."""
@@ -215,8 +222,8 @@ class Nas:
 
     def ask_unit(self, host: str, request: str) -> None:
         """Send a request to the unit of a node's daemon, if that runs (`lab.unit`)."""
-        with suppress(OSError):
-            unit.send_request(self.lab.path(host, unit.NOTIFY_SOCKET), request)
+        with suppress(LabError):
+            self.cluster.ask_unit(host, request)
 
     def measure(self, host: str) -> Size | None:
         """Return the present size of a node; None if its daemon does not run."""

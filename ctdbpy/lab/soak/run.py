@@ -30,6 +30,7 @@ _POLL_S: Final = 0.2
 _RETRY_S: Final = 3.0
 _PROGRESS_S: Final = 60.0
 #: The cluster powers a fenced host on again, but only a few times a day. A soak has far more faults.
+#: The lab's Pacemaker leaves a host off, so the soak does not wait for that.
 _FENCED_MAX_S: Final = Tunables().power_on_delay + 15.0
 #: A fault waits for its host to boot for this many times `NasSpec.lost_s`.
 _TARGET_WAITS: Final = 2
@@ -153,7 +154,7 @@ class Soak:
             while True:
                 if self._failures:
                     raise self._failures[0]
-                if self.nas.spec.fencing and time.monotonic() - since_s > _FENCED_MAX_S:
+                if self.nas.is_fenced and time.monotonic() - since_s > _FENCED_MAX_S * self.nas.spec.fencing:
                     for host in self._injector.hardware.power_on_fenced_nodes():
                         self.fenced += 1
                         self._log(f"  the cluster has left {host} off; it gets its power back")

@@ -6,7 +6,7 @@
 
 Each host writes to its own overlay of the image. eth0 is the private network, and eth1 the public one. The
 networks reach nothing else. All hosts live in the namespaces of one supervisor, which removes everything when
-its standard input closes, so also when the test is killed.
+its standard input closes, so also when the test is killed. Nodes may boot kernels of their own instead.
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ import os
 import shlex
 import signal
 import subprocess
+import sys
 import uuid
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -30,6 +31,8 @@ from ctdbpy.lab.namespaces import state_dirs
 from ctdbpy.lab.namespaces.state_dirs import Layout, Ownership, ProcessIdentity
 from ctdbpy.lab.services import PASSWORD, USER
 from ctdbpy.lab.stack import domain, images, storage
+from ctdbpy.lab.uml import agent, kernel
+from ctdbpy.lab.uml import node as guest
 from ctdbpy.lab.waiting import wait_until
 
 #: One list for all tests, because each new package makes new images.
@@ -57,6 +60,21 @@ shift
 for group; do find "$group" -depth -type d -delete; done
 rm -rf --one-file-system "$directory"
 """
+#: The last lines of process 1 in a node with a kernel of its own.
+_BOOT_SYSTEMD: Final = f"""
+cat >/etc/systemd/system/lab-agent.service <<END
+[Service]
+ExecStart=python3 -IS {guest.AGENT} serve
+KillMode=process
+END
+mkdir -p /etc/systemd/system/multi-user.target.wants
+ln -sf ../lab-agent.service /etc/systemd/system/multi-user.target.wants
+# These would take most of the boot's time.
+for each in ldconfig.service systemd-hwdb-update.service getty.target; do
+    ln -sf /dev/null /etc/systemd/system/$each
+done
+exec /lib/systemd/systemd --unit=multi-user.target --show-status=no
+"""
 
 
 def image(samba: str, flavour: str = "ctdbpy", packages: Sequence[str] = ()) -> Path:
@@ -73,12 +91,15 @@ class Host:
         self.public = f"192.0.2.{number}"
         #: A process in the host's namespaces.
         self.pid = 0
+        #: It has a kernel of its own. `path` does not work for it.
+        self.is_guest = False
         self._cleanup = cleanup
 
     def argv(self, *argv: str) -> list[str]:
         """Return the command that runs a program of the host."""
         enter = ["nsenter", f"--target={self.pid}", "--all"]
-        return [*enter, "env", "-i", "--chdir=/root", *_ENVIRONMENT, *argv]
+        relay = (sys.executable, "-IS", agent.__file__, "run") if self.is_guest else ()
+        return [*enter, "env", "-i", "--chdir=/root", *_ENVIRONMENT, *relay, *argv]
 
     def network_argv(self, *argv: str) -> list[str]:
         """Return the command that runs a program of this machine in the host's network."""
@@ -136,6 +157,8 @@ class BootedLab:
     ssh: root can log in from each node on each node.
     shared: if false, the nodes have no /clusterfs, and can mount a file system by FUSE.
     ceph: the host `ceph` serves CephFS on the private network. The image needs `CephFs.packages`.
+    kernels: each node boots a kernel of its own, and has the shared disk `uml.node.SHARED_DISK`.
+    `switch` is a host with this machine's programs, on both networks but without an address.
     """
 
     def __init__(
@@ -147,6 +170,7 @@ class BootedLab:
         ssh: bool = True,
         shared: bool = True,
         ceph: bool = False,
+        kernels: bool = False,
     ) -> None:
         self._image = image
         self._has_domain = domain
@@ -157,8 +181,11 @@ class BootedLab:
         self._cgroups = [each / self._name for each in _own_cgroups()]
         self._cleanup = ExitStack()
         self._containers: dict[Host, subprocess.Popen[bytes]] = {}
-        self._switch = Host("switch", 0, self._cleanup)
+        self.switch = Host("switch", 0, self._cleanup)
         self.nodes = [Host(f"n{number}", number + 1, self._cleanup) for number in range(nodes)]
+        self._kernel = str(kernel.prepare_for_nodes()) if kernels else ""
+        for each in self.nodes:
+            each.is_guest = kernels
         self.controller = Host("dc", 50, self._cleanup)
         self.ceph = Host("ceph", 60, self._cleanup)
         self.client = Host("client", 100, self._cleanup)
@@ -210,7 +237,7 @@ class BootedLab:
         kept = node.shell("tar c /root/.ssh /etc/ssh | base64")
         self.power_off(node)
         directory = shlex.quote(str(self._directory / node.name))
-        self._switch.shell(f"umount {directory}/root; rm -r {directory}")
+        self.switch.shell(f"umount {directory}/root; rm -r {directory}")
         self._install(node)
         self.boot(node)
         node.wait_for("systemctl is-active multi-user.target")
@@ -222,17 +249,20 @@ class BootedLab:
         hosts = [host for host in (*self.nodes, self.controller) if host.pid]
         return "\n".join(f"The logs of {host.name} end:\n{host.run(script).stdout}" for host in hosts)
 
+    def has_power(self, node: Host) -> bool:
+        return self._containers[node].poll() is None
+
     def power_off(self, node: Host) -> None:
         """Cut a node's power."""
-        self._switch.shell(f"ip link delete {node.name}-eth0; ip link delete {node.name}-eth1")
+        self.switch.shell(f"ip link delete {node.name}-eth0; ip link delete {node.name}-eth1")
         if self._containers[node].poll() is None:
             os.kill(node.pid, signal.SIGKILL)
         self._containers[node].wait(_TIMEOUT_S)
-        self._switch.shell(f"ip netns delete {node.name}")
+        self.switch.shell(f"ip netns delete {node.name}")
 
     def _start(self) -> None:
-        self._switch.pid = _wait_for_descendant(self._supervisor, "cat")
-        self._switch.shell(
+        self.switch.pid = _wait_for_descendant(self._supervisor, "cat")
+        self.switch.shell(
             """
             mount -t tmpfs tmpfs /run
             ip link add net-eth0 up type bridge
@@ -277,7 +307,7 @@ class BootedLab:
             """
         for name, text in files.items():
             script += f"rm -f root/etc/{name}; printf %s {shlex.quote(text)} >root/etc/{name}\n"
-        self._switch.shell(script)
+        self.switch.shell(script)
 
     def _connect(self, host: Host) -> None:
         interfaces = {"eth1": host.public}
@@ -291,11 +321,44 @@ class BootedLab:
                 ip -n {host.name} link set {name} addrgenmode none
                 ip -n {host.name} link set {name} up
                 """
-        self._switch.shell(script)
+        self.switch.shell(script)
 
     def boot(self, host: Host) -> None:
         """Boot a host that is off."""
         self._connect(host)
+        script, init = self._guest_script(host) if host.is_guest else self._container_script(host)
+        console = self._directory / host.name / "console"
+        with console.open("wb") as log:
+            container = subprocess.Popen(
+                self.switch.argv("sh", "-ec", script), stdin=subprocess.DEVNULL, stdout=log, stderr=log
+            )
+        self._containers[host] = self._cleanup.enter_context(container)
+        try:
+            host.pid = _wait_for_descendant(container, init)
+        except LabError as error:
+            raise LabError(f"cannot boot {host.name}: {console.read_text('utf-8', 'replace')}") from error
+
+    def _guest_script(self, host: Host) -> tuple[str, str]:
+        """Return the lines of shell that boot a host, and the name of the first process in its namespaces."""
+        home = self._directory / host.name
+        machine = guest.Machine(
+            host.name,
+            self.nodes.index(host),
+            self._kernel,
+            f"{home}/root",
+            str(home),
+            f"{self._directory}/shared.disk",
+            ("eth0", "eth1"),
+            (),
+            _BOOT_SYSTEMD,
+        )
+        guest.install_agent(Path(f"/proc/{self.switch.pid}/root{machine.root}"))
+        enter = f"nsenter --net=/run/netns/{host.name} unshare --pid --fork --kill-child --mount-proc"
+        tree = Path(guest.__file__).resolve().parents[3]
+        return f"cd {shlex.quote(str(tree))}; exec {enter} timeout 0 {shlex.join(machine.argv)}", "timeout"
+
+    def _container_script(self, host: Host) -> tuple[str, str]:
+        """The same for a host that shares this machine's kernel."""
         argv = ["systemd-nspawn", "--quiet", "--register=no", "--keep-unit", "--console=pipe"]
         argv += ["--resolv-conf=off", "--link-journal=no", "--capability=CAP_NET_ADMIN,CAP_IPC_LOCK"]
         argv += ["--system-call-filter=open_by_handle_at"]  # For NFS-Ganesha.
@@ -317,16 +380,7 @@ class BootedLab:
             export SYSTEMD_NSPAWN_API_VFS_WRITABLE=network
             exec {shlex.join(argv)}
             """
-        console = self._directory / host.name / "console"
-        with console.open("wb") as log:
-            container = subprocess.Popen(
-                self._switch.argv("sh", "-ec", script), stdin=subprocess.DEVNULL, stdout=log, stderr=log
-            )
-        self._containers[host] = self._cleanup.enter_context(container)
-        try:
-            host.pid = _wait_for_descendant(container, "sleep" if host is self.client else "systemd")
-        except LabError as error:
-            raise LabError(f"cannot boot {host.name}: {console.read_text('utf-8', 'replace')}") from error
+        return script, "sleep" if host is self.client else "systemd"
 
     def _create_domain(self) -> None:
         controller = self.controller

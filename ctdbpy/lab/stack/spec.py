@@ -45,7 +45,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         "--fs",
         choices=FILE_SYSTEMS,
         help="the cluster file system (default: shared); gluster has its bricks on the nodes, "
-        "gluster-servers on three other hosts",
+        "gluster-servers on three other hosts; with cephfs-kernel, gfs2 and ocfs2 each node boots a kernel",
     )
     group.add_argument("--domain", action="store_true", help="join an Active Directory domain")
     group.add_argument(

@@ -107,6 +107,7 @@ class Stack:
             image=str(image),
             cluster="directory" if kind.cluster == "fuse" and not can_stall else kind.cluster,
             disk=disk,
+            kernel=kind.kernel(),
         )
         self.storage = kind(self.lab)
         self.cluster = Cluster(
@@ -115,7 +116,7 @@ class Stack:
             events=True,
             public_addresses=[f"{address}/24" for address in self.addresses],
             tunables=tunables,
-            fencing=fencing,
+            fencing=fencing and not kind.has_pacemaker,
             cluster_lock=cluster_lock,
             cluster_file=cluster_file,
             second_path=second_path,

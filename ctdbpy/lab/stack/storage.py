@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """The cluster file systems of a stack. Each is mounted at /cluster on every node, with its default timeouts.
 
-Nodes mount by a line in /etc/fstab. The traffic uses the private network. Daemons and mounts end with their
-hosts.
+Nodes mount by a line in /etc/fstab, or Pacemaker mounts for them. The traffic uses the private network.
+Daemons and mounts end with their hosts.
 """
 
 from __future__ import annotations
@@ -13,8 +13,12 @@ from abc import ABC, abstractmethod
 from collections.abc import Sequence
 from typing import ClassVar, Final
 
+from ctdbpy.errors import LabError
 from ctdbpy.lab.lab import Lab
 from ctdbpy.lab.namespaces.state_dirs import ClusterMount
+from ctdbpy.lab.stack import pacemaker
+from ctdbpy.lab.uml import kernel
+from ctdbpy.lab.uml.node import SHARED_DISK
 
 #: By default GlusterFS caches data on each node, and delays writes. With these settings and mount options,
 #: all nodes see changes at once. docs/start/first-cluster.md has them for administrators.
@@ -53,9 +57,18 @@ class ClusterFileSystem(ABC):
     nfs_versions: ClassVar[Sequence[int]] = (4, 3)
     servers: ClassVar[Sequence[str]] = ()
     cluster: ClassVar[ClusterMount] = "empty"
+    #: Its client is a part of the kernel, so each node needs a kernel of its own.
+    is_in_kernel: ClassVar[bool] = False
+    #: Pacemaker runs on the nodes, and fences them with the lab's power switch.
+    has_pacemaker: ClassVar[bool] = False
 
     def __init__(self, lab: Lab) -> None:
         self._lab = lab
+
+    @classmethod
+    def kernel(cls) -> str:
+        """Return the lab's `Layout.kernel`. It is built at its first use."""
+        return str(kernel.prepare_for_nodes()) if cls.is_in_kernel else ""
 
     @property
     def failover_nfs_versions(self) -> Sequence[int]:
@@ -167,6 +180,12 @@ class CephFs(ClusterFileSystem):
     packages = ("ceph-fuse", "ceph-mon", "ceph-osd", "ceph-mds", "ceph-common")
     fsal_package = "nfs-ganesha-ceph"
     servers = ("ceph",)
+    #: Source, type and options in /etc/fstab.
+    _fstab: ClassVar[tuple[str, str, str]] = (
+        "none",
+        "fuse.ceph",
+        "ceph.id=admin,ceph.client_fs=nas,ceph.client_acl_type=posix_acl,ceph.fuse_disable_pagecache=true",
+    )
 
     def create(self) -> None:
         self._lab.shell("ceph", ceph_script(self._lab.address("ceph", "private")))
@@ -175,11 +194,7 @@ class CephFs(ClusterFileSystem):
         for host in self._lab.nodes:
             for name in (_CEPH_CONF, _CEPH_KEYS):
                 shutil.copy(self._lab.path("ceph", name), self._lab.path(host, name))
-        self._write_fstab(
-            "none",
-            "fuse.ceph",
-            "ceph.id=admin,ceph.client_fs=nas,ceph.client_acl_type=posix_acl,ceph.fuse_disable_pagecache=true",
-        )
+        self._write_fstab(*self._fstab)
         self.wait_healthy()
 
     def boot_script(self, host: str) -> str:
@@ -194,6 +209,14 @@ class CephFs(ClusterFileSystem):
 
     def resume(self) -> None:
         self._lab.shell("ceph", "pkill -CONT -x ceph-mds")
+
+
+class KernelCephFs(CephFs):
+    """The same, mounted by the kernel's client."""
+
+    title = "CephFS with the kernel's client"
+    is_in_kernel = True
+    _fstab = ("admin@.nas=/", "ceph", "ms_mode=prefer-crc")
 
 
 class Gluster(ClusterFileSystem):
@@ -256,9 +279,63 @@ class GlusterServers(Gluster):
     servers = tuple(f"fs{number}" for number in range(_REPLICAS))
 
 
+class SanFileSystem(ClusterFileSystem):
+    """A file system with DLM on a disk that all nodes share. Pacemaker mounts it."""
+
+    driver = "dlm"
+    is_in_kernel = True
+    has_pacemaker = True
+    #: Type and options of the mount, and the command that formats the disk for a number of nodes.
+    _kind: ClassVar[str]
+    _options: ClassVar[str]
+    _format: ClassVar[str]
+
+    def create(self) -> None:
+        lab = self._lab
+        pacemaker.install(lab)
+        for host in lab.nodes:
+            lab.shell(host, pacemaker.START)
+        command = self._format.format(nodes=len(lab.nodes), cluster=pacemaker.CLUSTER_NAME)
+        lab.shell(lab.nodes[0], f"{command} {SHARED_DISK}")
+        pacemaker.configure(
+            lab, device=SHARED_DISK, directory="/cluster", fstype=self._kind, options=self._options
+        )
+
+    def boot_script(self, host: str) -> str:
+        return f"{pacemaker.START}; mountpoint /cluster"
+
+    def wait_healthy(self) -> None:
+        for host in self._lab.nodes:
+            self._lab.wait_for(host, "mountpoint /cluster")
+
+    def stall(self) -> None:
+        raise LabError("cannot stall the shared disk: it has no server")
+
+    def resume(self) -> None:
+        """It cannot stall."""
+
+
+class Gfs2(SanFileSystem):
+    title = "GFS2"
+    packages = ("gfs2-utils", *pacemaker.PACKAGES)
+    _kind, _options = "gfs2", "noatime,acl"
+    _format = "mkfs.gfs2 -OKq -J 32 -j {nodes} -p lock_dlm -t {cluster}:nas"
+
+
+class Ocfs2(SanFileSystem):
+    title = "OCFS2 with DLM"
+    #: The tools load these libraries by the names that only the packages for developers have.
+    packages = ("ocfs2-tools", "libdlm-dev", "libcmap-dev", *pacemaker.PACKAGES)
+    _kind, _options = "ocfs2", "noatime,acl"
+    _format = "mkfs.ocfs2 -q -J size=32M -N {nodes} --cluster-stack=pcmk --cluster-name={cluster} --force"
+
+
 FILE_SYSTEMS: Final[dict[str, type[ClusterFileSystem]]] = {
     "shared": SharedDirectory,
     "cephfs": CephFs,
+    "cephfs-kernel": KernelCephFs,
+    "gfs2": Gfs2,
+    "ocfs2": Ocfs2,
     "gluster": Gluster,
     "gluster-servers": GlusterServers,
 }
