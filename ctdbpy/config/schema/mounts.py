@@ -37,6 +37,8 @@ _LOCAL_TYPES: Final = frozenset(
         ),
         *("jfs", "msdos", "nilfs2", "ntfs", "ntfs3", "overlay", "ramfs", "reiserfs", "rootfs", "squashfs"),
         *("tmpfs", "udf", "vfat", "xfs", "zfs"),
+        # User-mode Linux keeps its locks and its cache to itself.
+        "hostfs",
         # FUSE file systems that show a disk or a directory of this host.
         *("fuseblk", "fuse.fuse-overlayfs", "fuse.mergerfs", "fuse.unionfs", "fuse.ntfs-3g"),
     }

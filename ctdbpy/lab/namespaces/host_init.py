@@ -30,7 +30,7 @@ from typing import cast
 
 from ctdbpy.errors import LabError
 from ctdbpy.lab import power
-from ctdbpy.lab.namespaces import kernel
+from ctdbpy.lab.namespaces import guest, kernel
 from ctdbpy.lab.namespaces.state_dirs import (
     BOOT_SCRIPT,
     DATABASE_DIR,
@@ -40,7 +40,6 @@ from ctdbpy.lab.namespaces.state_dirs import (
     HostKind,
     StateDir,
 )
-from ctdbpy.lab.uml import node
 
 REQUEST_BYTES_MAX = 1 << 17
 ENVIRONMENT = {
@@ -50,12 +49,12 @@ ENVIRONMENT = {
     "TZ": "UTC",
 }
 _OWN_TREES = frozenset(("proc", "sys", "dev", "etc", "run", "tmp", "cluster", "power"))
-_IN_GUEST = ("python3", "-IS", node.AGENT, "run")
+_IN_GUEST = ("python3", "-IS", guest.AGENT, "run")
 #: The shell stays, to reap orphans.
 _BOOT_GUEST = f"""
 export {" ".join(f"{name}={value}" for name, value in ENVIRONMENT.items())}
 test ! -e {BOOT_SCRIPT} || setsid --fork sh {BOOT_SCRIPT} </dev/null >>/var/log/boot.log 2>&1
-python3 -IS {node.AGENT} serve
+python3 -IS {guest.AGENT} serve
 exit
 """
 
@@ -72,14 +71,14 @@ def main() -> None:
         socket.sethostname(host)
         kernel.make_mounts_private()
         _build_root(state_dir, host, cast(HostKind, kind))
-        guest = _start_guest(state_dir, host) if kind == "node" and state_dir.layout().kernel else None
+        own_kernel = _start_guest(state_dir, host) if kind == "node" and state_dir.layout().kernel else None
         kernel.enter_root(str(state_dir.new_root(host)))
-        console = Console(socket.socket(fileno=int(console_fd)), guest)
+        console = Console(socket.socket(fileno=int(console_fd)), own_kernel)
     except (LabError, OSError) as error:
         os.write(ready, str(error).encode())
         sys.exit(1)
     # Before the host is reported as up: a script that is written after that belongs to the next boot.
-    if guest is None and os.path.exists(BOOT_SCRIPT):
+    if own_kernel is None and os.path.exists(BOOT_SCRIPT):
         _run_boot_script()
     os.write(ready, b"ok")
     os.close(ready)
@@ -94,7 +93,7 @@ def _run_boot_script() -> None:
 def _start_guest(state_dir: StateDir, host: str) -> subprocess.Popen[bytes]:
     """The guest's kernel keeps the machine's root directory, for whose C library it was built."""
     root = state_dir.new_root(host)
-    machine = node.Machine(
+    machine = guest.Machine(
         host,
         int(host[1:]),
         state_dir.layout().kernel,
@@ -106,7 +105,7 @@ def _start_guest(state_dir: StateDir, host: str) -> subprocess.Popen[bytes]:
         _BOOT_GUEST,
         f"{root}{power.SOCKET}",
     )
-    node.install_agent(root)
+    guest.install_agent(root)
     return subprocess.Popen(machine.argv, preexec_fn=lambda: kernel.unshare(kernel.CLONE_NEWNS))
 
 
@@ -177,10 +176,10 @@ class _Job:
 
 
 class Console:
-    """Runs commands for its callers, and reaps all orphans of the host. If `guest` ends, the host does."""
+    """Runs commands for its callers, and reaps all orphans of the host. The host ends with `own_kernel`."""
 
-    def __init__(self, listener: socket.socket, guest: subprocess.Popen[bytes] | None = None) -> None:
-        self._guest = guest
+    def __init__(self, listener: socket.socket, own_kernel: subprocess.Popen[bytes] | None = None) -> None:
+        self._guest = own_kernel
         self._listener = listener
         self._selector = selectors.DefaultSelector()
         self._selector.register(listener, selectors.EVENT_READ, self._accept)

@@ -71,7 +71,7 @@ class Layout:
       same behind one FUSE server, which can be paused. "empty": a mount point for a cluster file system.
     - disk: what nodes find at /var/lib/ctdb. "ext4", "xfs": a file system that loses unsynced data in a power
       cut. "directory" loses nothing, and takes their place on a machine without loop devices.
-    - kernel: the directory of a kernel that each node boots (`uml.node`); "" if nodes share the machine's.
+    - kernel: the directory of a kernel that each node boots (`guest`); "" if nodes share the machine's.
     """
 
     nodes: int

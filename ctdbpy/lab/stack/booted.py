@@ -27,12 +27,11 @@ from typing import Final, Self
 import psutil
 
 from ctdbpy.errors import LabError
-from ctdbpy.lab.namespaces import state_dirs
+from ctdbpy.lab.namespaces import guest, guest_agent, state_dirs
 from ctdbpy.lab.namespaces.state_dirs import Layout, Ownership, ProcessIdentity
 from ctdbpy.lab.services import PASSWORD, USER
 from ctdbpy.lab.stack import domain, images, storage
-from ctdbpy.lab.uml import agent, kernel
-from ctdbpy.lab.uml import node as guest
+from ctdbpy.lab.uml import kernel
 from ctdbpy.lab.waiting import wait_until
 
 #: One list for all tests, because each new package makes new images.
@@ -98,7 +97,7 @@ class Host:
     def argv(self, *argv: str) -> list[str]:
         """Return the command that runs a program of the host."""
         enter = ["nsenter", f"--target={self.pid}", "--all"]
-        relay = (sys.executable, "-IS", agent.__file__, "run") if self.is_guest else ()
+        relay = (sys.executable, "-IS", guest_agent.__file__, "run") if self.is_guest else ()
         return [*enter, "env", "-i", "--chdir=/root", *_ENVIRONMENT, *relay, *argv]
 
     def network_argv(self, *argv: str) -> list[str]:
@@ -157,7 +156,7 @@ class BootedLab:
     ssh: root can log in from each node on each node.
     shared: if false, the nodes have no /clusterfs, and can mount a file system by FUSE.
     ceph: the host `ceph` serves CephFS on the private network. The image needs `CephFs.packages`.
-    kernels: each node boots a kernel of its own, and has the shared disk `uml.node.SHARED_DISK`.
+    kernels: each node boots a kernel of its own, and has the shared disk `guest.SHARED_DISK`.
     `switch` is a host with this machine's programs, on both networks but without an address.
     """
 

@@ -15,10 +15,10 @@ from typing import ClassVar, Final
 
 from ctdbpy.errors import LabError
 from ctdbpy.lab.lab import Lab
+from ctdbpy.lab.namespaces.guest import SHARED_DISK
 from ctdbpy.lab.namespaces.state_dirs import ClusterMount
 from ctdbpy.lab.stack import pacemaker
 from ctdbpy.lab.uml import kernel
-from ctdbpy.lab.uml.node import SHARED_DISK
 
 #: By default GlusterFS caches data on each node, and delays writes. With these settings and mount options,
 #: all nodes see changes at once. docs/start/first-cluster.md has them for administrators.

@@ -14,10 +14,11 @@ from pathlib import Path
 from typing import Final
 
 from ctdbpy.errors import LabError, ProgramError
+from ctdbpy.lab.namespaces import guest
 from ctdbpy.programs import run_program
 
-#: Relative to the directory that `prepare` returns. The program runs only in that directory.
-PROGRAM: Final = "usr/bin/linux.uml"
+#: Both are relative to the directory that `prepare` returns. Debian's build runs only in that directory.
+PROGRAM: Final = guest.PROGRAM
 LIBRARIES: Final = "usr/lib/x86_64-linux-gnu"
 
 _HOME: Final = Path(__file__).resolve().parents[3] / ".dev/uml"

@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Gives a lab's node a kernel of its own: `python -m ctdbpy.lab.uml.node MACHINE`, a `Machine` as JSON.
+"""Gives a lab's node a kernel of its own. The program's one argument is a `Machine` as JSON.
 
 The guest runs in the node's network namespace, and takes over its cables with their addresses. So the lab
 cuts cables, pauses the node and cuts its power as for any other. The guest sees no loss of carrier.
-`agent` runs commands in it. This program ends when the guest's kernel does.
+`guest_agent` runs commands in it. This program ends when the guest's kernel does.
 """
 
 from __future__ import annotations
@@ -21,16 +21,18 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.lab.uml import agent, kernel
+from ctdbpy.lab.namespaces import guest_agent
 from ctdbpy.lab.waiting import wait_until
 
+#: The kernel, relative to its directory.
+PROGRAM: Final = "usr/bin/linux.uml"
 #: The disk that all nodes of a lab share, as they see it.
 SHARED_DISK: Final = "/dev/ubdb"
 AGENT: Final = "/etc/lab/agent.py"
 _DISK_BYTES: Final = 2 << 30
 _MEMORY: Final = "1500M"
 _PLUG_TIMEOUT_S: Final = 30.0
-_NICE: Final = -8
+_NICE: Final = -10
 _CONTROL: Final = "lab0"
 
 #: Process 1. The guest's root is the node's, below a layer on the guest's own disk.
@@ -61,7 +63,7 @@ END
 class Machine:
     """All paths are those of this machine.
 
-    - kernel: from `kernel.prepare_for_nodes`. root: the node's root directory.
+    - kernel: from `uml.kernel.prepare_for_nodes`. root: the node's root directory.
     - home: a directory for the guest's disk. shared_disk: a file; it is made if it is missing.
     - interfaces: those that the guest takes over, as soon as they have an address.
     - shared: directories that the guest writes through to `root`. New files in them belong to root.
@@ -89,7 +91,7 @@ class Machine:
 def install_agent(root: Path) -> None:
     """Put `AGENT` into a node's root directory."""
     (root / AGENT[1:]).parent.mkdir(exist_ok=True)
-    shutil.copy(agent.__file__, root / AGENT[1:])
+    shutil.copy(guest_agent.__file__, root / AGENT[1:])
 
 
 def main() -> int:
@@ -102,26 +104,20 @@ def main() -> int:
         shared_disk.truncate(_DISK_BYTES)
     cards = {each: _take_over(each) for each in machine.interfaces}
     _ip(f"tuntap add tap-{_CONTROL} mode tap", f"link set tap-{_CONTROL} up")
-    _ip(f"address add {agent.HOST[0]}/30 dev tap-{_CONTROL}")
-    cards[_CONTROL] = (f"{agent.GUEST[0]}/30 scope link", "02:00:00:ff:00:00")
+    _ip(f"address add {guest_agent.HOST[0]}/30 dev tap-{_CONTROL}")
+    cards[_CONTROL] = (f"{guest_agent.GUEST[0]}/30 scope link", "02:00:00:ff:00:00")
     _write_init(home / "guest.init", machine, [(name, address) for name, (address, _) in cards.items()])
     if machine.power_socket:
-        agent.in_background(
-            agent.serve,
-            socket.create_server(agent.HOST),
-            lambda caller: agent.forward(caller, _connect(machine.power_socket)),
+        guest_agent.in_background(
+            guest_agent.serve,
+            socket.create_server(guest_agent.HOST),
+            lambda caller: guest_agent.forward(caller, _connect(machine.power_socket)),
         )
     # Each system call of a guest wakes another process of this machine, which is quicker on the same CPU.
     cpus = sorted(os.sched_getaffinity(0))
     os.sched_setaffinity(0, [cpus[machine.number % len(cpus)]])
-    # The guest stands for a whole host, whose programs would each have got a share of the CPU.
-    with suppress(OSError):
-        os.setsid()
-        Path("/proc/self/autogroup").write_text(str(_NICE), "ascii")
-    with suppress(OSError):
-        os.nice(_NICE)
     argv = [
-        *("setarch", "-R", f"{machine.kernel}/{kernel.PROGRAM}", f"mem={_MEMORY}", "seccomp=on"),
+        *("setarch", "-R", f"{machine.kernel}/{PROGRAM}", f"mem={_MEMORY}", "seccomp=on"),
         *("con=null", "con0=null,fd:1", "ssl=null", "printk.time=1", f"uml_dir={home}", "umid=guest"),
         *("rootfstype=hostfs", f"init={home}/guest.init", f"ubd0={disk}", f"ubd1c={machine.shared_disk}"),
         *(
@@ -132,7 +128,16 @@ def main() -> int:
     shutil.rmtree(home / "guest", ignore_errors=True)
     with open(f"{machine.root}/var/log/console", "ab") as console:
         environment = {**os.environ, "TMPDIR": "/dev/shm"}
-        return subprocess.call(argv, env=environment, stdout=console, stderr=console)
+        return subprocess.call(argv, env=environment, stdout=console, stderr=console, preexec_fn=_prioritize)
+
+
+def _prioritize() -> None:
+    """A guest stands for a whole host, whose programs would each have got a share of the CPU."""
+    os.setsid()  # The scheduler may treat each session as one group. The guest's kernel would make a new one.
+    with suppress(OSError):
+        Path("/proc/self/autogroup").write_text(str(_NICE), "ascii")
+    with suppress(OSError):
+        os.nice(_NICE)
 
 
 def _take_over(interface: str) -> tuple[str, str]:
