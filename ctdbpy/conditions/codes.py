@@ -974,6 +974,20 @@ SHARED_DISK_LOST_EVERYWHERE: Final = _code(
     "{error}; no other node reaches it, so all keep serving",
     "All nodes have lost the shared disk.",
 )
+DLM_WAITING: Final = _code(
+    "dlm_waiting",
+    _WARNING,
+    "DLM waits until {until}",
+    "GFS2 or OCFS2 grants no new locks meanwhile, so clients wait. The cluster goes on when DLM does.",
+    "see 'dlm_tool status' and 'crm_mon -1', and repair Pacemaker's fence device if it fails",
+)
+SECOND_DECIDER: Final = _code(
+    "second_decider",
+    _WARNING,
+    "Pacemaker decides for DLM which nodes survive, but {decider} can choose other ones",
+    "After a split, Pacemaker may fence the node that has gone on alone, and then no node serves.",
+    "remove it, and set 'storage driver' to 'dlm'",
+)
 STORAGE_DRIVER_FAILING: Final = _code(
     "storage_driver_failing",
     _WARNING,

@@ -14,6 +14,7 @@ from ctdbpy.config.fences import (
     cluster_fence_problem,
     cluster_fences,
     command_fences,
+    dlm_conflict,
     unusable_fencing,
     why_unusable,
 )
@@ -127,6 +128,8 @@ def configure(file: ClusterFile, node: ClusterNode, paths: Paths) -> Configurati
         )
     if problem := cluster_fence_problem(file, node, settings, quorum):
         raise ConfigError(f"cannot load the settings: {file.source}:{problem}")
+    if problem := dlm_conflict(settings, cluster_fences(file, settings)):
+        raise ConfigError(f"cannot load the settings: {file.source}: {problem}")
     addresses = public_addresses_for(file, node.number)
     return Configuration(
         settings=settings,
@@ -167,6 +170,8 @@ def load_files(paths: Paths) -> Configuration:
     if option := unusable_fencing(settings, nodes, quorum):
         where = option_location(paths.conf, "cluster", option)
         raise ConfigError(f"cannot load the settings: {where}: {why_unusable(option)}")
+    if problem := dlm_conflict(settings, command_fences(settings, nodes)):
+        raise ConfigError(f"cannot load the settings: {paths.conf}: {problem}")
     return Configuration(
         settings=settings,
         nodes=nodes,

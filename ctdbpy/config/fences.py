@@ -9,11 +9,13 @@ from typing import Final
 
 from ctdbpy.config.parsing.values import QuorumSetting
 from ctdbpy.config.schema.cluster_file import ClusterFile, ClusterNode
-from ctdbpy.config.schema.fence_devices import FenceDevice, FenceKind, FenceLevels
+from ctdbpy.config.schema.fence_devices import AGENT_TIMEOUT_S, FenceDevice, FenceKind, FenceLevels
 from ctdbpy.config.schema.nodes import ConfiguredNode
 from ctdbpy.config.schema.settings import Settings
-from ctdbpy.config.schema.storage import driver_of, file_system_of
+from ctdbpy.config.schema.storage import DLM, driver_of, file_system_of
 
+#: The fence command that leaves the decision to Pacemaker.
+WAIT_PROGRAM: Final = "ctdb_wait_for_pacemaker"
 NEEDS_QUORUM: Final = (
     "it needs a quorum, or both sides of a split cluster run it; set 'cluster lock' or 'quorum' too"
 )
@@ -35,6 +37,32 @@ def cluster_fences(file: ClusterFile, settings: Settings) -> tuple[tuple[int, Fe
     default = _default_levels(settings)
     found = ((node.number, node.fences or default) for node in file.nodes if not node.deleted)
     return tuple((number, _with_eviction(levels, settings)) for number, levels in found if levels)
+
+
+def second_decider(arbiter: str | None, watchdog: object, fences: Iterable[FenceLevels]) -> str:
+    """What could choose other survivors than Pacemaker does for DLM; "" if nothing could."""
+    devices = (device for levels in fences for level in levels for device in level)
+    own = [
+        device.title if device.name else f"the fence device '{device.title}'"
+        for device in devices
+        if device.kind.controls_power and not device.runs_program(WAIT_PROGRAM)
+    ]
+    return next(iter(["the arbiter"] * bool(arbiter) + ["the watchdog"] * bool(watchdog) + own), "")
+
+
+def dlm_conflict(settings: Settings, fences: Iterable[tuple[int, FenceLevels]]) -> str:
+    """Why the storage driver `dlm` cannot be used with these settings; "" if it can, or is not set."""
+    if driver_of(settings.storage_driver) != DLM:
+        return ""
+    levels = [each for _pnn, each in fences]
+    if decider := second_decider(settings.arbiter, settings.watchdog, levels):
+        return (
+            f"with the storage driver '{DLM}', Pacemaker alone decides which nodes survive; remove {decider}"
+        )
+    own = [each[0][0].title for each in levels if each[0][0].kind is not FenceKind.DLM]
+    return (
+        f"the storage driver '{DLM}' takes the place of all fence devices; remove '{own[0]}'" if own else ""
+    )
 
 
 def unusable_fencing(settings: Settings, nodes: Iterable[ConfiguredNode], quorum: QuorumSetting) -> str:
@@ -101,4 +129,7 @@ def _default_levels(settings: Settings) -> FenceLevels:
         return ((FenceDevice(FenceKind.COMMAND, command, timeout_s=timeout_s, name="the fence command"),),)
     if (known := file_system_of(settings.storage_driver)) and known.evicts:
         return ((FenceDevice(FenceKind.STORAGE, known.title, timeout_s=timeout_s),),)
+    if driver_of(settings.storage_driver) == DLM:
+        # Pacemaker's fence agents and their delays set the pace.
+        return ((FenceDevice(FenceKind.DLM, "DLM", timeout_s=AGENT_TIMEOUT_S, trust_status=True),),)
     return ()

@@ -41,7 +41,7 @@ from ctdbpy.core.membership.bans import Bans
 from ctdbpy.core.membership.election.cluster_lock import ClusterLock
 from ctdbpy.core.membership.election.lock_consistency import LockConsistency
 from ctdbpy.core.membership.election.state_machine import Election
-from ctdbpy.core.membership.flag_reasons import FlagReasons
+from ctdbpy.core.membership.flag_reasons import BanCause, FlagReasons
 from ctdbpy.core.membership.flags import Flags
 from ctdbpy.core.membership.flap_damping import FlapDamping
 from ctdbpy.core.membership.graceful_leave import GracefulLeave
@@ -190,11 +190,18 @@ class Components:
         self.fence_monitor = FenceDeviceMonitor(state, self.runner)
         self.power_status = PowerStatus(state, self.runner, self.fence_monitor, self.on_peer_state)
         self.fencing = Fencing(
-            state, self.runner, self.watchdogs, self.indirect_isolation, self.fence_monitor
+            state,
+            self.runner,
+            self.watchdogs,
+            self.indirect_isolation,
+            self.fence_monitor,
+            lambda reason: self.bans.ban_for_failures(state.pnn, reason, BanCause.FAILURES),
         )
         self.power_restorer = PowerRestorer(state, self.runner)
         self.shared_disk = SharedDisk(state)
-        self.storage = StorageRelease(state, self.runner, self.routing, self.indirect_isolation)
+        self.storage = StorageRelease(
+            state, self.runner, self.routing, self.indirect_isolation, self.fence_monitor, self.events.run
+        )
         self.mounts = MountMonitor(state, self.runner, self.events.run)
         self.partial_failures = PartialFailures(
             state, self.runner, Promptness(state, self.routing), self.addresses.table, self.bans, self.storage

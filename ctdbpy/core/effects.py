@@ -456,6 +456,8 @@ class LostBoot:
     has_rebooted: the node has told another boot since.
     client_ids: if the host is this one, the file system's ids of that boot's clients.
     mounts: the addresses of its mounts' sessions, as the node has told them last.
+    lost_s: when it fell silent, or else when its link broke.
+    lost_addresses: those of all lost nodes that may still run.
     """
 
     addresses: tuple[str, ...] = ()
@@ -466,6 +468,8 @@ class LostBoot:
     has_rebooted: bool = False
     client_ids: tuple[int, ...] = ()
     mounts: tuple[str, ...] = ()
+    lost_s: float = 0.0
+    lost_addresses: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -505,13 +509,14 @@ class StopFence:
 class CheckFence:
     """Ask the fence devices of a node whether it is on. `inputs.FenceChecked` with this id answers.
 
-    level: ask only the devices of this level. None: all.
+    level: ask only the devices of this level. None: all. boot: for a storage driver that is the device.
     """
 
     check_id: int
     pnn: int
     address: str
     level: int | None = None
+    boot: LostBoot = LostBoot()
 
 
 @dataclass(frozen=True, slots=True)

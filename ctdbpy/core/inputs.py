@@ -554,6 +554,7 @@ class Fenced:
     has_cut_power: the device has cut the power of a host that was on.
     may_cut_power: the fence was cancelled, but a device that controls the power may still execute it.
     level: the number of the level that was used.
+    needs_other_leader: this node cannot have it fenced, but another one may.
     """
 
     pnn: int
@@ -565,6 +566,7 @@ class Fenced:
     has_cut_power: bool = False
     may_cut_power: bool = False
     level: int = 0
+    needs_other_leader: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -627,6 +629,8 @@ class StoragePrepared:
     error_code: str = ""
     #: The addresses of the sessions of this boot's mounts.
     mounts: tuple[str, ...] = ()
+    #: A host that is silent for this long is fenced without us, and loses its locks. 0: that never happens.
+    fences_after_s: float = 0.0
 
 
 @dataclass(frozen=True, slots=True)

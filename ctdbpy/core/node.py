@@ -148,6 +148,7 @@ class Node:
                 components.on_peer_state(event)
             case inputs.HeartbeatsLate():
                 components.power_status.on_late(event)
+                components.storage.on_late(event)
             case inputs.LinkSecurityChanged(states):
                 components.links.on_security_changed(states)
             case inputs.HeartbeatsBlocked():

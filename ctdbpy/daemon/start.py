@@ -26,10 +26,11 @@ from typing import Final
 
 import ctdbpy
 from ctdbpy.config.configuration import Configuration, load
+from ctdbpy.config.fences import second_decider
 from ctdbpy.config.parsing.addresses import is_local_address
 from ctdbpy.config.paths import Paths
 from ctdbpy.config.schema.settings import Settings
-from ctdbpy.config.schema.storage import FILE_SYSTEMS, driver_of, failover_delay_note
+from ctdbpy.config.schema.storage import driver_of, failover_delay_note, file_system_of
 from ctdbpy.config.validation.plausibility import configuration_errors
 from ctdbpy.core import effects, inputs
 from ctdbpy.core.node import Node
@@ -48,6 +49,7 @@ from ctdbpy.daemon.databases.worker_pool import WorkerPool
 from ctdbpy.daemon.events.actions import ActionRunner
 from ctdbpy.daemon.events.event_socket import EventSocket
 from ctdbpy.daemon.events.runner import DEBUG_TIMEOUT_S, EventRunner, script_environment
+from ctdbpy.daemon.fencing import dlm
 from ctdbpy.daemon.fencing.devices import FenceDevices
 from ctdbpy.daemon.fencing.disk_heartbeat import DiskHeartbeat
 from ctdbpy.daemon.fencing.fencer import Fencer
@@ -495,6 +497,15 @@ class _Daemon:
         pump.start(selector.upcalls_fd)
         disk.start()
         storage.start()
+        tasks.spawn(
+            "watch DLM",
+            dlm.watch(
+                storage,
+                lambda: second_decider(
+                    node.state.quorum_config.arbiter, settings.watchdog, fences.levels.values()
+                ),
+            ),
+        )
         keys.notify_core()
         second_path = self._start_second_path(host, children)
         if notifier.watchdog_s is not None:
@@ -670,4 +681,5 @@ def _version(paths: Paths, environ: Mapping[str, str]) -> tuple[int, int]:
 
 
 def _remounts(settings: Settings) -> bool:
-    return settings.remount and driver_of(settings.storage_driver) in FILE_SYSTEMS
+    known = file_system_of(settings.storage_driver)
+    return settings.remount and known is not None and not known.has_pacemaker

@@ -30,7 +30,7 @@ from ctdbpy.config.configuration import (
     load_cluster,
     load_files,
 )
-from ctdbpy.config.fences import lacks_eviction
+from ctdbpy.config.fences import lacks_eviction, second_decider
 from ctdbpy.config.key_file import read_keys
 from ctdbpy.config.legacy.upstream_files import UpstreamFiles
 from ctdbpy.config.parsing.addresses import is_local_address
@@ -38,7 +38,7 @@ from ctdbpy.config.parsing.files import read_secret, read_text
 from ctdbpy.config.parsing.values import QuorumSetting
 from ctdbpy.config.paths import Paths
 from ctdbpy.config.schema.fence_devices import FenceDevice
-from ctdbpy.config.schema.storage import failover_delay_note
+from ctdbpy.config.schema.storage import DLM, failover_delay_note, mounts_of
 from ctdbpy.config.validation.plausibility import configuration_errors, static_address_conflicts
 from ctdbpy.config.validation.secrets import world_readable_warning
 from ctdbpy.config.validation.service_files import check_service_files
@@ -256,6 +256,13 @@ def _note_fencing_owner(host: Host) -> Iterator[Finding]:
     return (each for each in _check_fencing_owner(host) if each.level is Level.OK)
 
 
+@check(Host, Scope.CONFIG | Scope.INIT)
+def _check_second_decider(host: Host) -> Iterator[Finding]:
+    settings, fences = host.configuration.settings, dict(host.configuration.fences)
+    if (decider := second_decider(settings.arbiter, settings.watchdog, fences.values())) and mounts_of(DLM):
+        yield finding(codes.SECOND_DECIDER(decider=decider))
+
+
 @check(Host, Scope.CONFIG)
 def _note_failover_delay(host: Host) -> Iterator[Finding]:
     settings = host.configuration.settings
@@ -267,7 +274,7 @@ def _note_failover_delay(host: Host) -> Iterator[Finding]:
 @check(Host, Scope.CONFIG)
 def _recommend_arbiter(host: Host) -> Iterator[Finding]:
     voters = [node for node in host.configuration.nodes if not (node.deleted or node.is_remote)]
-    if len(voters) == 2 and not host.configuration.settings.arbiter:
+    if len(voters) == 2 and not host.configuration.settings.arbiter and not mounts_of(DLM):
         yield note(
             "two nodes fail over sooner and more safely with an arbiter on a small third host; "
             "see 'ctdbctl arbiter add --help'"

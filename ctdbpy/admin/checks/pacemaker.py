@@ -11,9 +11,9 @@ from typing import Final
 from ctdbpy.admin.checks.findings import Finding, finding, note
 from ctdbpy.admin.checks.programs import output_of
 from ctdbpy.conditions import codes
+from ctdbpy.config.fences import WAIT_PROGRAM
 from ctdbpy.config.schema.fence_devices import FenceDevice, FenceKind
 
-WAIT_PROGRAM: Final = "ctdb_wait_for_pacemaker"
 FENCE_PROGRAM: Final = "ctdb_fence_with_pacemaker"
 #: Pacemaker's configuration. It exists once Pacemaker has run on this host.
 _CIB: Final = Path("/var/lib/pacemaker/cib/cib.xml")
@@ -28,14 +28,15 @@ def is_stonith_enabled() -> bool | None:
 
 def check_fencing_owner(devices: Sequence[FenceDevice], stonith_enabled: bool | None) -> Iterator[Finding]:
     """An error, or a note that names the side that decides. `stonith_enabled` is None without Pacemaker."""
-    waiting = [device for device in devices if _runs_program(device, WAIT_PROGRAM)]
+    waiting = [each for each in devices if each.runs_program(WAIT_PROGRAM) or each.kind is FenceKind.DLM]
     others = [device for device in devices if device not in waiting]
-    dependent = waiting or [device for device in others if _runs_program(device, FENCE_PROGRAM)]
+    dependent = waiting or [device for device in others if device.runs_program(FENCE_PROGRAM)]
     if dependent and stonith_enabled is None:
         yield _unclear(f"'{dependent[0].target}' needs Pacemaker, which does not run on this host")
     elif waiting and not stonith_enabled:
         text = f"'{waiting[0].target}' waits for Pacemaker, which fences no nodes (stonith-enabled=false)"
-        yield _unclear(f"{text}: use {FENCE_PROGRAM}, or enable fencing in Pacemaker")
+        other_way = "" if waiting[0].kind is FenceKind.DLM else f"use {FENCE_PROGRAM}, or "
+        yield _unclear(f"{text}: {other_way}enable fencing in Pacemaker")
     elif others and stonith_enabled:
         both = f"both Pacemaker and ctdbpyd decide which nodes are fenced, the latter by '{others[0].title}'"
         repair = f"use {WAIT_PROGRAM} for every node, or set stonith-enabled=false in Pacemaker"
@@ -54,7 +55,3 @@ def check_fencing_owner(devices: Sequence[FenceDevice], stonith_enabled: bool | 
 
 def _unclear(problem: str) -> Finding:
     return finding(codes.FENCING_OWNER_UNCLEAR(problem=problem))
-
-
-def _runs_program(device: FenceDevice, program: str) -> bool:
-    return device.kind is FenceKind.COMMAND and os.path.basename(device.target.split()[0]) == program

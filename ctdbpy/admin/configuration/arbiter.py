@@ -22,6 +22,7 @@ from ctdbpy.client.quorum import arbiter_views, profiles_of, quorum_of
 from ctdbpy.config.key_file import MODE, read_keys
 from ctdbpy.config.paths import Paths
 from ctdbpy.config.schema.cluster_file import ClusterFile
+from ctdbpy.config.schema.storage import DLM, mounts_of
 from ctdbpy.config.yaml.text_edits import with_value, without_key
 from ctdbpy.core.quorum import ARBITERS
 from ctdbpy.errors import ClientError, InvalidArgument, ProgramError, ProtocolError
@@ -56,6 +57,11 @@ def check_host(endpoint: str, file: ClusterFile) -> None:
     if (count := len(_voters(file))) < 2:
         raise InvalidArgument(
             f"cannot use an arbiter: it is for two nodes at the main site, and there are {count}"
+        )
+    if found := mounts_of(DLM):
+        raise InvalidArgument(
+            f"cannot use an arbiter: '{found[0].mount_point}' uses DLM, so Pacemaker decides which nodes "
+            "survive, and the arbiter could choose another one; give Corosync a quorum device instead"
         )
     _run(wire.split_endpoint(endpoint)[0], "find the arbiter's program", "ctdbpy-arbiter --version")
 

@@ -52,10 +52,9 @@ def choose_driver(probes: Mapping[str, Mapping[str, Any]], obstacle: str = "") -
         return DriverChoice()
     known = FILE_SYSTEMS[first["driver"]]
     if problem := obstacle or _problem(probes, known.title):
-        cost = f"clients wait for {known.title}'s own timeout ({known.timeout_s} s by default)"
-        return DriverChoice("", f"no storage driver is set: {problem}; if a node loses power, {cost}")
+        return DriverChoice("", f"no storage driver is set: {problem}; {known.without_driver}")
     setting = _with_name(first["setting"], *_shared_names(probes))
-    effect = f"{known.title} releases a lost node at once; '--storage-driver none' prevents that"
+    effect = f"{known.with_driver}; '--storage-driver none' prevents that"
     return DriverChoice(setting, f"the storage driver is '{setting}': {effect}")
 
 
@@ -79,7 +78,8 @@ def _problem(probes: Mapping[str, Mapping[str, Any]], title: str) -> str:
 
 def _with_name(setting: str, name: str) -> str:
     """The setting for one file system or volume, so that none that is mounted later counts as the NAS's."""
-    return f"{setting} {FILE_SYSTEMS[driver_of(setting)].name_option}={name}"
+    option = FILE_SYSTEMS[driver_of(setting)].name_option
+    return f"{setting} {option}={name}" if option else setting
 
 
 def _shared_names(probes: Mapping[str, Mapping[str, Any]]) -> list[str]:

@@ -42,6 +42,7 @@ class FenceKind(Enum):
     COMMAND  a program of the administrator's own
     DISK     the node itself, which is asked by the disk heartbeat to give up its records and addresses
     STORAGE  a storage driver that evicts the node. It has no key: it is the device of nodes without one
+    DLM      the storage driver that waits until DLM has a node fenced. It has no key, and no other beside it
     """
 
     IPMI = "ipmi"
@@ -50,6 +51,12 @@ class FenceKind(Enum):
     COMMAND = "command"
     DISK = "disk"
     STORAGE = "storage"
+    DLM = "dlm"
+
+    @property
+    def controls_power(self) -> bool:
+        """False for the kinds by which this node cannot power a host on."""
+        return self not in (FenceKind.DISK, FenceKind.STORAGE, FenceKind.DLM)
 
     @property
     def is_built_in(self) -> bool:
@@ -120,8 +127,12 @@ class FenceDevice:
                 return f"ipmi {self.target}"
             case FenceKind.DISK:
                 return "the shared disk"
-            case FenceKind.STORAGE:
+            case FenceKind.STORAGE | FenceKind.DLM:
                 return self.target
+
+    def runs_program(self, name: str) -> bool:
+        """True if it is a command, and its program has this name."""
+        return self.kind is FenceKind.COMMAND and self.target.split()[0].rpartition("/")[2] == name
 
     @property
     def why_unsupported(self) -> str:

@@ -16,6 +16,7 @@ from ctdbpy.config.schema import mounts
 
 CEPHFS: Final = "cephfs"
 GLUSTERFS: Final = "glusterfs"
+DLM: Final = "dlm"
 #: An administrator has decided against a driver.
 NONE: Final = "none"
 
@@ -31,6 +32,7 @@ class FileSystem:
     evicts: A release shuts all clients at a host's address out of the file system. So it also fences that
     host, and the leader does it for all nodes. Otherwise each node releases the lost one for itself.
     summary: What the driver does, for the manual.
+    has_pacemaker: Pacemaker mounts it, and fences lost hosts for it. The driver follows these decisions.
     """
 
     title: str
@@ -40,6 +42,24 @@ class FileSystem:
     name_option: str
     evicts: bool
     summary: str
+    has_pacemaker: bool = False
+
+    @property
+    def without_driver(self) -> str:
+        """What happens if no driver is set."""
+        if self.has_pacemaker:
+            return f"the cluster may go on without a node that {self.title} keeps, or wait for a fenced one"
+        return (
+            f"if a node loses power, clients wait for {self.title}'s own timeout "
+            f"({self.timeout_s} s by default)"
+        )
+
+    @property
+    def with_driver(self) -> str:
+        """What the driver changes."""
+        if self.has_pacemaker:
+            return f"the cluster goes on without a lost node as soon as {self.title} has it fenced"
+        return f"{self.title} releases a lost node at once"
 
 
 FILE_SYSTEMS: Final[Mapping[str, FileSystem]] = {
@@ -61,6 +81,16 @@ FILE_SYSTEMS: Final[Mapping[str, FileSystem]] = {
         name_option="volume",
         evicts=False,
         summary="closes the connections of the NAS's volumes to the node; its option is volume=NAME",
+    ),
+    DLM: FileSystem(
+        "DLM",
+        ("gfs2", "ocfs2"),
+        timeout_s=60,
+        options=(),
+        name_option="",
+        evicts=False,
+        summary="is for GFS2 and OCFS2 under Pacemaker: the cluster goes on when DLM has the node fenced",
+        has_pacemaker=True,
     ),
 }
 #: For the option `--storage-driver`.
@@ -104,7 +134,9 @@ def options_of(setting: str) -> dict[str, str]:
 def mounts_of(driver: str, table: Path = mounts.MOUNTS) -> list[mounts.Mount]:
     """This host's mounts of the file system of a built-in driver."""
     return [
-        each for each in mounts.read_mounts(table).values() if each.kind in FILE_SYSTEMS[driver].mount_kinds
+        each
+        for each in mounts.read_mounts(table).values()
+        if each.kind in FILE_SYSTEMS[driver].mount_kinds and not _avoids_dlm(each)
     ]
 
 
@@ -127,6 +159,9 @@ def failover_delay_note(setting: str | None, quorum_lock: str, table: Path = mou
     if setting == NONE or driver not in FILE_SYSTEMS:
         return ""
     known = FILE_SYSTEMS[driver]
+    if known.has_pacemaker:
+        advice = f"set 'storage driver' to '{driver}' to prevent that, or to '{NONE}' to accept it"
+        return f"{known.without_driver}; {advice}" if setting is None else ""
     waits = f"clients wait for {known.title}'s own timeout ({known.timeout_s} s by default)"
     if setting is None:
         return (
@@ -139,4 +174,12 @@ def failover_delay_note(setting: str | None, quorum_lock: str, table: Path = mou
     return (
         f"if the leader loses power, {waits}, because the cluster lock is the quorum and lies on it; use an "
         "arbiter, a third node, or a lock outside the file system, such as the RADOS lock"
+    )
+
+
+def _avoids_dlm(mount: mounts.Mount) -> bool:
+    """OCFS2 has a cluster stack of its own, too, and both file systems have a mode for a single host."""
+    options = mount.options.split(",")
+    return "lockproto=lock_nolock" in options or (
+        mount.kind == "ocfs2" and "cluster_stack=pcmk" not in options
     )

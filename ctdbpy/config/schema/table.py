@@ -246,7 +246,8 @@ SETTINGS: tuple[SettingSpec, ...] = (
         "cluster",
         "storage driver",
         "storage_driver",
-        "".join(f"{name} [OPTIONS], " for name in FILE_SYSTEMS) + "FILE [ARGUMENTS], none",
+        "".join(f"{name}{' [OPTIONS]' * bool(each.options)}, " for name, each in FILE_SYSTEMS.items())
+        + "FILE [ARGUMENTS], none",
         "none",
         (
             "Makes the cluster file system release a lost node, so that clients do not wait for its timeout. "

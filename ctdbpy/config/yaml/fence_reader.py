@@ -177,7 +177,7 @@ def _target_problem(kind: FenceKind, text: str) -> str:
                 if parse_bool(text):
                     return ""
             return "write 'disk: yes', or leave the device out; the setting 'disk heartbeat' names the disk"
-        case FenceKind.STORAGE:
+        case FenceKind.STORAGE | FenceKind.DLM:
             raise AssertionError("it has no key")
         case FenceKind.COMMAND:
             if not text.startswith("/") or len(text.split()) > 1:

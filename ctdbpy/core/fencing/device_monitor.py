@@ -12,7 +12,7 @@ from typing import Final
 
 from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition
-from ctdbpy.core.effects import CheckFence
+from ctdbpy.core.effects import CheckFence, LostBoot
 from ctdbpy.core.inputs import DeviceState, FenceChecked
 from ctdbpy.core.procedures import PendingRequests, Promise, Runner
 from ctdbpy.core.state import ALIVE, State
@@ -120,7 +120,10 @@ class FenceDeviceMonitor:
 
     async def _query(self, pnn: int, level: int | None = None) -> tuple[DeviceState, ...]:
         check_id, promise = self._pending.new()
-        self._state.emit(CheckFence(check_id, pnn, self._state.nodes[pnn].address, level))
+        state = self._state
+        silent_s = None if self._is_heard(pnn) else state.liveness.quiet_since_s.get(pnn)
+        boot = LostBoot(state.storage.peers.get(pnn, ()), silent_s=silent_s)
+        state.emit(CheckFence(check_id, pnn, state.nodes[pnn].address, level, boot))
         return (await promise).devices
 
     def _start_check(self, pnn: int) -> Promise[FenceStates]:

@@ -14,7 +14,7 @@ Source: docs/decisions/010.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, replace
 from typing import Final
 
@@ -65,6 +65,8 @@ class Fencing:
     _watchdogs: Watchdogs
     _isolation: IndirectIsolation
     _monitor: FenceDeviceMonitor
+    #: Bans this node for a while, for this reason.
+    _give_way: Callable[[str], None]
 
     def __post_init__(self) -> None:
         #: By pnn: the loss for which devices have failed, and by attempt the last error of each.
@@ -121,7 +123,7 @@ class Fencing:
         """Fence these nodes. Done when a node has changed, but at the latest after RETRY_S."""
         for pnn in lost:
             if self._state.has_fence_devices and self._is_due(pnn):
-                self._start_attempt(pnn)
+                self._start_attempt(pnn, lost)
         # Kept until `lost` finds no lost node: `ctdbctl node confirm-off` may come between two calls.
         self._awaited = lost
         self._flags = self._flags_now()
@@ -239,7 +241,7 @@ class Fencing:
     def _flags_now(self) -> tuple[NodeFlag, ...]:
         return tuple(node.flags for node in self._state.nodes)
 
-    def _start_attempt(self, pnn: int) -> None:
+    def _start_attempt(self, pnn: int, lost: tuple[int, ...]) -> None:
         state = self._state
         loss = self._running[pnn] = self._loss_id(pnn)
         failed, _retry_s, attempt = self._retries.get(pnn, (None, 0.0, 0))
@@ -247,7 +249,9 @@ class Fencing:
             # Devices before the one that has reported the node as off might only time out.
             attempt = state.liveness.powered_off.get(pnn, 0) if failed != loss else 0
             self._log(LogLevel.NOTICE, pnn, "is lost, and may still run: it is fenced before the recovery")
-        state.emit(Fence(pnn, state.nodes[pnn].address, attempt, lost_boot(state, pnn)))
+        addresses = tuple(address for each in lost for address in state.storage.peers.get(each, ()))
+        boot = replace(lost_boot(state, pnn), lost_addresses=addresses)
+        state.emit(Fence(pnn, state.nodes[pnn].address, attempt, boot))
 
     async def _verify_off(self, fenced: Fenced) -> None:
         """A device says that a node is off, but its heartbeats still arrive: wait until they stop."""
@@ -291,6 +295,8 @@ class Fencing:
             self._log(LogLevel.WARNING, pnn, f"{text}; the next device is tried")
             return
         self._retries[pnn] = (loss, now_s + RETRY_S, 0)
+        if fenced.needs_other_leader and self._state.is_leader:
+            self._give_way(text)
         # After devices of its own, only a confirmed eviction counts.
         if fenced.keeps_running and fenced.level == 0 and not self._state.config.watchdog_ms:
             self._wait_for_file_system(pnn, loss, text)

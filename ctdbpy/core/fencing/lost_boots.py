@@ -74,4 +74,4 @@ def _describe(state: State, pnn: int, silent_s: float | None, lost_s: float) -> 
     storage = state.storage
     others = {each for other in state.connected() if other != pnn for each in storage.peers.get(other, ())}
     boot = LostBoot(storage.peers.get(pnn, ()), tuple(sorted(others)), silent_s, lost_s + storage.timeout_s)
-    return replace(boot, mounts=storage.peer_mounts.get(pnn, ()))
+    return replace(boot, mounts=storage.peer_mounts.get(pnn, ()), lost_s=lost_s)

@@ -6,7 +6,8 @@ node's lease has ended. A driver whose release also stops the node's writes is a
 (`fencing`).
 
 A release frees the locks of the lost node's NFS clients. So all members first get the time to begin a grace
-period, in which no other client gets these locks (START_RELEASE).
+period, in which no other client gets these locks (START_RELEASE). DLM does not wait for that, so there each
+node begins its grace period when a peer has been silent for so long that Pacemaker will fence it.
 
 A host may reboot so quickly that its node links again before the others have gone on without it. Each node
 that sees the new boot id then releases the earlier boot. That needs no quorum: the boot has certainly ended.
@@ -17,16 +18,17 @@ Source: docs/decisions/029.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Awaitable, Callable, Collection, Iterable
 from dataclasses import dataclass, replace
 from typing import Final
 
 from ctdbpy.conditions import codes
 from ctdbpy.core.effects import DisconnectStorage, LogLevel, LostBoot, ReleaseNode
+from ctdbpy.core.fencing.device_monitor import FenceDeviceMonitor
 from ctdbpy.core.fencing.fencing import is_unclean
 from ctdbpy.core.fencing.indirect_isolation import IndirectIsolation
 from ctdbpy.core.fencing.lost_boots import earlier_boot, lost_boot, own_earlier_boot, track_silences
-from ctdbpy.core.inputs import StorageDisconnected, StoragePrepared
+from ctdbpy.core.inputs import HeartbeatsLate, StorageDisconnected, StoragePrepared
 from ctdbpy.core.messaging.requests import refuse
 from ctdbpy.core.messaging.routing import TIMED_OUT, ControlRouter
 from ctdbpy.core.procedures import PendingRequests, Runner
@@ -41,6 +43,8 @@ from ctdbpy.wire.srvids import SRVID_RELEASE_NODE
 ANNOUNCEMENT_TTL_S: Final = 5.0
 #: The eviction of a banned node is retried only for this time, because the node may serve again after it.
 _EVICTION_S: Final = 20.0
+#: A host that returns within this time after Corosync's timeout may still be spared.
+_FENCE_CERTAIN_S: Final = 0.5
 
 
 @dataclass(eq=False, repr=False)
@@ -51,6 +55,8 @@ class StorageRelease:
     _runner: Runner
     _routing: ControlRouter
     _isolation: IndirectIsolation
+    _devices: FenceDeviceMonitor
+    _run_event: Callable[[str], Awaitable[object]]
 
     def __post_init__(self) -> None:
         #: By pnn: until when the announcement of that node's release counts.
@@ -60,6 +66,7 @@ class StorageRelease:
         #: By pnn: the boot id that the node has told last.
         self._boot_ids: dict[int, str] = {}
         self._evicts = False
+        self._fences_after_s = 0.0
         self._earlier_clients: tuple[int, ...] = ()
 
     def begin(self) -> None:
@@ -95,6 +102,11 @@ class StorageRelease:
         """This host was paused."""
         self._state.storage.resumed_s = self._state.now_s
 
+    def on_late(self, late: HeartbeatsLate) -> None:
+        """The heartbeats of a node are missing."""
+        if self._fences_after_s and self._state.scripts_first:
+            self._runner.spawn(f"expect the fence of node {late.pnn}", self._expect_fence(late))
+
     def on_prepared(self, prepared: StoragePrepared) -> None:
         """The driver's state has changed."""
         state = self._state
@@ -103,6 +115,10 @@ class StorageRelease:
         # An evicted mount has no session. Its blocklist entry is the proof until it is replaced.
         state.storage.mounts = prepared.mounts or state.storage.mounts
         self._earlier_clients = prepared.earlier_clients
+        if prepared.fences_after_s != self._fences_after_s:
+            # The storage is the fence device, and it has started or ended on this host.
+            self._fences_after_s = prepared.fences_after_s
+            self._devices.begin()
         error = codes.CATALOGUE.get(prepared.error_code, codes.STORAGE_DRIVER_ERROR)(error=prepared.error)
         state.set_warning(
             "storage driver", codes.STORAGE_DRIVER_FAILING(because=error) if prepared.error else None
@@ -178,6 +194,13 @@ class StorageRelease:
             return
         if is_unclean(state, pnn := U32.unpack(data)):
             state.emit(ReleaseNode(pnn, state.nodes[pnn].address, lost_boot(state, pnn), state.is_leader))
+
+    async def _expect_fence(self, late: HeartbeatsLate) -> None:
+        quiet_since_s = self._state.liveness.quiet_since_s
+        since_s = quiet_since_s[late.pnn]
+        await self._runner.sleep(max(0.0, self._fences_after_s - late.seconds) + _FENCE_CERTAIN_S)
+        if late.pnn in self._state.liveness.late and quiet_since_s.get(late.pnn) == since_s:
+            await self._run_event("startrelease")
 
     def _note_boot(self, pnn: int, boot_id: str) -> None:
         before, self._boot_ids[pnn] = self._boot_ids.get(pnn), boot_id

@@ -22,6 +22,7 @@ from typing import Final
 from ctdbpy.config.parsing.files import read_secret
 from ctdbpy.config.schema.fence_devices import PDU_MODELS, FenceDevice, FenceKind
 from ctdbpy.core.effects import LostBoot
+from ctdbpy.daemon.fencing import dlm
 from ctdbpy.daemon.fencing.disk_heartbeat import DiskHeartbeat
 from ctdbpy.daemon.fencing.fencer import Fencer
 from ctdbpy.daemon.fencing.storage import StorageDriverClient
@@ -94,6 +95,13 @@ class FenceDevices:
                 return await self.disk.request(operation.pnn, action, timeout_s, operation.on_cancel)
             if device.kind is FenceKind.STORAGE:
                 return await self._run_storage(device, operation)
+            if device.kind is FenceKind.DLM:
+                assert self.storage is not None, "only the daemon has a storage driver"
+                if action is FenceAction.STATUS:
+                    return await dlm.query(self.storage, operation.boot)
+                return await dlm.await_fence(
+                    self.storage, operation.boot, timeout_s, lambda: operation.is_cancelled
+                )
             if device.kind.is_built_in:
                 built_in = to_fencer_device(device)
                 return await self.fencer.request(built_in, action, timeout_s, operation.on_cancel)

@@ -17,6 +17,7 @@ from ctdbpy.config.schema.fence_devices import FenceDevice, FenceKind, FenceLeve
 from ctdbpy.core.effects import CheckFence, Fence, PowerOn
 from ctdbpy.core.inputs import DeviceState, FenceChecked, Fenced, Input, PoweredOn
 from ctdbpy.daemon.fencing.devices import FenceDevices, FenceOperation
+from ctdbpy.daemon.fencing.dlm import UNFIT_LEADER
 from ctdbpy.daemon.helpers.fencer.ipc import FenceAction, FenceReply
 from ctdbpy.daemon.loop.tasks import Spawn
 
@@ -39,7 +40,7 @@ class FenceRunner:
     clock: Callable[[], float] = lambda: time.clock_gettime(time.CLOCK_BOOTTIME)
 
     def __post_init__(self) -> None:
-        self._levels: Mapping[int, FenceLevels] = {}
+        self.levels: Mapping[int, FenceLevels] = {}
         self._operations: dict[int, FenceOperation] = {}
         #: By pnn: `LostBoot.expires_s` of a loss whose eviction keeps failing. Devices get their full time.
         self._not_evicted: dict[int, float] = {}
@@ -48,7 +49,7 @@ class FenceRunner:
 
     def set_levels(self, levels: Mapping[int, FenceLevels]) -> None:
         """Use these devices from now on."""
-        self._levels = levels
+        self.levels = levels
         self.devices.prepare(device for each in levels.values() for level in each for device in level)
 
     def fence(self, effect: Fence) -> None:
@@ -77,7 +78,7 @@ class FenceRunner:
     # -- private ----------------------------------------------------------------------------------------
 
     async def _fence(self, effect: Fence, operation: FenceOperation, decided_s: float) -> None:
-        levels = self._levels.get(effect.pnn, ())
+        levels = self.levels.get(effect.pnn, ())
         if not levels:
             self.step(Fenced(effect.pnn, "no fence device is configured for it"))
             return
@@ -102,14 +103,22 @@ class FenceRunner:
             fenced = replace(fenced, confirmation=_SELF_FENCED)
         elif all(device.kind is FenceKind.STORAGE for device in levels[number]):
             fenced = replace(fenced, confirmation="that it has evicted the node", keeps_running=True)
+        elif levels[number][0].kind is FenceKind.DLM:
+            # Pacemaker may only have cut the host off the disk. No timeout stands in for a failed fence.
+            fenced = replace(
+                fenced,
+                confirmation="that it has gone on without the host",
+                keeps_running=not errors,
+                needs_other_leader=answers[0].state == UNFIT_LEADER,
+            )
         has_cut_power = not errors and all(answer.has_switched for answer in answers)
         is_in_doubt = bool(errors) and operation.is_cancelled
-        may_cut_power = is_in_doubt and all(device.is_trusted for device in levels[number])
+        may_cut_power = is_in_doubt and all(e.is_trusted and e.kind.controls_power for e in levels[number])
         self.step(replace(fenced, has_cut_power=has_cut_power, may_cut_power=may_cut_power, level=number))
 
     async def _power_on(self, effect: PowerOn) -> None:
-        devices = dict(enumerate(self._levels.get(effect.pnn, ()))).get(effect.level, ())
-        if not devices or any(device.kind in (FenceKind.DISK, FenceKind.STORAGE) for device in devices):
+        devices = dict(enumerate(self.levels.get(effect.pnn, ()))).get(effect.level, ())
+        if not devices or not all(device.kind.controls_power for device in devices):
             self.step(PoweredOn(effect.pnn, "its fence devices have changed"))
             return
         operation = FenceOperation(effect.pnn, effect.address, FenceAction.ON)
@@ -141,14 +150,14 @@ class FenceRunner:
 
     async def _check(self, effect: CheckFence) -> None:
         states: list[DeviceState] = []
-        for number, level in enumerate(self._levels.get(effect.pnn, ())):
+        for number, level in enumerate(self.levels.get(effect.pnn, ())):
             if effect.level in (None, number):
                 states += await asyncio.gather(*(self._query(effect, device, number) for device in level))
         self.step(FenceChecked(effect.check_id, tuple(states)))
 
     async def _query(self, effect: CheckFence, device: FenceDevice, level: int) -> DeviceState:
         began_s = self.clock()
-        operation = FenceOperation(effect.pnn, effect.address, FenceAction.STATUS)
+        operation = FenceOperation(effect.pnn, effect.address, FenceAction.STATUS, effect.boot)
         if effect.level is not None:
             self._queries.setdefault(effect.pnn, []).append(operation)
         answer = await self.devices.execute(device, operation)

@@ -108,9 +108,7 @@ class StorageDriverClient:
         """Stop waiting for a lost node's servers. `StorageDisconnected` follows."""
 
         async def run() -> None:
-            error, _ = await self._await_reply(
-                self._request("disconnect", effect.address, asdict(effect.boot))
-            )
+            error, _ = await self.call("disconnect", effect.address, asdict(effect.boot))
             self.step(StorageDisconnected(effect.request_id, error))
 
         self.spawn(f"disconnect the storage from {effect.address}", run())
@@ -148,8 +146,12 @@ class StorageDriverClient:
     async def check(self, *, is_last_resort: bool = False) -> str:
         """Why the driver could not fence a node now, "" if it could."""
         await self._rehearse()
-        error, _ = await self._await_reply(self._request("check_coverage" if is_last_resort else "prepare"))
+        error, _ = await self.call("check_coverage" if is_last_resort else "prepare")
         return self._refusal or error
+
+    async def call(self, method: str, *arguments: object) -> _Reply:
+        """Call a method of the driver."""
+        return await self._await_reply(self._request(method, *arguments))
 
     def probe(self) -> None:
         """Probe this host's mounts. `StorageProbed` follows."""
@@ -202,6 +204,7 @@ class StorageDriverClient:
                 earlier_clients=tuple(prepared.earlier_clients),
                 error_code=prepared.problem_code,
                 mounts=tuple(prepared.mounts),
+                fences_after_s=prepared.fences_after_s,
             )
             if self._refusal:
                 current = replace(current, error=self._refusal, error_code=codes.CEPH_KEY_REFUSED.name)
@@ -225,10 +228,10 @@ class StorageDriverClient:
                 return  # The checks for all nodes come in a row.
             fresh = replace(self)
             try:
-                error, refusal = await fresh._await_reply(fresh._request("rehearse"))
+                error, refusal = await fresh.call("rehearse")
             finally:
                 fresh.stop("the rehearsal is over")
-            if not (error or refusal) and (await self._await_reply(self._request("rehearse")))[1]:
+            if not (error or refusal) and (await self.call("rehearse"))[1]:
                 self.stop("its rights have changed")
             self._rehearsed_s = time.monotonic()
             if not error and refusal != self._refusal:

@@ -11,7 +11,7 @@ from pathlib import PurePosixPath
 
 from ctdbpy.config.schema import mounts
 from ctdbpy.config.schema.fuse_clients import FUSE_CLIENTS, fuse_command, parse_options
-from ctdbpy.config.schema.storage import CEPHFS, FILE_SYSTEMS
+from ctdbpy.config.schema.storage import CEPHFS, FILE_SYSTEMS, GLUSTERFS
 from ctdbpy.errors import ServiceError
 
 _read_mounts = cache(mounts.read_mounts)
@@ -39,7 +39,8 @@ class Location:
 def kind_of(path: str) -> str:
     """CEPHFS, GLUSTERFS, or "" for another file system. The path must not lead through symbolic links."""
     mount = mounts.containing_mount(path, _read_mounts())
-    return next((name for name, each in FILE_SYSTEMS.items() if mount and mount.kind in each.mount_kinds), "")
+    kinds = (CEPHFS, GLUSTERFS)
+    return next((each for each in kinds if mount and mount.kind in FILE_SYSTEMS[each].mount_kinds), "")
 
 
 def locate(path: str) -> Location:

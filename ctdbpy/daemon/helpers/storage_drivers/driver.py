@@ -37,6 +37,8 @@ class Prepared:
     problem_code: str = ""
     #: The addresses of the sessions of this boot's mounts.
     mounts: Sequence[str] = ()
+    #: A host that is silent for this long is fenced without us, and loses its locks. 0: that never happens.
+    fences_after_s: float = 0.0
 
 
 class Driver(Protocol):

@@ -7,12 +7,12 @@ from pathlib import Path
 
 import pytest
 
-from ctdbpy.config.fences import command_fences, unusable_fencing
+from ctdbpy.config.fences import command_fences, dlm_conflict, unusable_fencing
 from ctdbpy.config.parsing.values import InvalidValue, ParseContext, QuorumSetting
 from ctdbpy.config.schema.fence_devices import FenceDevice, FenceKind, shortened_for_eviction
 from ctdbpy.config.schema.nodes import ConfiguredNode
 from ctdbpy.config.schema.settings import Settings
-from ctdbpy.config.schema.storage import failover_delay_note, read_storage_driver
+from ctdbpy.config.schema.storage import detect_driver, failover_delay_note, read_storage_driver
 
 _CONTEXT = ParseContext(Path("/etc/ctdb"), print)
 _NODES = [ConfiguredNode(pnn, f"10.0.0.{pnn + 1}") for pnn in range(2)]
@@ -104,3 +104,39 @@ def test_devices_before_an_eviction_share_its_budget_unless_they_have_a_timeout(
     assert timeouts(agent, eviction) == [20, 20]
     assert timeouts(agent, agent, eviction) == [10, 10, 20]
     assert timeouts(patient, eviction) == [180, 20]
+
+
+@pytest.mark.parametrize(
+    ("changes", "said"),
+    [
+        ({}, ""),
+        ({"arbiter": "10.0.0.9"}, "remove the arbiter"),
+        ({"watchdog": Path("/dev/watchdog")}, "remove the watchdog"),
+        ({"fence_command": "/bin/true"}, "remove the fence command"),
+        (
+            {"fence_command": "/usr/libexec/ctdb/ctdb_wait_for_pacemaker"},
+            "takes the place of all fence devices",
+        ),
+    ],
+)
+def test_nothing_decides_beside_dlm(changes, said):
+    settings = Settings(storage_driver="dlm", **changes)
+    conflict = dlm_conflict(settings, command_fences(settings, _NODES))
+    assert said in conflict and bool(conflict) == bool(said)
+
+
+@pytest.mark.parametrize(
+    ("kind", "options", "driver"),
+    [
+        ("gfs2", "rw,acl", "dlm"),
+        ("gfs2", "rw,lockproto=lock_nolock", ""),
+        ("ocfs2", "rw,cluster_stack=pcmk", "dlm"),
+        ("ocfs2", "rw,heartbeat=local", ""),
+    ],
+)
+def test_only_mounts_that_use_dlm_get_its_driver(tmp_path, kind, options, driver):
+    table = tmp_path / "mountinfo"
+    table.write_text(f"30 1 8:16 / /clusterfs rw - {kind} /dev/sdb {options}\n")
+    assert detect_driver(table) == driver
+    assert ("set 'storage driver' to 'dlm'" in failover_delay_note(None, "", table)) == bool(driver)
+    assert not failover_delay_note("dlm", "/clusterfs/lock", table)

@@ -289,3 +289,28 @@ def test_a_new_leader_knows_the_last_mounts_of_a_lost_node():
     lose(cluster, 2)
     cluster.advance(10)
     assert {each.boot.mounts for each in releases(cluster)} == {("10.9.0.2:0/2",)}
+
+
+@pytest.mark.parametrize("returns", [False, True])
+def test_a_grace_period_begins_before_dlm_frees_the_locks_of_a_silent_host(returns):
+    cluster = running(scripts_first=True)
+    cluster.give(1, StoragePrepared(("2",), fences_after_s=3.0))
+    cluster.give(1, HeartbeatsLate(0, 7, 0.5))
+    cluster.advance(2)
+    assert "startrelease" not in [each.name for each in cluster.nodes[1].events]
+    if returns:
+        cluster.give(1, PeerStateChanged(0, PeerState.LIVE, "its heartbeats arrive"))
+    cluster.advance(2)
+    assert ("startrelease" in [each.name for each in cluster.nodes[1].events]) != returns
+
+
+def test_a_leader_that_cannot_have_a_node_fenced_gives_way_to_one_that_can():
+    cluster = running(has_fence_devices=True)
+    lose(cluster, 0)
+    cluster.advance(5)
+    (fence,) = of_kind(cluster.nodes[2].effects, Fence)
+    assert fence.boot.lost_addresses == ("10.9.0.0",)
+    cluster.give(2, Fenced(0, "DLM: dlm_controld does not run", needs_other_leader=True))
+    cluster.advance(4)
+    assert cluster.nodes[1].node.state.is_leader
+    assert [each.pnn for each in of_kind(cluster.nodes[1].effects, Fence)] == [0]
