@@ -17,26 +17,13 @@ import pytest
 
 from ctdbpy.lab import Lab, power, wait_until
 from ctdbpy.lab.services import PATIENT, Cluster
+from tests.cluster.controllers import BOARD, CONTROLLER
 from tests.cluster.test_fencing import Scene
 
 LIMIT_S = 60.0
 SECRET = "a-secret"
 PORT = 6230
 _ROOT = str(Path(__file__).resolve().parents[2])
-_CONTROLLER = """
-name "controller"
-set_working_mc 0x20
-  startlan 1
-    addr 0.0.0.0 {port}
-    priv_limit admin
-    allowed_auths_admin none md2 md5 straight
-    guid a123456789abcdefa123456789abcdef
-  endlan
-  chassis_control "/tmp/control {number} {address}"
-  startnow false
-  user 2 true "fencer" "{secret}" admin 10 none md2 md5 straight
-"""
-_BOARD = "mc_setbmc 0x20\nmc_add 0x20 0 no-device-sdrs 0x23 9 8 0x9f 0x1291 0xf02\nmc_enable 0x20\n"
 #: Called as `control NUMBER ADDRESS get|set power [0|1]`.
 _CONTROL = """#!/bin/sh
 ask() {{ {python} -IS {power} "$1" "$2" "$3"; }}
@@ -65,10 +52,11 @@ def cluster() -> Iterator[Cluster]:
         cluster.configure()
         beside = lab.nodes[3]
         _write_control(lab, beside)
-        lab.path(beside, "/tmp/board").write_text(_BOARD)
+        lab.path(beside, "/tmp/board").write_text(BOARD)
         for number, host in enumerate(cluster.hosts):
             address, port = lab.address(host, "private"), PORT + number
-            text = _CONTROLLER.format(port=port, number=number, address=address, secret=SECRET)
+            control = f"/tmp/control {number} {address}"
+            text = CONTROLLER.format(listen="0.0.0.0", port=port, control=control, secret=SECRET)
             lab.path(beside, f"/tmp/lan{number}").write_text(text)
             argv = ["ipmi_sim", "-c", f"/tmp/lan{number}", "-f", "/tmp/board", "-s", f"/tmp/s{number}", "-n"]
             lab.spawn(beside, argv, lab.path(beside, f"/tmp/log{number}"))

@@ -6,13 +6,15 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 from contextlib import contextmanager
+from pathlib import Path
 
 import pytest
 
+from ctdbpy.lab.namespaces.guest import SHARED_DISK
 from ctdbpy.lab.services import PASSWORD
 from ctdbpy.lab.stack import booted
 from ctdbpy.lab.stack.storage import CephFs
-from tests.cluster import manual
+from tests.cluster import controllers, manual
 
 FILE_SYSTEMS = ("CephFS", "GlusterFS")
 HOW_TOS = (
@@ -29,14 +31,21 @@ HOW_TOS = (
 )
 TWO_NODES = "Two nodes and an arbiter"
 PAGES = ("start/first-cluster.md", *(f"how-to/{name}.md" for name in HOW_TOS))
+SAN, CEPH_FUSE = "how-to/san.md", "how-to/ceph-fuse.md"
+CHANGE_OVER = "Change to the kernel's client"
 
 
-def steps_for(file_system: str, pages: tuple[str, ...] = PAGES) -> list[manual.Step]:
-    """packaging/first_start.py follows the first cluster's section about other file systems."""
+def steps_for(file_system: str, pages: tuple[str, ...] = PAGES, *, fuse: bool = True) -> list[manual.Step]:
+    """packaging/first_start.py follows the first cluster's section about other file systems.
+
+    fuse: CephFS is mounted as for hosts without the kernel's client.
+    """
     skipped = {f"On {name}" for name in (*FILE_SYSTEMS, "another file system") if name != file_system}
     skipped |= {TWO_NODES}
     skipped |= set() if file_system == "CephFS" else {"Snapshots"}
-    return [step for page in pages for step in manual.read_steps(page, skipped)]
+    steps = [step for page in pages for step in manual.read_steps(page, skipped)]
+    (by_fuse,) = manual.read_steps(CEPH_FUSE, {CHANGE_OVER})
+    return [by_fuse if fuse and "/clusterfs ceph " in step.script else step for step in steps]
 
 
 @contextmanager
@@ -103,7 +112,64 @@ def test_a_reader_gets_two_nodes_and_an_arbiter_and_one_node_serves_alone() -> N
         assert "voted for node 1" in n1.run("ctdbctl status").stdout
 
 
-@pytest.mark.parametrize("page", PAGES)
+@contextmanager
+def hosts_with_kernels(steps: list[manual.Step], nodes: int, *, ceph: bool) -> Iterator[booted.BootedLab]:
+    image = booted.image("4.22", packages=["udev", "kmod", *CephFs.packages, *manual.packages(steps)])
+    with booted.BootedLab(image, nodes, ssh=not ceph, shared=False, ceph=ceph, kernels=True) as lab:
+        lab.on_nodes("rm -rf /var/lib/apt/lists/*")
+        yield lab
+
+
+@pytest.mark.long
+@pytest.mark.timeout(3600)
+def test_a_reader_gets_a_cluster_on_the_kernels_cephfs_client_which_qualifies() -> None:
+    steps = steps_for("CephFS", PAGES[:1], fuse=False)
+    with hosts_with_kernels(steps, 3, ceph=True) as lab:
+        for step in steps:
+            manual.follow(lab, step)
+        print(lab.nodes[0].shell("ctdbctl qualify /clusterfs", timeout_s=1500))
+
+
+@pytest.mark.long
+@pytest.mark.timeout(3600)
+def test_a_reader_changes_from_ceph_fuse_to_the_kernels_client_and_no_file_is_open_twice() -> None:
+    steps = steps_for("CephFS", PAGES[:1])
+    with hosts_with_kernels(steps, 3, ceph=True) as lab:
+        for step in steps:
+            manual.follow(lab, step)
+        for step in manual.read_steps(CEPH_FUSE, {"Mount with ceph-fuse"}):
+            manual.follow(lab, step)
+            kinds = lab.on_nodes("! ctdb nodestatus >/dev/null 2>&1 || findmnt -no fstype /clusterfs")
+            assert len(set(kinds) - {""}) <= 1, kinds
+        assert lab.on_nodes("findmnt -no fstype /clusterfs") == ["ceph\n"] * 3
+        lab.client.shell(
+            f"smbclient //{booted.ADDRESSES[1]}/docs -U clerk%{PASSWORD} -c 'get hello /dev/null'"
+        )
+
+
+@pytest.mark.long
+@pytest.mark.timeout(3600)
+@pytest.mark.parametrize(("file_system", "other"), [("GFS2", "OCFS2"), ("OCFS2", "GFS2")])
+def test_a_reader_gets_two_servers_on_a_san_and_one_serves_alone(file_system: str, other: str) -> None:
+    share = [step for step in steps_for("CephFS", PAGES[:1]) if re.search("share add|clerk", step.script)]
+    with hosts_with_kernels(manual.read_steps(SAN), 2, ceph=False) as lab, controllers.running(lab):
+        rule = f'KERNEL=="{Path(SHARED_DISK).name}", SYMLINK+="disk/by-id/SAN-DISK"'
+        lab.on_nodes(
+            f"echo '{rule}' >/etc/udev/rules.d/san.rules; udevadm control -R; udevadm trigger --settle"
+        )
+        for step in (*manual.read_steps(SAN, {other}), *share):
+            manual.follow(lab, step)
+        n0, n1 = lab.nodes
+        n0.wait_for("ctdbctl status --check")
+        lab.on_nodes("sync")
+        lab.power_off(n0)
+        for address in booted.ADDRESSES[:2]:
+            lab.client.wait_for(f"smbclient //{address}/docs -U clerk%{PASSWORD} -c 'get hello /dev/null'")
+        # Pacemaker has powered the server on again.
+        n1.wait_for("ctdb nodestatus all", timeout_s=600)
+
+
+@pytest.mark.parametrize("page", [*PAGES, SAN, CEPH_FUSE])
 def test_each_output_of_a_page_is_compared(page: str) -> None:
     shown = [step for step in manual.read_steps(page) if step.output]
     assert len(shown) == (manual.DOCS / page).read_text(encoding="utf-8").count("```text")
