@@ -666,6 +666,7 @@ class ProbedMount:
 
     is_used: False if the shares and the cluster lock are known to lie on other mounts.
     is_hung: an earlier probe still waits.
+    is_mount: False for a file system that only the servers' own sessions reach. The probe cannot see those.
     """
 
     mount_point: str
@@ -674,6 +675,7 @@ class ProbedMount:
     obstacle: str = ""
     is_used: bool = True
     is_hung: bool = False
+    is_mount: bool = True
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,20 +4,26 @@
 from __future__ import annotations
 
 import json
+import shutil
 import sys
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
 import ctdbpy
-from ctdbpy.config.schema.storage import FILE_SYSTEMS, detect_driver, driver_of
-from ctdbpy.errors import ProgramError, ProgramTimeout
+from ctdbpy.config.schema.mounts import cluster_mounts
+from ctdbpy.config.schema.storage import CEPHFS, FILE_SYSTEMS, detect_driver, driver_of
+from ctdbpy.errors import CtdbpyError, ProgramError, ProgramTimeout
 from ctdbpy.programs import run_program
+from ctdbpy.services.smb.smb_conf import SambaConfiguration, build_option
 
 #: Longer than Ceph's timeouts for two users.
 _PROBE_TIMEOUT_S: Final = 60.0
 _DETECTION: Final = "ctdbpy.daemon.helpers.storage_drivers.detection"
+_CEPH_CONF: Final = Path("/etc/ceph/ceph.conf")
+_TESTPARM_TIMEOUT_S: Final = 20.0
 NO_QUORUM: Final = "it needs a quorum, such as a cluster lock"
 
 
@@ -30,19 +36,26 @@ class DriverChoice:
 
 
 def probe_driver() -> dict[str, Any]:
-    """Try the driver for this host's mounts. Returns JSON data, which is empty if there is no driver."""
-    if not (driver := detect_driver()):
+    """Try the driver for this host's storage. Returns JSON data, which is empty if there is no driver."""
+    direct = None if detect_driver() else _find_direct_cephfs()
+    if not (driver := detect_driver() or CEPHFS * (direct is not None)):
         return {}
     # In a process of its own, because the file system's libraries can hang.
     environ = {"PYTHONPATH": str(Path(ctdbpy.__path__[0]).parent)}
-    argv = [sys.executable, "-S", "-P", "-m", _DETECTION]
+    argv = [sys.executable, "-S", "-P", "-m", _DETECTION, *[driver] * (direct is not None)]
     try:
         done = run_program(argv, timeout_s=_PROBE_TIMEOUT_S, check=True, environ=environ)
     except ProgramTimeout:
         return {"driver": driver, "problem": f"the file system has not answered in {_PROBE_TIMEOUT_S:g} s"}
     except ProgramError as error:
         return {"driver": driver, "problem": f"the probe has failed: {error.reason}"}
-    return {"driver": driver, **json.loads(done.stdout)}
+    found = {"driver": driver, **json.loads(done.stdout)}
+    if direct is not None and "used" in found:
+        found |= {
+            "is_direct": True,
+            "used": [e for e in found["used"] if e in direct or not all(direct or [""])],
+        }
+    return found
 
 
 def choose_driver(probes: Mapping[str, Mapping[str, Any]], obstacle: str = "") -> DriverChoice:
@@ -56,6 +69,23 @@ def choose_driver(probes: Mapping[str, Mapping[str, Any]], obstacle: str = "") -
     setting = _with_name(first["setting"], *_shared_names(probes))
     effect = f"{known.with_driver}; '--storage-driver none' prevents that"
     return DriverChoice(setting, f"the storage driver is '{setting}': {effect}")
+
+
+def _find_direct_cephfs() -> set[str] | None:
+    """The file systems of Ceph that Samba's shares reach without a mount; "" is the default one.
+
+    Empty if there is no such share yet, but nothing else to share. None if the host does not use CephFS so.
+    """
+    if cluster_mounts() or not shutil.which("smbd"):
+        return None  # An eviction would count as a fence, but not keep the host from that file system.
+    with suppress(CtdbpyError):
+        # Without a daemon, testparm may fail to read the registry, and print nothing.
+        text = run_program(["testparm", "-s"], timeout_s=_TESTPARM_TIMEOUT_S).output
+        if used := SambaConfiguration.parse(text).direct_storage():
+            return {name for kind, name in used if kind == CEPHFS} or None
+        if _CEPH_CONF.exists() and Path(build_option("MODULESDIR"), "vfs/ceph.so").exists():
+            return set()
+    return None
 
 
 def _problem(probes: Mapping[str, Mapping[str, Any]], title: str) -> str:
@@ -72,7 +102,8 @@ def _problem(probes: Mapping[str, Mapping[str, Any]], title: str) -> str:
         return "the hosts have mounted different file systems"
     if len(names) > 1:
         example = _with_name(settings[0], names[0])
-        return f"all hosts have mounted {' and '.join(names)}; name the NAS's, as in '{example}'"
+        verb = "can reach" if any(each.get("is_direct") for each in probes.values()) else "have mounted"
+        return f"all hosts {verb} {' and '.join(names)}; name the NAS's, as in '{example}'"
     return ""
 
 

@@ -6,7 +6,10 @@ Source: docs/how-to/storage.md.
 
 from __future__ import annotations
 
+import json
+import os
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -96,7 +99,7 @@ FILE_SYSTEMS: Final[Mapping[str, FileSystem]] = {
 #: For the option `--storage-driver`.
 OPTION_HELP: Final = (
     f"Makes the file system release a lost node: {', '.join(FILE_SYSTEMS)}, a program, or none. Default: the "
-    "one for the mounted file system, if it works on all hosts."
+    "one for the file system in use, if it works on all hosts."
 )
 
 
@@ -150,12 +153,27 @@ def detect_driver(table: Path = mounts.MOUNTS) -> str:
     return next((driver for driver in FILE_SYSTEMS if mount_points(driver, table)), "")
 
 
+def saved_files(pattern: str) -> list[Path]:
+    """Files that the event scripts have saved."""
+    saved = Path(os.environ.get("CTDB_SCRIPT_VARDIR", "/var/lib/ctdb/scripts"), "lasting")
+    return sorted(saved.glob(pattern))
+
+
+def served_directly(driver: str) -> list[str]:
+    """The file systems of this kind that servers reach without a mount; "" stands for the default one."""
+    found = set()
+    for file in saved_files("*.served"):
+        with suppress(OSError, ValueError, LookupError, TypeError):
+            found |= {name for kind, name in json.loads(file.read_bytes())["direct"] if kind == driver}
+    return sorted(found)
+
+
 def failover_delay_note(setting: str | None, quorum_lock: str, table: Path = mounts.MOUNTS) -> str:
     """Why the file system will delay a failover, and what to do. "" if it will not, or if that is accepted.
 
     quorum_lock: the cluster lock if it is the quorum, else "".
     """
-    driver = driver_of(setting) or detect_driver(table)
+    driver = driver_of(setting) or detect_driver(table) or next(filter(served_directly, FILE_SYSTEMS), "")
     if setting == NONE or driver not in FILE_SYSTEMS:
         return ""
     known = FILE_SYSTEMS[driver]

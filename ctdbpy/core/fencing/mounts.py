@@ -146,6 +146,7 @@ class MountMonitor:
         self._note_hang([each for each in mounts or () if each.is_used])
         if mounts is None or self._is_probe_outdated or state.runstate is RunState.SHUTDOWN:
             return
+        mounts = tuple(each for each in mounts if each.is_mount)
         working = {each.mount_point for each in mounts if each.state is MountState.WORKS}
         self._replaced -= working
         self._working_mounts[1].update(working if self._is_suspect else ())

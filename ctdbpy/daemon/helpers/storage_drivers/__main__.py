@@ -32,7 +32,8 @@ def main() -> None:
     daemon = socket.socket(fileno=int(sys.argv[1]))
     requests = map(json.loads, daemon.makefile("rb"))
     setting, *host = next(requests)
-    driver, probes = _driver(setting, *host), MountProbes(driver_of(setting))
+    driver = _driver(setting, *host)
+    probes = MountProbes(driver_of(setting), getattr(driver, "probe_direct", None))
     send_lock = threading.Lock()
 
     def answer(request_id: int, method: str, arguments: Sequence[object]) -> None:

@@ -17,7 +17,7 @@ import socket
 import threading
 import time
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from concurrent.futures import Future, ThreadPoolExecutor, wait
+from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
@@ -37,6 +37,7 @@ from ctdbpy.daemon.helpers.storage_drivers.driver import (
     NoteSessions,
     Prepared,
 )
+from ctdbpy.daemon.helpers.storage_drivers.evicted_smbds import EvictedSmbds
 from ctdbpy.daemon.helpers.storage_drivers.libceph import CephClient, CephError
 from ctdbpy.errors import HostError
 from ctdbpy.wire.profiles import NO_ADDRESS
@@ -64,6 +65,12 @@ _BLOCKLIST_S: Final = 365 * 86400.0
 _HOST: Final = re.compile(r"(?:(\d+(?:\.\d+){3})|\[([0-9a-f:.]+)\]):\d+/")
 _ADDRESS_TYPE: Final = re.compile(r"^(?:v1|v2|any):")
 _TIMEOUTS: Final = {"client_mount_timeout": "15", "rados_mon_op_timeout": "15"}
+#: Each command to an MDS asks a monitor first. By default, a client waits 30 s for one that has died.
+_PROBE_SETTINGS: Final = {"mon_client_ping_interval": "1", "mon_client_ping_timeout": "4"}
+#: A probe repeats its question at this interval, because a broken connection loses it.
+_PROBE_RETRY_S: Final = 5.0
+#: So many questions of one probe may wait for an MDS.
+_PROBE_QUESTIONS_MAX: Final = 100
 #: What ceph-fuse and the kernel's client return after an eviction.
 _EVICTED: Final = (errno.ESHUTDOWN, errno.EACCES, errno.EIO)
 #: The user that the manual makes for the driver, and the driver's default.
@@ -125,6 +132,8 @@ class Session(NamedTuple):
     server_pid: str = ""
     #: Its client is ceph-fuse or the kernel.
     is_mount: bool = False
+    #: The id of its client's process, on that host.
+    pid: str = ""
 
 
 class CephFsDriver(EvictingDriver):
@@ -144,6 +153,11 @@ class CephFsDriver(EvictingDriver):
         self._note_sessions = note_sessions
         settings = _TIMEOUTS | ({"keyring": keyring} if keyring else {})
         self._connect = partial(CephClient, user.removeprefix("client."), conf, settings)
+        self._connect_for_probes = partial(
+            CephClient, user.removeprefix("client."), conf, settings | _PROBE_SETTINGS
+        )
+        self._probe_client: CephClient | None = None
+        self._smbds = EvictedSmbds()
         self._connect_lock = threading.Lock()
         self._client: CephClient | None = None
         self._fs = fs
@@ -169,10 +183,32 @@ class CephFsDriver(EvictingDriver):
             own = [NO_ADDRESS]
         # A container may have a boot id of its own, and share its address with the mounts of its host.
         ours = [each.client_id for each in _from(sessions, own) if each.hostname == socket.gethostname()]
+        self._smbds.end(
+            {each.address: each.pid for each in sessions if each.client_id in ours and not each.is_mount},
+            lambda gone: filter(partial(_is_blocked, self._ceph.ask_monitors("osd dump")["blocklist"]), gone),
+        )
         used = sorted(each["fs_name"] for each in maps)
         earlier = self._note_sessions(ours)
         mounts = {each.address for each in sessions if each.is_mount and each.client_id not in earlier}
         return Prepared(own, timeout_s, problem, used, earlier, code, sorted(mounts))
+
+    def probe_direct(self, fs: str) -> MountFinding:
+        """Return when each MDS of a file system has answered this host. fs: "" for the default one.
+
+        It opens no session, because the MDS would keep the capabilities of one whose process is killed.
+        """
+        questions: set[Future[Any]] = set()
+        while True:
+            if len(questions) < _PROBE_QUESTIONS_MAX:
+                questions.add(_in_background(partial(self._ask_all_ranks, fs)))
+            until_s = time.monotonic() + _PROBE_RETRY_S
+            done, questions = wait(questions, _PROBE_RETRY_S, FIRST_COMPLETED)
+            for error in (each.exception() for each in done):
+                if error is None:
+                    return WORKS
+                if not (isinstance(error, CephError) and error.number in (errno.ETIMEDOUT, errno.EAGAIN)):
+                    return "unreachable", str(error)  # Such as a wrong key, which says nothing about smbd.
+            select.select([], [], [], max(0.0, until_s - time.monotonic()))
 
     def check_rights(self) -> None:
         """Raise HostError unless the user may change the blocklist. Changes nothing."""
@@ -271,6 +307,18 @@ class CephFsDriver(EvictingDriver):
             self._client = self._client or self._connect()
             return self._client
 
+    def _ask_all_ranks(self, fs: str) -> None:
+        client = self._probe_client = self._probe_client or self._connect_for_probes()
+        dump = client.ask_monitors("fs dump")
+        names = {each["id"]: each["mdsmap"]["fs_name"] for each in dump["filesystems"]}
+        name = fs or names.get(dump["default_fscid"])
+        if not (ranks := [each for each in ranks_in(dump) if each.fs == name]):
+            raise HostError(f"Ceph has no file system {fs!r}")
+        for rank in ranks:
+            if rank.gid is None:
+                raise CephError(f"rank {rank.number} has no active MDS", errno.EAGAIN)
+            client.ask_mds(rank.gid, "version")
+
     def _host_answers(self, private: str) -> bool:
         """True if the node's host runs, and can be reached on the private network."""
         try:
@@ -319,6 +367,7 @@ class CephFsDriver(EvictingDriver):
                 each["reconnecting"],
                 _server_pid(each.get("client_metadata", {})),
                 not {"mount_point", "kernel_version"}.isdisjoint(each.get("client_metadata", {})),
+                str(each.get("client_metadata", {}).get("pid", "")),
             )
             for each in self._ask(rank, "session ls")
             if each["state"] != "closed"
@@ -434,6 +483,10 @@ def ranks_in(dump: Any) -> list[Rank]:
         }
         ranks += [Rank(mdsmap["fs_name"], number, ready.get(number)) for number in mdsmap["in"]]
     return ranks
+
+
+def _is_blocked(blocklist: Iterable[str], address: str) -> bool:
+    return is_any_blocked([address], blocklist)
 
 
 def _server_pid(metadata: Mapping[str, Any]) -> str:

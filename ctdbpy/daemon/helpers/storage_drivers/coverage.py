@@ -12,8 +12,8 @@ from collections.abc import Collection, Iterator, Mapping
 
 from ctdbpy.config.schema.fuse_clients import FUSE_CLIENTS, fuse_command, parse_options
 from ctdbpy.config.schema.mounts import Mount, cluster_mounts, containing_mount, mount_of
-from ctdbpy.config.schema.storage import CEPHFS, FILE_SYSTEMS
-from ctdbpy.daemon.helpers.storage_drivers.mount_probes import saved_files, share_mounts
+from ctdbpy.config.schema.storage import CEPHFS, FILE_SYSTEMS, saved_files
+from ctdbpy.daemon.helpers.storage_drivers.mount_probes import share_mounts
 
 
 def find_gap(table: Mapping[str, Mount], covered: Collection[str], mount_sessions: int) -> str:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""A program that tries the storage driver for this host's mounts.
+"""A program that tries the storage driver for this host's mounts, or else the one that its argument names.
 
 It changes nothing, and prints JSON: the setting that works and the fields of `Prepared`, or only a `problem`.
 """
@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 import os
+import sys
 from dataclasses import asdict
 
 from ctdbpy.config.schema.storage import FILE_SYSTEMS, mounts_of
@@ -27,7 +28,7 @@ def main() -> None:
 
 
 def _detect() -> dict[str, object]:
-    mounted = [name for name in FILE_SYSTEMS if mounts_of(name)]
+    mounted = [name for name in FILE_SYSTEMS if mounts_of(name)] or sys.argv[1:2]
     if len(mounted) != 1:
         titles = " and ".join(FILE_SYSTEMS[name].title for name in mounted)
         raise HostError(

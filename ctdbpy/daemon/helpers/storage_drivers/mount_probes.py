@@ -8,14 +8,23 @@ import os
 import signal
 import threading
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from concurrent.futures import Future, wait
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Final
 
 from ctdbpy.config.schema.mounts import MOUNTS, Mount, mount_of
-from ctdbpy.config.schema.storage import FILE_SYSTEMS, GLUSTERFS, mount_points, mounts_of
+from ctdbpy.config.schema.storage import (
+    CEPHFS,
+    FILE_SYSTEMS,
+    GLUSTERFS,
+    mount_points,
+    mounts_of,
+    saved_files,
+    served_directly,
+)
 from ctdbpy.daemon.helpers.storage_drivers import glusterfs, remount
 from ctdbpy.daemon.helpers.storage_drivers.driver import SILENT, MountFinding, load
 from ctdbpy.daemon.helpers.storage_drivers.gluster_deadlocks import Deadlocks
@@ -25,15 +34,20 @@ _DEAD: Final = ("evicted", "crashed")
 
 
 class MountProbes:
-    """Probes the mounts of a built-in driver's file system. With another driver it finds none."""
+    """Probes the mounts of a built-in driver's file system. With another driver it finds none.
 
-    def __init__(self, driver: str) -> None:
+    probe_direct: for a host without mounts, probes a CephFS that its servers reach themselves, by its name.
+    """
+
+    def __init__(self, driver: str, probe_direct: Callable[[str], MountFinding] | None = None) -> None:
         self._driver = driver
+        self._probe_direct = probe_direct
+        self._direct_probes: dict[str, Future[MountFinding]] = {}
         self._table = b""
         self._deadlocks = Deadlocks()
         self._probes: dict[str, Future[MountFinding]] = {}
 
-    def probe(self, journal: str, cluster_lock: str) -> list[tuple[str, str, str, str, bool, bool]]:
+    def probe(self, journal: str, cluster_lock: str) -> list[tuple[str | bool, ...]]:
         """The fields of each `inputs.ProbedMount`. journal: that of `remount`; "" if that is off."""
         if self._driver not in FILE_SYSTEMS:
             return []
@@ -45,6 +59,8 @@ class MountProbes:
             for each in remount.read_journal(Path(journal))["mounts"]:
                 if found.get(each, SILENT)[0] not in _DEAD:
                     found[each] = ("unmounted", f"'{each}' did not work, and was unmounted")
+        if not found and self._probe_direct:
+            return self._run_direct(self._probe_direct)
         unused = unused_mounts(mounts_of(self._driver), cluster_lock)
         if journal and self._driver == GLUSTERFS:
             for each in self._deadlocks.find(time.monotonic()) & found.keys() - unused:
@@ -74,7 +90,8 @@ class MountProbes:
             self._table, self._probes = table, {}
         mounts = mount_points(self._driver)
         # The answer to an earlier probe may be from before an eviction, so it does not count.
-        new = {each: self._start(each) for each in mounts if not self._is_hung(each)}
+        probe = load(self._driver).probe_mount
+        new = {each: _start(partial(probe, each)) for each in mounts if not self._is_hung(each)}
         self._probes |= new
         done = wait(new.values(), TIMEOUT_S).done
         if MOUNTS.read_bytes() != table:
@@ -85,11 +102,29 @@ class MountProbes:
     def _is_hung(self, mount_point: str) -> bool:
         return mount_point in self._probes and not self._probes[mount_point].done()
 
-    def _start(self, mount_point: str) -> Future[MountFinding]:
-        answer: Future[MountFinding] = Future()
-        probe = load(self._driver).probe_mount
-        threading.Thread(target=lambda: answer.set_result(probe(mount_point)), daemon=True).start()
-        return answer
+    def _run_direct(self, probe: Callable[[str], MountFinding]) -> list[tuple[str | bool, ...]]:
+        hung = {name: each for name, each in self._direct_probes.items() if not each.done()}
+        self._direct_probes = {
+            name: hung.get(name) or _start(partial(probe, name)) for name in served_directly(CEPHFS)
+        }
+        done = wait((each for name, each in self._direct_probes.items() if name not in hung), TIMEOUT_S).done
+        return [
+            (
+                f"{name or CEPHFS}:/",
+                *(each.result() if each in done else SILENT),
+                "",
+                True,
+                name in hung,
+                False,
+            )
+            for name, each in self._direct_probes.items()
+        ]
+
+
+def _start(probe: Callable[[], MountFinding]) -> Future[MountFinding]:
+    answer: Future[MountFinding] = Future()
+    threading.Thread(target=lambda: answer.set_result(probe()), daemon=True).start()
+    return answer
 
 
 def unused_mounts(mounts: Sequence[Mount], cluster_lock: str) -> set[str]:
@@ -112,12 +147,6 @@ def unused_mounts(mounts: Sequence[Mount], cluster_lock: str) -> set[str]:
 def share_mounts() -> list[str]:
     """The mount points of shares and exports that other nodes may write to as well."""
     return [each for each, is_local in _saved_mounts().items() if not is_local]
-
-
-def saved_files(pattern: str) -> list[Path]:
-    """Files that the event scripts have saved."""
-    saved = Path(os.environ.get("CTDB_SCRIPT_VARDIR", "/var/lib/ctdb/scripts"), "lasting")
-    return sorted(saved.glob(pattern))
 
 
 def _saved_mounts() -> dict[str, bool]:
