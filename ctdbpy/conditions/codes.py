@@ -1197,8 +1197,9 @@ CHECK_CANNOT_RUN: Final = _code(
     "check_cannot_run",
     _WARNING,
     "{error}",
-    "An I/O error, or a lack of memory or files, keeps a health check from running. If that lasts, and the "
-    "checks of the other nodes run, this node gives up its addresses until its own do again.",
+    "An I/O error, or a lack of memory or files, keeps a health check from running; or Ceph refuses the "
+    "session for a share without a mount. If that lasts, and the checks of the other nodes run, this node "
+    "gives up its addresses until its own do again.",
     "read the kernel's log on that node",
 )
 CHECK_FAILED: Final = _code(
@@ -1949,6 +1950,48 @@ SHARE_LOCKS_HIDDEN: Final = _code(
     "set 'posix locking = yes', or serve these files by one protocol only",
     subject="share",
     risk=Risk.PROVEN,
+)
+SHARE_LOCKS_NOT_PASSED: Final = _code(
+    "share_locks_not_passed",
+    _WARNING,
+    "the NFS export '{path}' has files of the share {share!r}: with vfs_{module}, NFS and SMB clients can "
+    "lock the same range",
+    "Samba's modules for CephFS do not pass locks on to Ceph, whatever 'posix locking' says.",
+    "share these files through a mount, or serve them by one protocol only",
+    subject="share",
+    risk=Risk.PROVEN,
+)
+SHARE_IDS_SPLIT: Final = _code(
+    "share_ids_split",
+    _ERROR,
+    "the shares {share!r} and {other!r} have files in common, but do not see each other's locks: only the "
+    "first uses vfs_{module}",
+    "A file has another id through a mount than through Samba's modules for CephFS. Two clients can open it "
+    "exclusively, and overwrite each other's data.",
+    "remove one of the shares, and add it again with the same client as the other",
+    subject="share",
+    cause=Cause.STORAGE,
+    risk=Risk.PROVEN,
+)
+DIRECT_FILE_IDS_COLLIDE: Final = _code(
+    "direct_file_ids_collide",
+    _WARNING,
+    "the shares {share!r} and {other!r} lie in different file systems with the same file ids, so an open "
+    "file in one can block a file in the other",
+    "Samba's modules for CephFS give all file systems the same device number.",
+    "serve all but one of these file systems through mounts",
+    subject="share",
+    risk=Risk.POSSIBLE,
+)
+CEPH_NEW_CRASHES_MDS: Final = _code(
+    "ceph_new_crashes_mds",
+    _WARNING,
+    "the share {share!r} uses vfs_ceph_new, whose clients can crash Ceph's MDS with Samba 4.25 and later",
+    "With Samba 4.25.4, the first connection ends the MDS of Ceph 18.2.7, and then its standby. All clients "
+    "of the file system wait. Later releases of Ceph were not tried.",
+    "use the module 'ceph', or try your releases on a test cluster first",
+    subject="share",
+    risk=Risk.POSSIBLE,
 )
 SHARE_NOT_CONTINUOUS: Final = _code(
     "share_not_continuous",

@@ -38,7 +38,7 @@ from ctdbpy.services.runtime.node_actions import require_all, run_on_node, run_o
 from ctdbpy.services.smb import setup as samba
 from ctdbpy.services.smb import share_list
 from ctdbpy.services.smb.file_ids import ALGORITHMS, PARAMETER
-from ctdbpy.services.storage import snapshot_schedule
+from ctdbpy.services.storage import locations, snapshot_schedule
 from ctdbpy.services.storage import snapshots as snapshot_files
 from ctdbpy.services.storage.shared_directory import normalize
 
@@ -60,6 +60,8 @@ class SmbShare(Answer):
         purposes: Some of `homes`, `macos`, `time machine` and `audit`.
         quota_bytes: The limit of its size.
         snapshots: The schedule of its snapshots.
+        client: The VFS module with which smbd reaches it without a mount, such as `ceph`. The path is then
+            one inside the file system.
     """
 
     share: str
@@ -82,6 +84,7 @@ class SmbShare(Answer):
     purposes: tuple[str, ...] = ()
     quota_bytes: int | None = None
     snapshots: str = ""
+    client: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -125,7 +128,7 @@ def list_(cluster: Cluster) -> SmbShares:
             document = Document.from_data(data)
     rows = []
     for each in sorted(entries, key=lambda each: each["share"].casefold()):
-        usage = usages.get(_directory(each), Usage())
+        usage = usages.get(_directory(each)) or _last_usage(each)
         wanted = document.find(Share(each["share"], "")) or Share("", "")
         purposes = ("homes", "macos", "time_machine", "audit")
         rows.append(
@@ -150,6 +153,7 @@ def list_(cluster: Cluster) -> SmbShares:
                 purposes=tuple(name.replace("_", " ") for name in purposes if getattr(wanted, name)),
                 quota_bytes=wanted.quota or None,
                 snapshots=wanted.snapshots,
+                client=each.get("client", ""),
             )
         )
     return SmbShares(tuple(rows), stale_warnings(outage))
@@ -178,13 +182,16 @@ def add(
     quota: str = "",
     snapshots: str = "",
     option: tuple[str, ...] = (),
+    ceph_user: str = "",
+    ceph_fs: str = "",
 ) -> Done:
     """Share a directory by SMB on all nodes.
 
     The first share also sets up Samba for the cluster, and restarts an smbd that was not clustered.
 
     Args:
-        path: A directory on the cluster file system. It is created if needed.
+        path: A directory on the cluster file system. It is created if needed. With --module ceph, it
+            is the path inside CephFS.
         owner: The user who owns a new or empty directory.
         group: The group that can write to a new or empty directory. Default for a new one without --owner,
             --read and --write: 'users', or the domain's users.
@@ -192,7 +199,8 @@ def add(
         read_only: Clients cannot write.
         browseable: Clients see it in the list of shares.
         allow: A user or @group who may connect. With --allow, --read or --write, other users may not.
-        module: A VFS module, beside those of [global] and fileid.
+        module: A VFS module, beside those of [global] and fileid. With 'ceph' or 'ceph_new', smbd reaches
+            CephFS itself, and the nodes need no mount.
         read: A user or @group who may read. With --read or --write, Domain Admins may connect, too.
         write: A user or @group who may write.
         acls: Keep Windows ACLs and streams. Default: yes, except for an existing tree without Windows ACLs.
@@ -203,10 +211,18 @@ def add(
         quota: The most that it may hold, as 500G. Needs CephFS or GlusterFS.
         snapshots: How many snapshots to keep as Previous Versions, as 'hourly=24,daily=7'. Needs CephFS.
         option: A further parameter of Samba, as 'hosts allow=192.0.2.0/24'.
+        ceph_user: With --module ceph, the Ceph user of smbd. Default: that of [global], or 'admin'.
+        ceph_fs: With --module ceph, the file system. Default: that of [global], or Ceph's default one.
     """
+    client, options = locations.direct_module(module), _parse_options(option)
+    for name, text in (("user_id", ceph_user.removeprefix("client.")), ("filesystem", ceph_fs)):
+        if text and not client:
+            raise InvalidArgument(f"cannot add {share!r}: --ceph-user and --ceph-fs need --module ceph")
+        if text and options.setdefault(f"{client}:{name}", text) != text:
+            raise InvalidArgument(f"cannot add {share!r}: '{client}:{name}' is given twice")
     new = Share(
         share,
-        normalize(path),
+        normalize(path, is_on_host=not client),
         comment.strip(" "),
         read_only,
         browseable,
@@ -223,7 +239,7 @@ def add(
         audit=audit,
         quota=_parse_quota(quota),
         snapshots=snapshot_schedule.normalize(snapshots),
-        options=_parse_options(option),
+        options=options,
     )
     new.check()
 
@@ -235,7 +251,10 @@ def add(
 
     outcome = change(cluster, edit, scripts=[SAMBA], with_shares=True)
     outcome.require_success(f"cannot add {share!r}")
-    return Done(outcome.describe(f"{new.path!r} is shared as {share!r}"), warning=outcome.warning)
+    return Done(
+        outcome.describe(f"{new.path!r}{' of CephFS' * bool(client)} is shared as {share!r}"),
+        warning=outcome.warning,
+    )
 
 
 @command("Shares", Role.ADMINISTER)
@@ -442,10 +461,14 @@ def file_ids(cluster: Cluster, *, path: str = "/", algorithm: str = "fsid") -> D
 
     def edit(current: Current) -> Changes:
         below = [
-            each for each in current.document.values(Share) if PurePosixPath(each.path).is_relative_to(path)
+            each
+            for each in current.document.values(Share)
+            if not each.client and PurePosixPath(each.path).is_relative_to(path)
         ]
         if not below:
-            raise NotFound(f"cannot find a managed share below {path!r}; see 'ctdbctl share list'")
+            raise NotFound(
+                f"cannot find a managed share below {path!r} that uses a mount; see 'ctdbctl share list'"
+            )
         due = [each for each in below if each.fileid is not None and each.fileid.get(PARAMETER) != algorithm]
         for each in due:
             if key_of(each) in current.changed_by_hand or PARAMETER in (each.options or ()):
@@ -491,6 +514,14 @@ def undo_setup(cluster: Cluster) -> Done:
 def _directory(entry: share_list.ShareEntry) -> str:
     """The directory whose space a share uses, or ""."""
     return entry["path"] if entry["is_mounted"] else entry.get("parent", "") if entry["is_managed"] else ""
+
+
+def _last_usage(entry: share_list.ShareEntry) -> Usage:
+    """Of a share without a mount, as its last health check has found it."""
+    finding = entry.get("finding", {})
+    error = f"cannot reach its directory: {finding['error']}" if "error" in finding else ""
+    size_bytes, free_bytes = finding.get("size_bytes"), finding.get("free_bytes")
+    return Usage(size_bytes, free_bytes, error, is_full=bool(size_bytes) and not free_bytes)
 
 
 def _parse_options(texts: tuple[str, ...]) -> dict[str, str]:

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import Final
@@ -24,14 +24,19 @@ from ctdbpy.client.connection import Connection, TimeUp
 from ctdbpy.client.databases import describe, list_databases
 from ctdbpy.client.nodes import Cluster, Progress, connected
 from ctdbpy.client.quorum import profiles_of, quorum_of
+from ctdbpy.conditions import codes
 from ctdbpy.config.key_file import read_keys
 from ctdbpy.config.paths import Paths
 from ctdbpy.core.quorum import ARBITER
 from ctdbpy.errors import ClientError
+from ctdbpy.services.runtime.node_actions import run_on_node
+from ctdbpy.services.smb import share_list
+from ctdbpy.services.storage.locations import CEPH_NEW, direct_module
 from ctdbpy.wire.arbiter import ReplyFlag, split_endpoint
 from ctdbpy.wire.cluster_keys import ClusterKey
 from ctdbpy.wire.constants import NodeFlag, flag_names
 from ctdbpy.wire.controls import Control
+from ctdbpy.wire.script_reports import format_advice
 
 #: How long the cluster has to settle after a node has restarted or resumed.
 _SETTLE_S: Final = 60.0
@@ -98,6 +103,8 @@ class RollingUpgrade:
             ]
             for host in hosts:
                 self._kill_winbindd[host] = locks.enter_context(host.locked())
+            if self._samba:
+                self._warn_of_ceph_new(cluster)
             found = {host: host.inspect() for host in hosts}
             # If an earlier run has rebooted some hosts, only the others are left.
             goes_on = any(each.is_reboot_due for each in found.values())
@@ -150,6 +157,16 @@ class RollingUpgrade:
                     "To go on, fix the cause and repeat this command on a node whose daemon runs.\n"
                     f"To give up, install the earlier package there, restart ctdbpyd, and remove {MARKER}."
                 ) from None
+
+    def _warn_of_ceph_new(self, cluster: Cluster) -> None:
+        """This comes before a refusal of the next Samba, which the administrator would install by hand."""
+        with suppress(ClientError):  # The daemon may be of a release without this action.
+            listed = run_on_node(cluster.connection, cluster.connection.pnn, share_list.list_)
+            if names := [
+                each["share"] for each in listed if direct_module(each.get("modules", ())) == CEPH_NEW
+            ]:
+                self.warnings.append(format_advice(codes.CEPH_NEW_CRASHES_MDS(share=names[0])))
+                self._progress(f"WARNING: {self.warnings[-1]}")
 
     def _prepare_arbiter(self, cluster: Cluster, locks: ExitStack) -> None:
         """An arbiter that cannot be upgraded does not stop the nodes: it works with all releases."""

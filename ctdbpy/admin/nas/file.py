@@ -182,7 +182,7 @@ def _normalized(value: Value) -> Value:
         case Share():
             return replace(
                 value,
-                path=normalize(value.path),
+                path=normalize(value.path, is_on_host=not value.client),
                 comment=value.comment.strip(" "),
                 snapshots=snapshot_schedule.normalize(value.snapshots),
             )

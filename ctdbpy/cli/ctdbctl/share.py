@@ -40,6 +40,11 @@ def format_rows(entries: list[Answer], *columns: str) -> str:
             + (", continuous" if each.get("is_continuous") else "")
             + "".join(f", {name}" for name in each.get("purposes", ()))
             + (", snapshots" if each.get("snapshots") else "")
+            + (
+                f", vfs_{each['client']}{', unchecked' * (not each['is_checked'])}"
+                if each.get("client")
+                else ""
+            )
             + (", root" if each.get("root_squash") is False else "")
             + (", any port" if each.get("privileged_port") is False else ""),
             # Some file systems report no size. They are not full.

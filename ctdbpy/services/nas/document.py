@@ -369,7 +369,7 @@ class Document:
         continuous = {
             each.path: each
             for each in self.values(Share)
-            if each.time_machine or self.is_on(Continuous(each.name))
+            if not each.client and (each.time_machine or self.is_on(Continuous(each.name)))
         }
         for path in (*exports, *continuous):
             for above in (path, *map(str, PurePosixPath(path).parents)):

@@ -8,12 +8,14 @@ from __future__ import annotations
 
 import json
 import re
+from collections.abc import Mapping
 from dataclasses import MISSING, dataclass, field, fields
 from typing import Any, ClassVar, Final, NoReturn, TypeVar
 
 from ctdbpy.errors import InvalidArgument
 from ctdbpy.services.nfs.export_table import IDS, check_fsal, normalize_clients
-from ctdbpy.services.storage import snapshot_schedule
+from ctdbpy.services.storage import locations, snapshot_schedule
+from ctdbpy.services.storage.locations import CEPH, CEPH_NEW, DIRECT_MODULES, DirectLocation
 from ctdbpy.services.storage.shared_directory import normalize, reject_control_characters
 
 SAMBA: Final = "50.samba"
@@ -28,7 +30,7 @@ Fields = dict[str, Any]
 #: Samba offers a share of this name to each user under the user's own name.
 HOMES: Final = "homes"
 #: The fields that are found out when an entry is added, because they depend on the hosts.
-DERIVED: Final = ("fileid", "admins", "fsal")
+DERIVED: Final = ("fileid", "admins", "primary_group", "fsal")
 #: Samba's parameters that a share has fields for.
 FIELD_PARAMETERS: Final = {
     "path": "path",
@@ -47,7 +49,7 @@ _RESERVED: Final = ("global", "globals", HOMES, "printers", "print$", "ipc$", "a
 #: Samba's INVALID_SHARENAME_CHARS, and the brackets of a section.
 _NOT_IN_NAMES: Final = '%<>*?|/\\+=;:",[]'
 #: These modules do the I/O themselves, so those after them would not see it. Source: vfs_io_uring(8).
-_LAST_MODULES: Final = ("io_uring",)
+_LAST_MODULES: Final = ("io_uring", *DIRECT_MODULES)
 _NAME_MAX: Final = 80
 _COMMENT_MAX: Final = 256
 _QUOTAS: Final = range(1 << 20, 1 << 62)
@@ -57,7 +59,8 @@ _QUOTAS: Final = range(1 << 20, 1 << 62)
 class Share:
     """An SMB share.
 
-    owner, group: for its directory, if that is new or empty. modules: its own VFS modules.
+    owner, group: for its directory, if that is new or empty. modules: its own VFS modules. With `ceph` or
+    `ceph_new` among them, smbd needs no mount, and `path` is one inside CephFS.
     fileid: the parameters of that module, None to go without it. They are found out when the share is added.
     acls: it keeps Windows ACLs and streams. None: it was added before there was a choice, and keeps none. For
     a new share, None leaves the choice to the plan.
@@ -65,6 +68,7 @@ class Share:
     homes: each user gets a directory of their own below `path`. quota: in bytes, 0 for none.
     snapshots: a schedule of `storage.snapshot_schedule`.
     options: further parameters of Samba. None: it is of an older release, so only the registry has them.
+    primary_group: its members get this as their primary group, because vfs_ceph knows no others.
     """
 
     KIND: ClassVar = "share"
@@ -91,10 +95,31 @@ class Share:
     quota: int = 0
     snapshots: str = ""
     options: dict[str, str] | None = None
+    primary_group: str = ""
 
     @property
     def identity(self) -> str:
         return canonical(self.name)
+
+    @property
+    def client(self) -> str:
+        """The VFS module with which smbd reaches its file system; "" if smbd uses the node's mount."""
+        return locations.direct_module(self.modules)
+
+    @property
+    def directory(self) -> str:
+        """Tells its directory from others: its path, and without a mount also how smbd reaches that."""
+        if (location := self.location({})) is None:
+            return self.path
+        return f"{location.module}:{location.config_file}:{location.user}@{location}"
+
+    def location(self, defaults: Mapping[str, str]) -> DirectLocation | None:
+        """None if smbd uses the node's mount. defaults: the parameters of [global]."""
+        if not self.client:
+            return None
+        own = {name: text for name, text in (self.options or {}).items() if text != DEFAULT}
+        values = {name.lower(): text for name, text in defaults.items()} | own
+        return locations.from_parameters(self.client, self.name, self.path, lambda name: values.get(name, ""))
 
     @property
     def samba_path(self) -> str:
@@ -150,7 +175,7 @@ class Share:
 
     def has_other_file_ids(self, old: Value | None) -> bool:
         """Whether clients of the two would not see each other's locks on the same files."""
-        return isinstance(old, Share) and old.path == self.path and old.fileid != self.fileid
+        return isinstance(old, Share) and old.directory == self.directory and old.fileid != self.fileid
 
     def new_options(self, old: Share | None) -> dict[str, str]:
         return dict(sorted((self.options or {}).items() - ((old and old.options) or {}).items()))
@@ -159,8 +184,10 @@ class Share:
         """Raise InvalidArgument for text that Samba would misread. What `old` has already is accepted."""
         if (old is None or self.name != old.name) and not (self.homes and self.name.lower() == HOMES):
             check_share_name(self.name)
-        if (old is None or self.path != old.path) and normalize(self.path) != self.path:
-            raise InvalidArgument(f"cannot use {self.path!r}: give {normalize(self.path)!r}")
+        self._check_client(old)
+        is_new_path = old is None or self.path != old.path
+        if is_new_path and (normal := normalize(self.path, is_on_host=not self.client)) != self.path:
+            raise InvalidArgument(f"cannot use {self.path!r}: give {normal!r}")
         self._check_purposes(old)
         for name in {*self.read, *self.write, *set(self.allow).difference(old.allow if old else ())}:
             reject_control_characters(name, "allow")
@@ -197,6 +224,35 @@ class Share:
                     f"cannot use the comment {self.comment!r}: give one line of up to {_COMMENT_MAX} "
                     "characters, without double quotes, variables such as %U, or a final backslash"
                 )
+
+    def _check_client(self, old: Share | None) -> None:
+        def refuse(reason: str) -> NoReturn:
+            raise InvalidArgument(f"cannot use {self}: {reason}")
+
+        if old and bool(old.client) != bool(self.client):
+            refuse(
+                f"its path is one {'inside the file system' if old.client else 'of the nodes'}, so it "
+                f"{'needs' if old.client else 'cannot get'} the module {old.client or self.client!r}; "
+                "to change that, remove the share and add it again"
+            )
+        reject_control_characters(self.primary_group, "use the group")
+        if not self.client:
+            return
+        if self.client not in (CEPH, CEPH_NEW) and not (old and old.client == self.client):
+            refuse(f"ctdbctl cannot prepare a directory for vfs_{self.client}; use a mount, or smb.conf")
+        last = [each for each in self.modules if each.partition(":")[0] in _LAST_MODULES]
+        if len(last) > 1:
+            refuse(f"the modules {last[0]!r} and {last[1]!r} both do the I/O; give one")
+        if self.homes and not (old and old.homes):
+            refuse(f"--homes needs a mount, so it does not work with the module {self.client!r}")
+        if self.snapshots and not (old and old.snapshots):
+            refuse(f"--snapshots needs a mount, so it does not work with the module {self.client!r}")
+        for name, text in (self.options or {}).items():
+            module, _, parameter = name.partition(":")
+            if module in {CEPH, CEPH_NEW} - {self.client}:
+                refuse(f"vfs_{self.client} ignores {name!r}; call it '{self.client}:{parameter}'")
+            if module == self.client and "%" in text:
+                refuse(f"{name!r} has a variable, so it cannot be checked; use smb.conf for such a share")
 
     def _check_purposes(self, old: Share | None) -> None:
         def refuse(reason: str) -> NoReturn:
@@ -416,10 +472,17 @@ def key_of(value: Value) -> str:
 
 
 def paths_of(value: Value | None) -> list[str]:
-    """The directories or files that a value serves."""
+    """The directories or files of the host that a value serves."""
+    if isinstance(value, Share) and value.client:
+        return []
     if isinstance(value, Target):
         return [lun.file for lun in value.luns]
     return [value.path] if isinstance(value, Share | Export) else []
+
+
+def directory_key(value: Share | Export) -> str:
+    """See `Share.directory`."""
+    return value.directory if isinstance(value, Share) else value.path
 
 
 def directory_of(file: str) -> str:

@@ -8,11 +8,11 @@ from __future__ import annotations
 
 import os
 import shutil
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, nullcontext
 from itertools import islice
 from pathlib import Path
-from typing import Any, Final, TypedDict
+from typing import Any, Final, NotRequired, TypedDict
 
 from ctdbpy.config.schema import mounts
 from ctdbpy.errors import CtdbpyError, InvalidArgument, ServiceError
@@ -30,6 +30,7 @@ from ctdbpy.services.nas.entries import (
     LocalOpenIds,
     Share,
     Target,
+    decode,
 )
 from ctdbpy.services.nfs import managed_exports
 from ctdbpy.services.nfs.managed_exports import NfsState
@@ -39,7 +40,9 @@ from ctdbpy.services.runtime.directories import probe_in_child
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.smb import accounts, continuous, file_ids, open_ids, setup, share_options
 from ctdbpy.services.smb.setup import SambaState
-from ctdbpy.services.storage import shared_directory
+from ctdbpy.services.storage import direct_directory, shared_directory
+from ctdbpy.services.storage.cephfs_sessions import Sessions
+from ctdbpy.services.storage.locations import DirectLocation
 from ctdbpy.services.storage.shared_directory import DirectoryView
 
 _CHOICES_MAX: Final = 200
@@ -50,6 +53,7 @@ class Directory(TypedDict):
     """A directory that an entry needs.
 
     is_strict: one that has files must have its owner and group already.
+    share: the entry, if smbd reaches its directory without a mount. `path` is then `Share.directory`.
     """
 
     key: str
@@ -57,6 +61,7 @@ class Directory(TypedDict):
     owner: str
     group: str
     is_strict: bool
+    share: NotRequired[Fields]
 
 
 class NodeCheck(TypedDict):
@@ -192,14 +197,18 @@ def check(
         "share": result["samba"]["default_group"] if result["samba"] else "users",
         "export": "users",
     }
-    for each in directories:
-        with blaming(each["key"]):
-            default = groups.get(each["key"].partition("/")[0], "")
-            result["views"].append(
-                shared_directory.view(
-                    each["path"], token, each["owner"], each["group"], default, is_strict=each["is_strict"]
-                )
-            )
+    with Sessions() as sessions:
+        defaults = global_parameters(directories)
+        for each in directories:
+            with blaming(each["key"]):
+                owners = each["owner"], each["group"], groups.get(each["key"].partition("/")[0], "")
+                if location := location_of(each, defaults):
+                    view = direct_directory.view(
+                        sessions, location, token, *owners, is_strict=each["is_strict"]
+                    )
+                else:
+                    view = shared_directory.view(each["path"], token, *owners, is_strict=each["is_strict"])
+                result["views"].append(view)
     for key, allowed in names.items() if result["samba"] else ():
         with blaming(key):
             if unknown := [each for each in allowed if not accounts.is_known(each)]:
@@ -225,6 +234,18 @@ def check(
             elif value == LocalOpenIds() and result["samba"]:
                 open_ids.require_possible(setup.read_configuration())
     return result
+
+
+def global_parameters(directories: Sequence[Directory]) -> Mapping[str, str]:
+    """This node's [global], if `location_of` needs it. Raises ServiceError."""
+    is_needed = any("share" in each for each in directories) and shutil.which("smbd")
+    return setup.read_configuration().sections["global"] if is_needed else {}
+
+
+def location_of(directory: Directory, defaults: Mapping[str, str]) -> DirectLocation | None:
+    """None for a directory of the host."""
+    share = decode(directory["key"], directory.get("share"))
+    return share.location(defaults) if isinstance(share, Share) else None
 
 
 def _describe_servers(event: ScriptEvent, servers: list[str], result: NodeCheck) -> None:

@@ -2,7 +2,7 @@
 """Managed shares as sections of Samba's registry. This module does no I/O.
 
 `RegistryShares.render` gives all parameters of a share. Whatever else its section has is drift. `vfs objects`
-is computed: the modules of [global], the share's own, and `fileid`.
+is computed: the modules of [global], the share's own, and `fileid` or the client of its file system.
 """
 
 from __future__ import annotations
@@ -25,10 +25,15 @@ from ctdbpy.services.smb.smb_conf import (
     split_list,
 )
 from ctdbpy.services.storage import snapshots
+from ctdbpy.services.storage.locations import CEPH_NEW
 from ctdbpy.services.storage.snapshot_schedule import NAME_FORMAT
 
 #: The value that was last computed for MODULES. Any other one was set by hand.
 _COMPUTED: Final = "ctdbpy:vfs objects"
+#: The same for a share without a mount. An older release takes its list for one by hand, and keeps the order.
+_COMPUTED_DIRECT: Final = "ctdbpy:direct vfs objects"
+#: Unlike vfs_ceph, vfs_ceph_new has no usable defaults.
+_CEPH_NEW_DEFAULTS: Final = {"ceph_new:user_id": "admin", "ceph_new:config_file": "/etc/ceph/ceph.conf"}
 #: Release 0.3 tells by these marks what was set by hand. This prefix and the name of a parameter of
 #: `_purpose_parameters` keep its computed value.
 _LAST: Final = "ctdbpy:last "
@@ -67,7 +72,7 @@ class RegistryShares:
         }
         self._defaults = defaults
         self._global_modules = split_list(defaults.get(MODULES, ""))
-        # A managed share lies in a directory of the host.
+        # Only a share's own modules decide whether its path is one of the host.
         self._inherited = [each for each in self._global_modules if not is_remote_module(each)]
 
     def unknown(self) -> dict[str, Value]:
@@ -96,6 +101,7 @@ class RegistryShares:
             **{_LAST + name: text for name, text in purposes.items()},
             **(share.fileid or {}),
             **self._modules(share),
+            **self._client_parameters(share),
             **{name: None if text == DEFAULT else text for name, text in options.items()},
             **self._derived(share, options),
             **({_USERS: _join(share.valid_users)} if share.valid_users else {}),
@@ -193,7 +199,7 @@ class RegistryShares:
     def _edits(self, share: Share) -> dict[str, str]:
         """The parameters that were changed by hand, with their values."""
         section = self._managed(entries.key_of(share))
-        ours = {MODULES} if section.get(MODULES) == section.get(_COMPUTED) else set()
+        ours = {MODULES} if _has_computed_modules(section) else set()
         if not (
             share.valid_users or section.get(_USERS) or self._defaults.get(_USERS) or share.identity == HOMES
         ):
@@ -240,7 +246,7 @@ class RegistryShares:
         """An SMB client with an oplock or a lease hides its locks and writes from NFS clients."""
         shared = f"{share.path}/"
         exported = (f"{each.path}/" for each in self._exports if not (each.read_only and share.read_only))
-        return any(shared.startswith(each) or each.startswith(shared) for each in exported)
+        return not share.client and any(shared.startswith(e) or e.startswith(shared) for e in exported)
 
     def _derived(self, share: Share, options: Collection[str]) -> dict[str, str]:
         """The parameters that can change without the share's entry, and their marks."""
@@ -269,18 +275,34 @@ class RegistryShares:
 
     def _modules(self, share: Share) -> dict[str, str | None]:
         modules = [each for each in self._inherited if each not in share.all_modules] + share.all_modules
+        if share.client:
+            return dict.fromkeys((MODULES, _COMPUTED_DIRECT), " ".join(modules)) | {_COMPUTED: None}
         if share.fileid is not None and FILEID not in modules:
             modules.append(FILEID)
         return dict.fromkeys(
             (MODULES, _COMPUTED), None if modules == self._global_modules else " ".join(modules)
         )
 
+    def _client_parameters(self, share: Share) -> dict[str, str]:
+        """What smbd needs for a share without a mount, unless [global] has it."""
+        defaults = {name.lower(): text for name, text in self._defaults.items()}
+        found = {
+            n: text
+            for n, text in _CEPH_NEW_DEFAULTS.items()
+            if share.client == CEPH_NEW and n not in defaults
+        }
+        if share.client and defaults.get("kernel share modes", "no").lower() != "no":
+            found["kernel share modes"] = "no"
+        if share.primary_group:
+            found["force group"] = f"+{share.primary_group}"  # The plus leaves other users as they are.
+        return found
+
     def _renewed_modules(self, share: Share, section: Section, *, is_leader: bool) -> dict[str, str | None]:
-        if section.get(MODULES) == section.get(_COMPUTED):
+        if _has_computed_modules(section):
             return self._modules(share) if is_leader else {}
         # The administrator's list stays. But without fileid the nodes would not see each other's locks.
         modules = self._effective_modules(section)
-        is_safe = share.fileid is None or FILEID in modules
+        is_safe = share.fileid is None or share.client or FILEID in modules
         return {} if is_safe else {MODULES: " ".join([*modules, FILEID])}
 
     def _effective_modules(self, section: Section) -> list[str]:
@@ -293,7 +315,9 @@ class RegistryShares:
 
         modules = self._effective_modules(section)
         fileid = {key: value for key, value in section.items() if key.startswith(f"{FILEID}:")}
-        own = [each for each in modules if each != FILEID and not is_remote_module(each)]
+        # A client of [global] was never that of a managed share.
+        is_direct = _COMPUTED_DIRECT in section
+        own = [each for each in modules if each != FILEID and (is_direct or not is_remote_module(each))]
         inherited = [each for each in self._inherited if each != FILEID]
         return Share(
             name,
@@ -304,7 +328,7 @@ class RegistryShares:
             split_list(section.get("valid users", "")),
             # If they are mixed with those of [global], the order is the administrator's.
             own[len(inherited) :] if own[: len(inherited)] == inherited else own,
-            fileid=fileid if fileid or FILEID in modules else None,
+            fileid=fileid if (fileid or FILEID in modules) and not is_direct else None,
         )
 
 
@@ -332,6 +356,10 @@ def overriding_option(new: Share, old: Share | None) -> str:
         return "read list"
     writers = set(split_list(options.get("write list", ""))).difference(new.write)
     return "write list" if old and readers & writers else ""
+
+
+def _has_computed_modules(section: Section) -> bool:
+    return section.get(MODULES) == section.get(_COMPUTED, section.get(_COMPUTED_DIRECT))
 
 
 def _marked(section: Section) -> dict[str, str]:

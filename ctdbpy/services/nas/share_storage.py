@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 import stat
 import tempfile
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from dataclasses import dataclass, field
 from itertools import islice
@@ -22,6 +22,7 @@ from ctdbpy.services.nas.steps import Permissions
 from ctdbpy.services.smb import accounts
 from ctdbpy.services.storage import acls, locations, quotas, shared_directory, snapshots
 from ctdbpy.services.storage.acls import Access, Account
+from ctdbpy.services.storage.shared_directory import OpenDirectory
 
 _ACL_OPTIONS: Final = {CEPHFS: "'ceph.client_acl_type=posix_acl'", GLUSTERFS: "'acl'"}
 #: Users create their own home there. They can list it, which smbd needs for the snapshots.
@@ -61,44 +62,42 @@ class Probes:
         return self._results[key]
 
 
-def has_windows_acls(path: str) -> bool:
-    """Whether Samba has stored one for a directory, or for something near its top."""
-    for each in islice(shared_directory.walk(path), _NAMES_MAX):
+def has_windows_acls(paths: Iterable[str], attribute: Callable[[str, str], bytes]) -> bool:
+    """Whether Samba has stored one for a directory, or for something near its top. paths: level by level."""
+    for each in islice(paths, _NAMES_MAX):
         with suppress(OSError):
-            if shared_directory.attribute(each, acls.WINDOWS_XATTR):
+            if attribute(each, acls.WINDOWS_XATTR):
                 return True
     return False
 
 
-def read_permissions(path: str) -> Permissions:
+def read_permissions(directory: OpenDirectory) -> Permissions:
     """Raises OSError."""
-    status = os.stat(path)
-    found = {name: value.hex() for name in _ACL_XATTRS if (value := shared_directory.attribute(path, name))}
+    status = directory.status()
+    found = {name: value.hex() for name in _ACL_XATTRS if (value := directory.attribute(name))}
     return Permissions(uid=status.st_uid, gid=status.st_gid, mode=stat.S_IMODE(status.st_mode), acls=found)
 
 
-def restore_permissions(path: str, before: Permissions) -> None:
+def restore_permissions(directory: OpenDirectory, before: Permissions) -> None:
     """Raises OSError, too."""
-    if (now := read_permissions(path)) == before:
+    if (now := read_permissions(directory)) == before:
         return
-    with shared_directory.opened(path) as directory:
-        for name in _ACL_XATTRS:
-            if name in before["acls"]:
-                os.setxattr(directory, name, bytes.fromhex(before["acls"][name]))
-            elif name in now["acls"]:
-                os.removexattr(directory, name)
-        os.chown(directory, before["uid"], before["gid"])
-        os.chmod(directory, before["mode"])
+    for name in _ACL_XATTRS:
+        if name in before["acls"]:
+            directory.set_attribute(name, bytes.fromhex(before["acls"][name]))
+        elif name in now["acls"]:
+            directory.remove_attribute(name)
+    directory.chown(before["uid"], before["gid"])
+    directory.chmod(before["mode"])
 
 
-def prepare_homes(path: str) -> None:
-    """Create the directory above the homes, or let users create theirs in one that exists."""
-    with shared_directory.opened(path) as directory:
-        os.chmod(directory, stat.S_IMODE(os.stat(directory).st_mode) | _HOMES_MODE)
+def prepare_homes(directory: OpenDirectory) -> None:
+    """Let users create their homes in it."""
+    directory.chmod(stat.S_IMODE(directory.status().st_mode) | _HOMES_MODE)
 
 
-def grant(share: Share, uid: int, gid: int) -> None:
-    """Create a share's directory, and give it all its permissions. One that has files stays as it is.
+def grant(directory: OpenDirectory, share: Share, uid: int, gid: int) -> None:
+    """Give a share's directory all its permissions. One that has files stays as it is.
 
     uid, gid: its owner and group, or -1.
     """
@@ -107,32 +106,25 @@ def grant(share: Share, uid: int, gid: int) -> None:
     grants += [(accounts.domain_admins(), Access.FULL)] if share.admins else []
     mode = 0o700 if gid == -1 else 0o2770
     entries = acls.posix_entries(mode, grants)
-    with shared_directory.opened(share.path) as directory:
-        if shared_directory.has_files(directory):
-            return
-        os.chown(directory, uid, gid)
-        os.chmod(directory, mode)
-        for name in (acls.ACCESS_XATTR, acls.DEFAULT_XATTR):
-            os.setxattr(directory, name, acls.pack_posix(entries))
-        status = os.stat(directory)
-        owner, group = (
-            accounts.by_id(status.st_uid, is_group=False),
-            accounts.by_id(status.st_gid, is_group=True),
-        )
-        grants += [(owner, Access.FULL)] * (status.st_uid != 0) + [(group, Access.MODIFY)] * (gid != -1)
-        digest = acls.hash_posix(entries, status.st_uid, status.st_gid, stat.S_IMODE(status.st_mode))
-        owner_sid = share.admins if share.admins and status.st_uid == 0 else owner.sid
-        os.setxattr(directory, acls.WINDOWS_XATTR, acls.pack_windows(owner_sid, group.sid, grants, digest))
+    if directory.has_files():
+        return
+    directory.chown(uid, gid)
+    directory.chmod(mode)
+    for name in (acls.ACCESS_XATTR, acls.DEFAULT_XATTR):
+        directory.set_attribute(name, acls.pack_posix(entries))
+    status = directory.status()
+    owner, group = accounts.by_id(status.st_uid, is_group=False), accounts.by_id(status.st_gid, is_group=True)
+    grants += [(owner, Access.FULL)] * (status.st_uid != 0) + [(group, Access.MODIFY)] * (gid != -1)
+    digest = acls.hash_posix(entries, status.st_uid, status.st_gid, stat.S_IMODE(status.st_mode))
+    owner_sid = share.admins if share.admins and status.st_uid == 0 else owner.sid
+    directory.set_attribute(acls.WINDOWS_XATTR, acls.pack_windows(owner_sid, group.sid, grants, digest))
 
 
-def admit_admins(path: str) -> None:
+def admit_admins(directory: OpenDirectory) -> None:
     """Let Domain Admins change the permissions of a directory that was there before, unless it has an ACL."""
-    if not shared_directory.attribute(path, acls.ACCESS_XATTR):
-        with shared_directory.opened(path) as directory:
-            entries = acls.posix_entries(
-                os.stat(directory).st_mode, [(accounts.domain_admins(), Access.FULL)]
-            )
-            os.setxattr(directory, acls.ACCESS_XATTR, acls.pack_posix(entries))
+    if not directory.attribute(acls.ACCESS_XATTR):
+        entries = acls.posix_entries(directory.status().st_mode, [(accounts.domain_admins(), Access.FULL)])
+        directory.set_attribute(acls.ACCESS_XATTR, acls.pack_posix(entries))
 
 
 def _require_streams(_path: str, scratch: str) -> None:

@@ -22,7 +22,8 @@ from ctdbpy.services.runtime import state
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.smb import continuous, registry, setup, smbd
 from ctdbpy.services.smb.smb_conf import MANAGED, MODULES, ConfigurationCache, SambaConfiguration, programs_of
-from ctdbpy.services.storage import quotas
+from ctdbpy.services.storage import direct_directory, quotas
+from ctdbpy.services.storage.cephfs_sessions import Sessions
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.profiles import DESIRED_STATE
 
@@ -33,7 +34,7 @@ _REPORTED_MAX: Final = 5
 
 
 def needs(share: Share) -> Needs:
-    return Needs(directories=[share.path], files=programs_of((share.options or {}).items()))
+    return Needs(directories=entries.paths_of(share), files=programs_of((share.options or {}).items()))
 
 
 def write_registry(run: Run) -> None:
@@ -109,7 +110,7 @@ def reload(run: Run) -> None:
         with run.refusing(value):
             if value.identity not in served and configuration.value("global", "registry shares") == "yes":
                 raise ServiceError("Samba does not load it; see 'testparm'")
-            _store_quota(run, value)
+            _store_quota(run, value, configuration)
             run.record(value)
 
 
@@ -173,9 +174,14 @@ def locked(event: ScriptEvent) -> Iterator[None]:
         yield
 
 
-def _store_quota(run: Run, share: Share) -> None:
+def _store_quota(run: Run, share: Share, configuration: SambaConfiguration) -> None:
     """A quota that was set by hand stays, unless the share has or had one."""
     old = run.last_applied(share) or Share("", "")
-    if (share.quota or old.quota) and (share.quota, share.path) != (old.quota, old.path):
+    if not (share.quota or old.quota) or (share.quota, share.directory) == (old.quota, old.directory):
+        return
+    if location := share.location(configuration.sections["global"]):
+        with Sessions() as sessions:
+            direct_directory.store_quota(sessions, location, share.quota)
+    else:
         with locked(run.event):  # glusterd takes one command at a time.
             quotas.store(share.path, share.quota)

@@ -37,6 +37,7 @@ class Step(TypedDict):
 
     mount: where the path's file system was mounted then. ids: uid and gid, or -1.
     before: the permissions of a directory that existed.
+    location: the fields of its `DirectLocation`, if the path is not one of the host.
     """
 
     operation: str
@@ -45,6 +46,7 @@ class Step(TypedDict):
     mount: str
     ids: NotRequired[list[int]]
     before: NotRequired[Permissions]
+    location: NotRequired[dict[str, str]]
 
 
 def undo_of(steps: list[Step]) -> list[Step]:

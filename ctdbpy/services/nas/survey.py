@@ -7,13 +7,16 @@ if the command dies.
 
 from __future__ import annotations
 
+import grp
 import os
 import pwd
 import secrets
 import shutil
-from collections.abc import Iterator, Mapping
+import stat
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import ExitStack, suppress
 from dataclasses import replace
+from functools import cache
 from typing import TypedDict
 
 from ctdbpy.client.connection import Connection
@@ -41,11 +44,15 @@ from ctdbpy.services.nas.steps import Step
 from ctdbpy.services.nfs import managed_exports, overlap
 from ctdbpy.services.nfs.locking import nlm_forwarding
 from ctdbpy.services.nfs.servers import ganesha_acls
+from ctdbpy.services.nfs.servers.base import ConfiguredExport
 from ctdbpy.services.runtime.actions import action, script_options
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.node_actions import require_all, run_on_nodes
-from ctdbpy.services.smb import accounts, file_ids, setup
-from ctdbpy.services.storage import locations, shared_directory
+from ctdbpy.services.smb import accounts, direct_shares, file_ids, setup
+from ctdbpy.services.storage import cephfs_sessions, direct_directory, locations, shared_directory
+from ctdbpy.services.storage.cephfs_sessions import Sessions
+from ctdbpy.services.storage.locations import CEPH_NEW
+from ctdbpy.services.storage.shared_directory import MountedDirectory
 from ctdbpy.wire.constants import NodeFlag
 
 _Changes = Mapping[str, Value | None]
@@ -71,9 +78,10 @@ def plan(
     """scripts: the services that the change needs. is_strict: see `inspection.Directory`."""
     try:
         document, values = store.read(event), decode_changes(changes)
-        with store.connect(event) as connection:
-            facts = _ask_nodes(connection, document, values, scripts, is_strict=is_strict)
-        _inspect_here(facts, document, values)
+        with Sessions() as sessions:
+            with store.connect(event) as connection:
+                facts = _ask_nodes(connection, document, values, scripts, sessions, is_strict=is_strict)
+            _inspect_here(facts, document, values, sessions)
         found = plan_change(document, facts, values, scripts)
     except Refused as refused:
         return Planned(refusal=refused.refusal)
@@ -94,7 +102,13 @@ def plan(
 
 
 def _ask_nodes(
-    connection: Connection, document: Document, changes: _Changes, scripts: list[str], *, is_strict: bool
+    connection: Connection,
+    document: Document,
+    changes: _Changes,
+    scripts: list[str],
+    sessions: Sessions,
+    *,
+    is_strict: bool,
 ) -> Facts:
     token, directories = secrets.randbits(48), list(_new_directories(document, changes, is_strict=is_strict))
     shares = [
@@ -104,9 +118,13 @@ def _ask_nodes(
     ]
     new_shares = {new.identity for _, new, old in shares if not old.name}
     with ExitStack() as markers:
+        defaults = inspection.global_parameters(directories)
         for each in directories:
             with blaming(each["key"]):
-                shared_directory.mark(each["path"], token, markers)
+                if location := inspection.location_of(each, defaults):
+                    direct_directory.mark(sessions, location, token, markers)
+                else:
+                    shared_directory.mark(each["path"], token, markers)
         results, errors = run_on_nodes(
             connection,
             sorted(active(Cluster(connection).nodes()), key=lambda pnn: pnn != connection.pnn),
@@ -153,7 +171,17 @@ def _with_other_file_ids(document: Document, changes: _Changes) -> list[str]:
 def _new_directories(document: Document, changes: _Changes, *, is_strict: bool) -> Iterator[Directory]:
     for key, value in changes.items():
         new = set(entries.paths_of(value)).difference(entries.paths_of(document.value(key)))
-        if isinstance(value, Share | Export) and new:
+        if isinstance(value, Share) and value.client:
+            if (old := document.find(value)) is None or old.directory != value.directory:
+                yield Directory(
+                    key=key,
+                    path=value.directory,
+                    owner=value.owner,
+                    group=value.group,
+                    is_strict=is_strict and not (old and old.path == value.path),
+                    share=entries.encode(value),
+                )
+        elif isinstance(value, Share | Export) and new:
             yield Directory(
                 key=key, path=value.path, owner=value.owner, group=value.group, is_strict=is_strict
             )
@@ -165,26 +193,35 @@ def _new_directories(document: Document, changes: _Changes, *, is_strict: bool) 
 # -- this node -----------------------------------------------------------------------------------
 
 
-def _inspect_here(facts: Facts, document: Document, changes: _Changes) -> None:
+def _inspect_here(facts: Facts, document: Document, changes: _Changes, sessions: Sessions) -> None:
     probes = share_storage.Probes()
+    direct = {key for key, each in changes.items() if isinstance(each, Share) and each.client}
     for key, path in facts.views:
-        with blaming(key):
-            _directory(facts, path)
+        if key not in direct:
+            with blaming(key):
+                _directory(facts, path)
     identified = [_directory(facts, path) for path in _with_other_file_ids(document, changes)]
     has_new_paths = any(isinstance(changes[key], Share | Export) for key, _ in facts.views)
-    if (identified or has_new_paths) and shutil.which("smbd"):
+    if (identified or has_new_paths or direct) and shutil.which("smbd"):
         facts.configuration = setup.read_configuration()
+    if identified or has_new_paths:
         facts.file_systems = file_ids.compare(
             facts.configuration, map(shared_directory.mount_of, facts.directories)
         )
+        if direct or facts.configuration.direct_shares():
+            facts.mounted = direct_shares.locate_mounted(facts.configuration)
+            for path, directory in facts.directories.items():
+                directory.contents = locations.all_within(path)
     if any(each["is_member"] for each in facts.sambas):
         with suppress(ServiceError):
             facts.domain_admins = accounts.domain_admins().sid
     for key, value in changes.items():
         with blaming(key):
             if isinstance(value, Share):
-                old = None if (key, value.path) in facts.views else document.find(value)
-                _inspect_share(facts, value, old, probes)
+                old = None if (key, value.directory) in facts.views else document.find(value)
+                _inspect_share(facts, value, old, probes, sessions)
+                if value.client and old is None:
+                    _inspect_neighbours(facts, value, [*document.values(Export), *changes.values()])
             elif isinstance(value, Export) and (key, value.path) in facts.views:
                 _inspect_export(facts.directories[value.path], value.path)
             elif isinstance(value, Target):
@@ -204,12 +241,14 @@ def _directory(facts: Facts, path: str) -> DirectoryFacts:
             kind=locations.kind_of(path),
         )
         if str(nearest) == path:
-            found.permissions = share_storage.read_permissions(path)
+            found.permissions = share_storage.read_permissions(MountedDirectory(path))
             found.has_files = shared_directory.has_files(path)
     return facts.directories[path]
 
 
-def _inspect_share(facts: Facts, share: Share, old: Share | None, probes: share_storage.Probes) -> None:
+def _inspect_share(
+    facts: Facts, share: Share, old: Share | None, probes: share_storage.Probes, sessions: Sessions
+) -> None:
     """old: None if the directory is new to the share. Most changes work while the file system does not."""
     if old is None:
         with suppress(KeyError):
@@ -221,17 +260,77 @@ def _inspect_share(facts: Facts, share: Share, old: Share | None, probes: share_
     is_new_for_backups = share.time_machine and not (old and old.time_machine)
     if old and (old.access, old.macos) == (share.access, share.macos) and not (needs or is_new_for_backups):
         return
+    if share.client:
+        _inspect_direct(facts, share, sessions, needs_quota="quota" in needs)
+        return
     directory = _directory(facts, share.path)
     directory.unsupported |= {need: probes.why_unsupported(need, share.path) for need in needs}
-    directory.has_windows_acls = bool(directory.permissions) and share_storage.has_windows_acls(share.path)
+    directory.has_windows_acls = bool(directory.permissions) and share_storage.has_windows_acls(
+        shared_directory.walk(share.path), shared_directory.attribute
+    )
     if "snapshots" in needs and not directory.unsupported["snapshots"]:
         directory.has_open_snapshots = probes.has_open_snapshots(share.path)
     if is_new_for_backups:
-        with script_options(NFS, plan.name) as event:
-            exports = managed_exports.inspect.function(event)["by_hand"]
-        directory.exported_as = next(
-            (e["path"] for e in exports if overlap.common_directory(e, share.path)), ""
-        )
+        directory.exported_as = _export_by_hand(share.path)
+
+
+def _inspect_direct(facts: Facts, share: Share, sessions: Sessions, *, needs_quota: bool) -> None:
+    """libcephfs stores streams and ACLs with any configuration, so only a quota has to be tried."""
+    location = share.location(facts.configuration.sections["global"])
+    assert location is not None
+    directory = facts.directories.setdefault(
+        share.directory, DirectoryFacts(location.file_system, kind=location.kind, location=location)
+    )
+    session = sessions.of(location)
+    with direct_directory.translating_errors(location):
+        if session.nearest_existing(share.path) == share.path:
+            with session.opened(share.path) as found:
+                directory.permissions = share_storage.read_permissions(found)
+                directory.has_files = found.has_files()
+            directory.has_windows_acls = share_storage.has_windows_acls(
+                session.walk(share.path), session.attribute
+            )
+    now = directory.permissions
+    with suppress(KeyError, OverflowError):
+        if share.group:
+            directory.group = (
+                grp.getgrgid(int(share.group)).gr_name if share.group.isdecimal() else share.group
+            )
+        elif now and now["mode"] & stat.S_ISGID and now["gid"]:
+            directory.group = grp.getgrgid(now["gid"]).gr_name
+    if needs_quota:
+        try:
+            direct_directory.require_quotas(sessions, location, facts.seed)
+        except ServiceError as error:
+            directory.unsupported["quota"] = str(error)
+
+
+def _inspect_neighbours(facts: Facts, share: Share, values: Iterable[Value | None]) -> None:
+    """What else on this node matters to a share without a mount whose location is new."""
+    directory = facts.directories[share.directory]
+    location = directory.location
+    assert location is not None
+    if not directory.permissions and locations.kind_of(share.path) == location.kind:
+        inside = locations.locate(share.path).path
+        directory.mounted_path = "" if inside == share.path else inside
+    exported = (each.path for each in values if isinstance(each, Export))
+    directory.exported_as = _export_by_hand(location) or next(
+        (path for path in exported if any(map(location.overlaps, locations.all_within(path)))), ""
+    )
+    if share.client == CEPH_NEW and facts.sambas and not facts.samba_version:
+        facts.samba_version = direct_shares.samba_version()
+        facts.ceph_version = cephfs_sessions.library_version()
+
+
+def _export_by_hand(place: str | locations.Location) -> str:
+    """The path of an export by hand that has files of a directory, or ""."""
+    return next((each["path"] for each in _exports_by_hand() if overlap.common_directory(each, place)), "")
+
+
+@cache
+def _exports_by_hand() -> list[ConfiguredExport]:
+    with script_options(NFS, plan.name) as event:
+        return managed_exports.inspect.function(event)["by_hand"]
 
 
 def _inspect_export(directory: DirectoryFacts, path: str) -> None:

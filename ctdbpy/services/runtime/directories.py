@@ -47,12 +47,17 @@ def stat_directory(directory: str) -> None:
 
 
 def probe_in_child(
-    directories: Sequence[str], probe: Callable[[str], Any], *, state: Path, timeout_s: float | None = None
+    directories: Sequence[str],
+    probe: Callable[[str], Any],
+    *,
+    state: Path,
+    timeout_s: float | None = None,
+    is_killable: bool = True,
 ) -> list[Any]:
     """Call `probe` with each directory in a child. Returns its results, passed as JSON, or its OSErrors.
 
     state: the service's own directory, for the child's lock. Raises TimeoutError only with `timeout_s`, and
-    CheckError if the child dies.
+    CheckError if the child dies. is_killable: False lets the child outlive a cancelled event, to clean up.
     """
     if not directories:
         return []
@@ -60,7 +65,7 @@ def probe_in_child(
     while True:
         try:
             with checks.locked(state / _LOCK, blocking=timeout_s is None) as lock:
-                return _run_child(directories, probe, lock, timeout_s)
+                return _run_child(directories, probe, lock, timeout_s, is_killable=is_killable)
         except BlockingIOError:
             if time.monotonic() >= until_s:
                 raise TimeoutError("its file system still hangs") from None
@@ -77,12 +82,19 @@ def last_probed(state: Path) -> str:
 
 
 def _run_child(
-    directories: Sequence[str], probe: Callable[[str], Any], lock: int, timeout_s: float | None
+    directories: Sequence[str],
+    probe: Callable[[str], Any],
+    lock: int,
+    timeout_s: float | None,
+    *,
+    is_killable: bool,
 ) -> list[Any]:
     deadline_s = time.monotonic() + (timeout_s or 0)
     read, write = os.pipe()
     child = os.fork()
     if child == 0:
+        if not is_killable:
+            os.setsid()
         _child_main(directories, probe, lock, write)
     os.close(write)
     output = b""
@@ -96,7 +108,8 @@ def _run_child(
             output += chunk
     except BaseException:
         # If the child hangs, it exits when the file system answers, and init reaps it.
-        os.kill(child, signal.SIGKILL)
+        if is_killable:
+            os.kill(child, signal.SIGKILL)
         raise
     finally:
         os.close(read)
@@ -113,6 +126,9 @@ def _child_main(directories: Sequence[str], probe: Callable[[str], Any], lock: i
         for file in set(map(int, os.listdir("/proc/self/fd"))) - {lock, write}:
             with suppress(OSError):
                 os.close(file)
+        # Otherwise a library's socket could get the number of stderr, and its messages.
+        while os.open(os.devnull, os.O_RDWR) < 2:
+            pass
         found: list[tuple[int | None, Any]] = []
         for directory in directories:
             with suppress(OSError):  # The node's own disk may be full.

@@ -21,27 +21,25 @@ from typing import Final
 
 from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition
-from ctdbpy.config.schema.storage import CEPHFS, GLUSTERFS
+from ctdbpy.config.schema.storage import CEPHFS
 from ctdbpy.errors import CheckError, ServiceError
 from ctdbpy.host.files.atomic import rewrite_file
 from ctdbpy.services.nfs import overlap
 from ctdbpy.services.nfs.servers.selection import configured_server
 from ctdbpy.services.runtime import checks, commands, configured
 from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.smb import dcerpcd, defaults, open_ids, registry, share_risks, smbd
+from ctdbpy.services.smb import dcerpcd, defaults, direct_shares, open_ids, registry, share_risks, smbd
 from ctdbpy.services.smb.smb_conf import (
     CONTINUOUS,
     CONTINUOUS_SHARE,
     DURABLE_SHARE,
-    MODULES,
     PERSISTENT,
     SYNCED_WRITES,
     ConfigurationCache,
     SambaConfiguration,
     main_file,
-    split_list,
 )
-from ctdbpy.services.storage.locations import Location
+from ctdbpy.services.storage.locations import DirectLocation
 
 GLOBAL_SETTINGS: Final = {PERSISTENT: "yes", "rpc start on demand helpers": "no"}
 PERSISTENT_KIND: Final = "persistent"
@@ -146,7 +144,9 @@ def _check_configuration(event: ScriptEvent) -> None:
         event.conditions.extend(_configuration_warnings(event, configuration))
         event.conditions.extend(share_risks.find(configuration))
     event.output.extend(defaults.warnings(event, configuration))
-    event.output.extend(f"note: {each}" for each in open_ids.proposals(configuration))
+    event.output.extend(
+        f"note: {each}" for each in (*open_ids.proposals(configuration), *direct_shares.notes(configuration))
+    )
 
 
 def _configuration_warnings(event: ScriptEvent, configuration: SambaConfiguration) -> Iterator[Condition]:
@@ -158,7 +158,8 @@ def _configuration_warnings(event: ScriptEvent, configuration: SambaConfiguratio
     for share in configuration.sections:
         if share == "global":
             continue
-        if configuration.value(share, "posix locking") == "no":
+        location = configuration.location_of(share)
+        if configuration.value(share, "posix locking") == "no" or (location and location.kind == CEPHFS):
             yield from filter(None, [_nfs_conflict(event, configuration, share)])
         if configuration.value(share, CONTINUOUS) != "yes":
             continue
@@ -182,18 +183,16 @@ def _nfs_conflict(event: ScriptEvent, configuration: SambaConfiguration, share: 
     if event.is_enabled("60.nfs") and (place := _place_of(configuration, share)):
         for export in configured_server(event).all_exports():
             if overlap.common_directory(export, place):
+                if isinstance(place, DirectLocation) and place.kind == CEPHFS:
+                    return codes.SHARE_LOCKS_NOT_PASSED(share=share, path=export["path"], module=place.module)
                 return codes.SHARE_LOCKS_HIDDEN(share=share, path=export["path"])
     return None
 
 
-def _place_of(configuration: SambaConfiguration, share: str) -> str | Location:
+def _place_of(configuration: SambaConfiguration, share: str) -> str | DirectLocation:
     """A share's directory on this host, or inside the storage that its VFS module reaches; "" if unknown."""
-    path = configuration.text(share, "path")
-    for module in split_list(configuration.text(share, MODULES)):
-        if module in ("ceph", "ceph_new"):
-            return Location(CEPHFS, configuration.text(share, f"{module}:filesystem"), path)
-        if module == "glusterfs":
-            return Location(GLUSTERFS, configuration.text(share, "glusterfs:volume") or share, path)
+    if location := configuration.location_of(share):
+        return location
     directory = configuration.directory_of(share)
     return directory.directory if directory else ""
 

@@ -6,10 +6,11 @@ from __future__ import annotations
 import shutil
 from typing import NotRequired, TypedDict
 
+from ctdbpy.config.schema.storage import CEPHFS
 from ctdbpy.errors import ServiceError
 from ctdbpy.services.runtime.actions import action
 from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.smb import smbd
+from ctdbpy.services.smb import direct_shares, smbd
 from ctdbpy.services.smb.setup import SCRIPT, read_configuration
 from ctdbpy.services.smb.smb_conf import MANAGED, MODULES, ConfigurationCache, SambaConfiguration, split_list
 
@@ -33,6 +34,9 @@ class ShareEntry(TypedDict):
     modules: NotRequired[list[str]]
     #: The directory above, if the path depends on the user.
     parent: NotRequired[str]
+    #: The VFS module with which smbd reaches it without a mount, and what the last health check has found.
+    client: NotRequired[str]
+    finding: NotRequired[direct_shares.Finding]
 
 
 @action("shares.list", script=SCRIPT, needs_trust=False)
@@ -43,8 +47,9 @@ def list_(event: ScriptEvent, *, cached: bool = False) -> list[ShareEntry]:
     known = ConfigurationCache(event.state_dir("samba")).load() if cached else None
     configuration = known or read_configuration()
     problem = "" if smbd.is_running(event) else "smbd does not run"
+    findings = direct_shares.last_findings(event)
     return [
-        _describe(configuration, name, problem)
+        _describe(configuration, name, problem, findings.get(name))
         for name in configuration.sections
         if name not in ("global", "print$") and configuration.value(name, "printable") != "yes"
     ]
@@ -59,10 +64,14 @@ def reload(event: ScriptEvent, *, removed: str = "") -> None:
     smbd.reload_shares(event, removed=[removed] if removed else [])
 
 
-def _describe(configuration: SambaConfiguration, name: str, problem: str) -> ShareEntry:
+def _describe(
+    configuration: SambaConfiguration, name: str, problem: str, finding: direct_shares.Finding | None = None
+) -> ShareEntry:
     sections = configuration.sections
     path = configuration.text(name, "path").replace('"', "")
     served = configuration.directory_of(name)
+    location = configuration.location_of(name)
+    is_probed = location is not None and not direct_shares.why_unchecked(configuration, name)
     return ShareEntry(
         share=name,
         path=path,
@@ -73,9 +82,12 @@ def _describe(configuration: SambaConfiguration, name: str, problem: str) -> Sha
         is_continuous=configuration.value(name, "continuous availability") == "yes",
         is_managed=sections[name].get(MANAGED) == "yes",
         is_mounted=served is not None and not served.is_parent,
-        is_checked=served is not None,
+        is_checked=served is not None or is_probed,
+        client=location.module if location else "",
+        finding=finding if finding and is_probed else {},
         parent=served.directory if served and served.is_parent else "",
         modules=split_list(configuration.text(name, MODULES)),
-        has_posix_locks=configuration.value(name, "posix locking") == "yes",
+        has_posix_locks=configuration.value(name, "posix locking") == "yes"
+        and not (location and location.kind == CEPHFS),
         problem="it has 'available = no'" if configuration.value(name, "available") == "no" else problem,
     )

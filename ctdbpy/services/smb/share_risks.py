@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition
 from ctdbpy.config.schema.storage import CEPHFS
-from ctdbpy.services.smb import file_ids
+from ctdbpy.services.smb import direct_shares, file_ids
 from ctdbpy.services.smb.smb_conf import MANAGED, SambaConfiguration, programs_of
 from ctdbpy.services.storage import locations, shared_directory, snapshots
 
@@ -17,6 +17,7 @@ from ctdbpy.services.storage import locations, shared_directory, snapshots
 def find(configuration: SambaConfiguration) -> Iterator[Condition]:
     """It may hang in a file system."""
     yield from file_ids.risks(configuration)
+    yield from direct_shares.risks(configuration)
     with_snapshots = {}
     for name, section in configuration.sections.items():
         if MANAGED in section and section.get("include", "registry") not in ("", "registry"):

@@ -14,16 +14,17 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, Self
 
+from ctdbpy.config.schema.storage import CEPHFS
 from ctdbpy.errors import CheckError, ClientError, ServiceError
 from ctdbpy.services.runtime import commands, configured
 from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.services.storage import locations
+from ctdbpy.services.storage.locations import DirectLocation
 from ctdbpy.services.storage.shares import Share
 
 _TESTPARM: Final = ("testparm", "-v", "-s")
 _TESTPARM_TIMEOUT_S: Final = 20
 _DAEMON_TIMEOUT_S: Final = 2
-#: smbd reaches these file systems itself, so the paths of their shares are not directories of this host.
-_REMOTE_MODULES: Final = frozenset({"glusterfs", "ceph", "ceph_new"})
 #: Samba keeps other spaces, such as the ideographic one.
 _BLANKS: Final = " \t\r"
 _TRANSPORT_PORTS: Final = {"tcp": 445, "nbt": 139}
@@ -132,16 +133,27 @@ class SambaConfiguration:
                 found.append(Share(directory, is_writable or bool(self._option(options, "write list"))))
         return list(dict.fromkeys(found))
 
+    def location_of(self, name: str) -> DirectLocation | None:
+        """Where a share lies that smbd reaches without a mount. None for other sections."""
+        if name == "global" or not (module := locations.direct_module(split_list(self.text(name, MODULES)))):
+            return None
+        path = self.text(name, "path").replace('"', "")
+        return locations.from_parameters(module, name, path, lambda each: self.parametric(name, each))
+
+    def direct_shares(self) -> dict[str, DirectLocation]:
+        """By name, the available file shares that smbd reaches without a mount."""
+        return {
+            name: location
+            for name in self.sections
+            if (location := self.location_of(name))
+            and self.text(name, "path")
+            and self.value(name, "available") != "no"
+            and self.value(name, "printable") != "yes"
+        }
+
     def direct_storage(self) -> set[tuple[str, str]]:
         """See `FileServer`."""
-        found = set()
-        for name in self.sections.keys() - {"global"}:
-            for module in filter(is_remote_module, split_list(self.text(name, MODULES))):
-                if (module := _module_name(module)) == "glusterfs":
-                    found.add((module, self.text(name, "glusterfs:volume")))
-                else:
-                    found.add(("cephfs", self.text(name, f"{module}:filesystem")))
-        return found
+        return {(each.kind, each.name) for each in map(self.location_of, self.sections) if each}
 
     def directory_of(self, name: str) -> Share | None:
         """What `shares` has for one section."""
@@ -153,15 +165,19 @@ class SambaConfiguration:
         names = [name for name in self.sections if FILEID not in split_list(self.text(name, MODULES))]
         return {name: each.directory for name in names if (each := self.directory_of(name))}
 
-    def without_posix_locks(self) -> dict[str, str]:
-        """The directories, by name, of the shares whose locks NFS clients do not see."""
+    def without_posix_locks(self) -> dict[str, str | DirectLocation]:
+        """The directories, by name, of the shares whose locks NFS clients do not see.
+
+        Whatever `posix locking` says, Samba's modules for CephFS pass on no locks.
+        """
         names = [
             name
             for name in self.sections
             if self.value(name, "posix locking") == "no" or self.value(name, "fruit:time machine") == "yes"
         ]
         return {
-            name: each.directory for name in names if (each := self.directory_of(name)) and not each.is_parent
+            **{name: e.directory for name in names if (e := self.directory_of(name)) and not e.is_parent},
+            **{name: e for name, e in self.direct_shares().items() if e.kind == CEPHFS or name in names},
         }
 
     @property
@@ -202,6 +218,14 @@ class SambaConfiguration:
     def text(self, section: str, name: str) -> str:
         """Like `value`, in its own case."""
         return self._option(self.sections.get(section, {}), name)
+
+    def parametric(self, section: str, name: str) -> str:
+        """Like `text`, for a name with a colon. testparm prints that as it was written."""
+        for each in (self.sections.get(section, {}), self.sections["global"]):
+            for key, text in each.items():
+                if ":" in key and key.lower().replace(" ", "") == name:
+                    return text
+        return ""
 
     def _option(self, share: Mapping[str, str], name: str) -> str:
         return share.get(name, self.sections["global"].get(name, ""))
@@ -281,11 +305,7 @@ def programs_of(parameters: Iterable[tuple[str, str]]) -> list[str]:
 
 def is_remote_module(module: str) -> bool:
     """Whether smbd reaches the file system itself with this VFS module."""
-    return _module_name(module) in _REMOTE_MODULES
-
-
-def _module_name(module: str) -> str:
-    return os.path.basename(module.partition(":")[0]).removesuffix(".so")
+    return bool(locations.direct_module([module]))
 
 
 def main_file() -> Path:

@@ -31,7 +31,7 @@ from ctdbpy.services.runtime.actions import action
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.service_control import Daemon
 from ctdbpy.services.runtime.supervisor import SupervisedService
-from ctdbpy.services.smb import agreement, defaults, file_id_claims, file_ids, probe
+from ctdbpy.services.smb import agreement, defaults, direct_shares, file_id_claims, file_ids, probe
 from ctdbpy.services.smb.smb_conf import PERSISTENT, ConfigurationCache, SambaConfiguration
 from ctdbpy.services.storage import shares
 from ctdbpy.services.storage.shares import FileServer
@@ -257,6 +257,7 @@ def _check(event: ScriptEvent, smbd: Daemon, configuration: SambaConfiguration |
                 event.conditions.extend(file_ids.find_unshared_locks(event, configuration))
                 if not file_id_claims.is_observed(event):
                     shares.enforce_mounts(event, file_server)
+                direct_shares.check(event, configuration, watch, after_s=after_s)
         with checks.tolerate_check_errors(event):
             agreement.check(event)
     with checks.tolerate_check_errors(event):

@@ -19,7 +19,7 @@ from ctdbpy.programs import ProgramResult
 from ctdbpy.services.runtime import commands
 from ctdbpy.services.storage import locations
 
-_MAX_BYTES: Final = "ceph.quota.max_bytes"
+MAX_BYTES: Final = "ceph.quota.max_bytes"
 _TIMEOUT_S: Final = 60
 CEPH_RIGHTS: Final = "the mount's Ceph user needs the rights 'rwps'; see 'ceph auth caps'"
 
@@ -45,7 +45,7 @@ def store(path: str, limit_bytes: int) -> None:
             raise ServiceError(f"cannot set the quota: {result.last_line}")
         return
     try:
-        os.setxattr(path, _MAX_BYTES, str(limit_bytes).encode(), follow_symlinks=False)
+        os.setxattr(path, MAX_BYTES, str(limit_bytes).encode(), follow_symlinks=False)
     except OSError as error:
         reason = CEPH_RIGHTS if error.errno in (errno.EACCES, errno.EPERM) else error.strerror
         raise ServiceError(f"cannot set the quota: {reason}") from None
@@ -57,7 +57,7 @@ def read(path: str) -> tuple[int, int] | None:
     GlusterFS needs no such function, because it reports a quota as the size of the file system.
     """
     with suppress(OSError, ValueError):
-        if limit_bytes := int(os.getxattr(path, _MAX_BYTES)):
+        if limit_bytes := int(os.getxattr(path, MAX_BYTES)):
             return limit_bytes, int(os.getxattr(path, "ceph.dir.rbytes"))
     return None
 

@@ -17,7 +17,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from functools import cache
 from pathlib import Path
-from typing import Final, TypedDict
+from typing import Final, NamedTuple, Protocol, TypedDict
 
 from ctdbpy.config.schema import mounts
 from ctdbpy.errors import InvalidArgument, ServiceError
@@ -49,8 +49,68 @@ class DirectoryView(TypedDict):
     ids: list[int]
 
 
-def normalize(path: str) -> str:
-    """Check a path's text, and remove needless slashes. Raises InvalidArgument."""
+class Status(NamedTuple):
+    st_uid: int
+    st_gid: int
+    st_mode: int
+    st_ino: int
+
+
+class OpenDirectory(Protocol):
+    """A directory on a mount, or one in a session of `cephfs_sessions`. Methods raise OSError."""
+
+    def status(self) -> Status: ...
+
+    def has_files(self) -> bool:
+        """Whether it has more than the markers of commands."""
+
+    def chown(self, uid: int, gid: int) -> None:
+        """-1 leaves an id as it is."""
+
+    def chmod(self, mode: int) -> None: ...
+
+    def attribute(self, name: str) -> bytes:
+        """An extended attribute; empty if there is none."""
+
+    def set_attribute(self, name: str, value: bytes) -> None: ...
+
+    def remove_attribute(self, name: str) -> None: ...
+
+
+class MountedDirectory:
+    """The `OpenDirectory` of a descriptor. A path will do for reading."""
+
+    def __init__(self, target: int | str) -> None:
+        self._target = target
+
+    def status(self) -> Status:
+        found = os.stat(self._target)
+        return Status(found.st_uid, found.st_gid, found.st_mode, found.st_ino)
+
+    def has_files(self) -> bool:
+        return has_files(self._target)
+
+    def chown(self, uid: int, gid: int) -> None:
+        os.chown(self._target, uid, gid)
+
+    def chmod(self, mode: int) -> None:
+        os.chmod(self._target, mode)
+
+    def attribute(self, name: str) -> bytes:
+        return attribute(self._target, name)
+
+    def set_attribute(self, name: str, value: bytes) -> None:
+        os.setxattr(self._target, name, value)
+
+    def remove_attribute(self, name: str) -> None:
+        os.removexattr(self._target, name)
+
+
+def normalize(path: str, *, is_on_host: bool = True) -> str:
+    """Check a path's text, and remove needless slashes. Raises InvalidArgument.
+
+    is_on_host: False for a path inside a file system that smbd reaches without a mount.
+    """
     if not path.startswith("/") or ".." in Path(path).parts:
         raise InvalidArgument(f"cannot use {path!r}: give an absolute path without '..'")
     path = os.path.normpath("/" + path.lstrip("/"))
@@ -60,7 +120,7 @@ def normalize(path: str) -> str:
             f'cannot use {path!r}: a path has up to {_PATH_BYTES_MAX} bytes, without " % \\, '
             "and double or final spaces"
         )
-    if _SYSTEM.fullmatch(path):
+    if is_on_host and _SYSTEM.fullmatch(path):
         raise InvalidArgument(f"cannot use {path!r}: it is a system directory")
     return path
 
@@ -129,12 +189,8 @@ def view(
     """
     nearest, mount = nearest_existing(path), mount_of(path)
     exists, status = nearest == Path(path), nearest.stat()
-    ids = _resolve(owner, group if exists or owner or group else default_group)
-    is_owned = ids[0] in (-1, status.st_uid) and ids[1] in (-1, status.st_gid)
-    if is_strict and exists and not is_owned and has_files(path):
-        raise ServiceError(
-            f"cannot change the owner of {path!r}: it has files; leave out --owner and --group"
-        )
+    directory = MountedDirectory(path) if exists else None
+    ids = resolve_owners(path, directory, owner, group, default_group, is_strict=is_strict)
     return DirectoryView(
         exists=exists,
         has_marker=_marker(nearest, token).exists(),
@@ -148,15 +204,34 @@ def view(
     )
 
 
-def create(path: str, uid: int, gid: int) -> None:
-    """Create a directory for an owner or a group (-1: none). One that has files stays as it is."""
-    with opened(path) as directory:
-        if not has_files(directory):
-            _set_owner(directory, uid, gid)
+def resolve_owners(
+    path: str, directory: OpenDirectory | None, owner: str, group: str, default_group: str, *, is_strict: bool
+) -> list[int]:
+    """The uid and the gid for `view`. directory: None if it does not exist."""
+    ids = _resolve(owner, group if directory or owner or group else default_group)
+    if is_strict and directory:
+        status = directory.status()
+        if not (ids[0] in (-1, status.st_uid) and ids[1] in (-1, status.st_gid)) and directory.has_files():
+            raise ServiceError(
+                f"cannot change the owner of {path!r}: it has files; leave out --owner and --group"
+            )
+    return ids
+
+
+def set_owner(directory: OpenDirectory, uid: int, gid: int) -> None:
+    """Give a directory to an owner or a group (-1: none). One that has files stays as it is."""
+    if directory.has_files():
+        return
+    directory.chown(uid, gid)
+    directory.chmod(0o700 if gid == -1 else 0o2770)
+    if gid != -1:
+        with suppress(OSError):  # The file system may have no ACLs.
+            # A default ACL overrides the umask of a file's creator.
+            directory.set_attribute(acls.DEFAULT_XATTR, acls.pack_posix(acls.posix_entries(0o770, ())))
 
 
 @contextmanager
-def opened(path: str) -> Iterator[int]:
+def opened(path: str, *, creates: bool = True) -> Iterator[int]:
     """Open a directory, which is created if needed. An OSError of the block becomes a ServiceError."""
     nearest_existing(path)
     os.umask(0o022)
@@ -165,14 +240,17 @@ def opened(path: str) -> Iterator[int]:
             directory = None
             # One part at a time, because a user of another share could replace a parent by a link.
             for part in Path(normalize(path)).parts:
-                with suppress(FileExistsError):
-                    os.mkdir(part, dir_fd=directory)
+                if creates:
+                    with suppress(FileExistsError):
+                        os.mkdir(part, dir_fd=directory)
                 directory = os.open(part, os.O_DIRECTORY | os.O_NOFOLLOW, dir_fd=directory)
                 stack.callback(os.close, directory)
             assert directory is not None
             yield directory
     except OSError as error:
-        raise ServiceError(f"cannot create {path!r}: {error.strerror}") from None
+        raise ServiceError(
+            f"cannot {'create' if creates else 'prepare'} {path!r}: {error.strerror}"
+        ) from None
 
 
 def has_files(directory: str | int) -> bool:
@@ -193,23 +271,14 @@ def walk(top: str) -> Iterator[str]:
                     directories.append(entry.path)
 
 
-def attribute(path: str, name: str) -> bytes:
+def attribute(path: str | int, name: str) -> bytes:
     """An extended attribute; empty if there is none. Raises OSError."""
     try:
-        return os.getxattr(path, name, follow_symlinks=False)
+        return os.getxattr(path, name, follow_symlinks=isinstance(path, int))
     except OSError as error:
         if error.errno in (errno.ENODATA, errno.EOPNOTSUPP):
             return b""
         raise
-
-
-def _set_owner(directory: int, uid: int, gid: int) -> None:
-    os.chown(directory, uid, gid)
-    os.chmod(directory, 0o700 if gid == -1 else 0o2770)
-    if gid != -1:
-        with suppress(OSError):  # The file system may have no ACLs.
-            # A default ACL overrides the umask of a file's creator.
-            os.setxattr(directory, acls.DEFAULT_XATTR, acls.pack_posix(acls.posix_entries(0o770, ())))
 
 
 @cache

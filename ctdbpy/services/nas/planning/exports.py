@@ -21,6 +21,7 @@ from ctdbpy.services.nfs.servers import ganesha_acls
 from ctdbpy.services.nfs.servers.ganesha_acls import AclFault
 from ctdbpy.services.nfs.servers.ganesha_risks import GLUSTER_CRASHES
 from ctdbpy.services.storage import shared_directory
+from ctdbpy.services.storage.locations import DirectLocation
 from ctdbpy.wire.script_reports import format_advice
 
 _FSALS: Final = {CEPHFS: "CEPH", GLUSTERFS: "GLUSTER"}
@@ -68,16 +69,21 @@ def why_not_forward(states: Mapping[int, NfsState | None]) -> str:
 
 
 def _plan_export(
-    plan: Plan, export: Export, states: Mapping[int, NfsState], unlocked: Mapping[str, str]
+    plan: Plan, export: Export, states: Mapping[int, NfsState], unlocked: Mapping[str, str | DirectLocation]
 ) -> Export:
     path, directory = export.path, plan.facts.directories[export.path]
     for pnn, state in states.items():
         if reason := why_not_export(path, pnn, state, directory.kind):
             raise InvalidArgument(f"cannot export {path!r}: {reason}")
     for name, shared in unlocked.items():
-        if shared_directory.overlaps(path, shared):
+        if isinstance(shared, str):
+            overlaps, why = shared_directory.overlaps(path, shared), "has 'posix locking = no'"
+        else:
+            overlaps = any(map(shared.overlaps, directory.contents))
+            why = f"has some of its files through vfs_{shared.module}"
+        if overlaps:
             raise ServiceError(
-                f"cannot export {path!r}: the share {name!r} has 'posix locking = no', "
+                f"cannot export {path!r}: the share {name!r} {why}, "
                 "so NFS and SMB clients could lock the same range"
             )
     export = replace(export, fsal=(fsal := _choose_fsal(directory, states.values())))
@@ -174,7 +180,7 @@ def _forward_locks(plan: Plan) -> None:
 def _note_common_files(plan: Plan) -> None:
     """Say what holds between SMB and NFS, for the first new entry that both will serve."""
     configuration = plan.facts.configuration
-    new = {each.name: each.path for each in plan.wanted(Share).values() if plan.has_new_path(each)}
+    new = {e.name: e.path for e in plan.wanted(Share).values() if plan.has_new_path(e) and not e.client}
     served = {
         name: each.directory for name in configuration.sections if (each := configuration.directory_of(name))
     }

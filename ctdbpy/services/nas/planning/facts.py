@@ -19,11 +19,13 @@ from ctdbpy.services.storage.shared_directory import DirectoryView
 class DirectoryFacts:
     """A directory on the planning node.
 
-    mount: the mount point above it. permissions: None if it does not exist.
+    mount: the mount point above it, or its file system's name. permissions: None if it does not exist.
     kind, location: see `storage.locations`. has_windows_acls: it has one, or something near its top has.
     unsupported: by each of `Share.storage_needs` that its file system lacks, the reason.
     misread: by `AclFault`, an example. exported_as: an export by hand that has files of it.
-    has_open_snapshots: see `snapshots.are_open_to_users`.
+    has_open_snapshots: see `snapshots.are_open_to_users`. contents: see `locations.all_within`.
+    mounted_path: for a missing directory without a mount, what its path would mean on this node's mount.
+    group: without a mount, the name of the group that the share gives it, or that it passes on to new files.
     """
 
     mount: str
@@ -38,6 +40,9 @@ class DirectoryFacts:
     misread: dict[str, str] = field(default_factory=dict)
     exported_as: str = ""
     has_open_snapshots: bool = False
+    contents: list[Location] = field(default_factory=list)
+    mounted_path: str = ""
+    group: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,7 +58,7 @@ class FileFacts:
 class Facts:
     """pnn: the planning node. nodes: the active ones. absent: the others. seed: random, for new identities.
 
-    views: by key and path, how each node sees a directory that is new to an entry.
+    views: by key and `entries.directory_key`, how each node sees a directory that is new to an entry.
     files: those of LUNs that exist. domain_admins: their SID, if it is needed and known.
     why_not_forward: why lock traffic cannot be forwarded between the nodes' addresses.
     """
@@ -69,6 +74,11 @@ class Facts:
     domain_admins: str = ""
     why_not_forward: str = ""
     file_systems: FileSystems = field(default_factory=FileSystems)
+    #: See `direct_shares.locate_mounted`.
+    mounted: dict[str, list[Location]] = field(default_factory=dict)
+    #: The releases on the planning node, if a share gets vfs_ceph_new.
+    samba_version: tuple[int, ...] = ()
+    ceph_version: tuple[int, ...] = ()
     #: The names of new shares that are those of users, too.
     user_names: set[str] = field(default_factory=set)
 

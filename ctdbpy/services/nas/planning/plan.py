@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass, field
+from dataclasses import asdict, dataclass, field
 
 from ctdbpy.errors import CtdbpyError
 from ctdbpy.services.nas import entries
@@ -14,6 +14,7 @@ from ctdbpy.services.nas.document import Document
 from ctdbpy.services.nas.entries import Export, Share, V, Value
 from ctdbpy.services.nas.planning.facts import Facts
 from ctdbpy.services.nas.steps import Operation, Step
+from ctdbpy.services.storage.locations import DirectLocation
 
 
 class Refused(Exception):
@@ -64,7 +65,7 @@ class Plan:
         return self.changes.get(key, self.document.value(key)) == value
 
     def has_new_path(self, value: Share | Export) -> bool:
-        return (entries.key_of(value), value.path) in self.facts.views
+        return (entries.key_of(value), entries.directory_key(value)) in self.facts.views
 
     def note(self, text: str) -> None:
         if text not in self.notes:
@@ -76,11 +77,14 @@ class Plan:
 
     def add_step(self, value: Value, operation: Operation, path: str, *ids: int) -> None:
         is_file = operation is Operation.CREATE_LUN
-        directory = self.facts.directories[entries.directory_of(path) if is_file else path]
+        key = value.directory if isinstance(value, Share) else path
+        directory = self.facts.directories[entries.directory_of(path) if is_file else key]
         step = Step(operation=operation, path=path, node=self.facts.pnn, mount=directory.mount)
+        if isinstance(directory.location, DirectLocation):
+            step["location"] = asdict(directory.location)
         if ids:
             step["ids"] = list(ids)
         if directory.permissions and not is_file:
             step["before"] = directory.permissions
         self.steps.setdefault(entries.key_of(value), []).append(step)
-        self.prepared.add(path)
+        self.prepared.add(key)

@@ -10,13 +10,18 @@ from ctdbpy.services.smb.smb_conf import MODULES, SambaConfiguration, split_list
 
 
 class ServedDirectories:
-    """A file needs the same id and the same permissions in all shares that have it. names: only these."""
+    """A file needs the same id and the same permissions in all shares that have it.
+
+    names: only these, in place of those whose paths are the host's.
+    """
 
     def __init__(self, configuration: SambaConfiguration, names: Iterable[str] | None = None) -> None:
         self._configuration = configuration
         self._at: dict[PurePosixPath, str] = {}
         self._below: dict[PurePosixPath, str] = {}
-        for name in configuration.sections if names is None else names:
+        if names is None:
+            names = [each for each in configuration.sections if not configuration.location_of(each)]
+        for name in names:
             text = configuration.sections[name].get("path", "").replace('"', "").partition("%")[0]
             if text.startswith("/"):
                 self._at[PurePosixPath(text)] = name

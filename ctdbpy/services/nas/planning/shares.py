@@ -11,7 +11,7 @@ from ctdbpy.conditions import codes
 from ctdbpy.errors import InvalidArgument, ServiceError
 from ctdbpy.services.nas import entries
 from ctdbpy.services.nas.entries import Continuous, LocalOpenIds, Share
-from ctdbpy.services.nas.planning import directories, file_ids
+from ctdbpy.services.nas.planning import direct_shares, directories, file_ids
 from ctdbpy.services.nas.planning.facts import DirectoryFacts
 from ctdbpy.services.nas.planning.plan import Plan, blaming
 from ctdbpy.services.nas.planning.served import ServedDirectories
@@ -24,7 +24,9 @@ from ctdbpy.wire.script_reports import format_advice
 
 def plan_shares(plan: Plan) -> None:
     """Raises Refused and ServiceError."""
-    served = ServedDirectories(plan.facts.configuration)
+    direct_shares.require_separate(plan)
+    mounted = ServedDirectories(plan.facts.configuration)
+    direct = ServedDirectories(plan.facts.configuration, plan.facts.configuration.direct_shares())
     # Samba merges [homes] of the registry into that of smb.conf.
     names = {entries.canonical(name) for each in plan.facts.sambas for name in each["sections"]}
     has_homes = entries.HOMES in names or any(
@@ -36,7 +38,7 @@ def plan_shares(plan: Plan) -> None:
         with blaming(key):
             if key not in plan.document.entries and share.identity in names:
                 raise InvalidArgument(f"cannot add {share.name!r}: a share with this name exists")
-            plan.changes[key] = share = _complete(plan, share, old, served)
+            plan.changes[key] = share = _complete(plan, share, old, direct if share.client else mounted)
             _require_possible(plan, share, old)
             if old is None or plan.has_new_path(share):
                 _plan_directory(plan, share)
@@ -53,11 +55,13 @@ def _complete(plan: Plan, share: Share, old: Share | None, served: ServedDirecto
     """Fill in the fields that depend on the hosts."""
     facts = plan.facts
     if plan.has_new_path(share):
-        share = replace(share, fileid=file_ids.choose(plan, share, served))
+        share = replace(share, fileid=None if share.client else file_ids.choose(plan, share, served))
     if old is None:
         share = replace(share, options=share.options or {})
     if old is None and share.acls is None:
-        is_posix = _is_posix_tree(share, facts.directories[share.path]) and not served.has_acls(share.path)
+        is_posix = _is_posix_tree(share, facts.directories[share.directory]) and not served.has_acls(
+            share.path
+        )
         share = replace(share, acls=not is_posix)
         if is_posix:
             plan.note("existing directories stay with POSIX permissions, without Windows ACLs and streams")
@@ -66,6 +70,7 @@ def _complete(plan: Plan, share: Share, old: Share | None, served: ServedDirecto
         if has_admins and not facts.domain_admins:
             raise ServiceError("cannot find the group Domain Admins: see 'ctdbctl domain status'")
         share = replace(share, admins=facts.domain_admins if has_admins else "")
+        share = replace(share, primary_group=direct_shares.choose_primary_group(plan, share))
     return share
 
 
@@ -80,16 +85,23 @@ def _is_posix_tree(share: Share, directory: DirectoryFacts) -> bool:
 def _require_possible(plan: Plan, share: Share, old: Share | None) -> None:
     for module in set(share.all_modules).difference(old.all_modules if old else ()):
         if any(module.partition(":")[0] not in each["modules"] for each in plan.facts.sambas):
+            package = (
+                "Debian 13 has it in samba-vfs-ceph, and 12"
+                if module == share.client
+                else "Debian 12 has most modules"
+            )
             raise ServiceError(
                 f"cannot use the module {module!r}: it is not installed on all nodes; "
-                "Debian 12 has most modules in samba-vfs-modules"
+                f"{package} in samba-vfs-modules"
             )
+    if share.client and plan.has_new_path(share):
+        direct_shares.require_possible(plan, share)
     if option := overriding_option(share, old):
         raise InvalidArgument(f"cannot add readers to {share}: its option {option!r} would let them write")
     for name in sorted(share.grantees):
         if len({each["ids"].get(name) for each in plan.facts.nodes.values() if each["samba"]}) > 1:
             raise ServiceError(f"cannot use '{name}': it has different ids on the nodes")
-    if (directory := plan.facts.directories.get(share.path)) is None:
+    if (directory := plan.facts.directories.get(share.directory)) is None:
         return
     if share.grantees and not (share.acls or directory.has_files or (old and old.access == share.access)):
         raise InvalidArgument(f"cannot use {share}: for an empty directory, --read and --write need --acls")
@@ -104,7 +116,7 @@ def _require_possible(plan: Plan, share: Share, old: Share | None) -> None:
 
 
 def _plan_directory(plan: Plan, share: Share) -> None:
-    directory = plan.facts.directories[share.path]
+    directory = plan.facts.directories[share.directory]
     if share.homes:
         if directory.has_files and directory.permissions and not directory.permissions["mode"] & stat.S_IXOTH:
             raise ServiceError(
@@ -119,7 +131,7 @@ def _plan_directory(plan: Plan, share: Share) -> None:
 
 def _renew_permissions(plan: Plan, share: Share, old: Share) -> None:
     """An empty directory follows the share's lists, unless a client has changed its ACL."""
-    directory = plan.facts.directories[share.path]
+    directory = plan.facts.directories[share.directory]
     if (now := directory.permissions) is None:
         raise ServiceError(f"cannot change the permissions of {share.path!r}: the directory is missing")
     is_edited = acls.is_set_by_samba(bytes.fromhex(now["acls"].get(acls.WINDOWS_XATTR, "")))
@@ -131,7 +143,7 @@ def _renew_permissions(plan: Plan, share: Share, old: Share) -> None:
 
 
 def _keep_permissions(plan: Plan, share: Share, new_names: Collection[str]) -> None:
-    directory, note = plan.facts.directories[share.path], directories.KEPT
+    directory, note = plan.facts.directories[share.directory], directories.KEPT
     now = directory.permissions
     is_plain = now and not now["acls"].keys() & {acls.ACCESS_XATTR, acls.WINDOWS_XATTR}
     if share.admins and is_plain and not directory.is_read_only:
@@ -145,7 +157,7 @@ def _keep_permissions(plan: Plan, share: Share, new_names: Collection[str]) -> N
 
 def _warn_of_existing_files(plan: Plan, share: Share, old: Share | None) -> None:
     """Say where an option changes the meaning of what is stored, or does not protect it."""
-    if (directory := plan.facts.directories.get(share.path)) is None:
+    if (directory := plan.facts.directories.get(share.directory)) is None:
         return
     if share.snapshots and directory.has_open_snapshots:
         plan.warn(format_advice(codes.SNAPSHOTS_UNPROTECTED(mount_point=directory.mount)))
