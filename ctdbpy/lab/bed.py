@@ -85,7 +85,8 @@ class Bed:
 
     - spec: a stack, whose image is built when the object is made. A number means so many nodes with this
       machine's packages, this source tree, and a shared directory.
-    - services: those of `SERVICES` to add at the start. The packages of all of them are installed.
+    - services: those of `SERVICES` to add at the start, if the file system can serve them. The packages of
+      all of them are installed.
     - init_options: more words for `cluster init`. tunables: added to its file. A test says why it needs any.
     - fencing: the lab's power switch is each node's fence device, unless it is Pacemaker's.
     - can_stall: a shared directory is mounted through FUSE, which NFS-Ganesha cannot export.
@@ -131,7 +132,7 @@ class Bed:
         )
         self.storage = kind(self.lab)
         self.cluster = Cluster(self.lab, "ctdbpy", fencing=fencing, environ=environ)
-        self.services = services
+        self.services = [each for each in services if each in kind.services]
         self.share = share
         #: The name with which SMB clients log in. The password is `services.PASSWORD`.
         self.user = f"{domain.WORKGROUP}\\{USER}" if spec.domain else USER
@@ -196,7 +197,7 @@ class Bed:
 
     def add_share(self) -> None:
         """Add the share `share`, to which `user` can write."""
-        self.ctl(f"share add {self.share} /cluster/{self.share}")
+        self.ctl(f"share add {self.share} {self.storage.share_path(self.share)} {self.storage.share_options}")
         if not self.spec.domain:
             for host in self.lab.nodes:
                 self.lab.shell(host, f"useradd --non-unique --uid {UID} --groups users -M {USER}")
@@ -322,7 +323,7 @@ class Bed:
         if self.spec.arbiter:
             words.append(f"--arbiter={lab.address(arbiter.HOST, 'private')}")
         needs_lock = self.spec.nodes == 2 and not self.spec.arbiter
-        words += ["--lock", "/cluster/.ctdb/lock" if needs_lock else "none", *self._init_options]
+        words += ["--lock", self.storage.lock if needs_lock else "none", *self._init_options]
         answer = self.ctl(f"--json cluster init --dry-run --yes {shlex.join(words)}")
         text = json.loads(answer)["cluster_file"]["text"]
         for name, value in self._tunables.items():

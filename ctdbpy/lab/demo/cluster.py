@@ -62,7 +62,7 @@ class DemoCluster:
 
     def share_contents(self, host: str) -> Path:
         """Return a directory with the files that this node sees in the share now."""
-        return copy_out(self.lab, host, f"/cluster/{SHARE}")
+        return copy_out(self.lab, self.bed.storage.host_with_mount(host), f"/cluster/{SHARE}")
 
     def close(self) -> None:
         """Stop the client processes."""

@@ -4,12 +4,13 @@
 from __future__ import annotations
 
 import time
-from contextlib import closing
+from contextlib import ExitStack, closing
 from dataclasses import dataclass, field
 from typing import Final
 
 from impacket import nt_errors
 
+from ctdbpy.lab.bed import SERVICES
 from ctdbpy.lab.clients import smb
 from ctdbpy.lab.clients.handles import HandleClient
 from ctdbpy.lab.demo import voicemail
@@ -26,6 +27,7 @@ _POWER_OFF_AT: Final = 0.5
 _SHARED_MAILBOXES: Final = 5
 #: Where the client host has the store that it copies.
 _SOURCE: Final = "/var/tmp/store"
+_TITLES: Final = {"smb": "SMB", "nfs": "NFS", "iscsi": "iSCSI"}
 
 
 @dataclass(slots=True)
@@ -48,14 +50,22 @@ def run(demo: DemoCluster, screen: Screen, mailboxes: int) -> DemoResult:
     screen.step(f"The cluster starts, with ctdbpyd: {demo.title}")
     demo.start()
     _show_placement(demo, screen)
+    if left_out := " and ".join(_TITLES[each] for each in SERVICES if each not in demo.bed.services):
+        screen.log(
+            f"the demo leaves out {left_out}, which the nodes cannot serve on {demo.bed.storage.title}"
+        )
+        result.add("left out on this file system", left_out)
     files = voicemail.make_tree(demo.lab.path("c0", _SOURCE), mailboxes)
 
     screen.step("The same file from two nodes: one client has it, the other is refused until it lets go")
     _show_locking(demo, screen, result)
 
-    with closing(NfsAndIscsiClients(demo.bed, screen)) as others:
-        screen.step("An NFS client locks a file and writes to it; an iSCSI initiator writes to a disk")
-        others.start()
+    with ExitStack() as clients:
+        others = None
+        if {"nfs", "iscsi"} <= set(demo.bed.services):
+            others = clients.enter_context(closing(NfsAndIscsiClients(demo.bed, screen)))
+            screen.step("An NFS client locks a file and writes to it; an iSCSI initiator writes to a disk")
+            others.start()
 
         store = f"a voicemail store ({mailboxes} mailboxes, {files:,} files)"
         screen.step(f"An SMB client copies {store}; two leave messages")
@@ -64,8 +74,9 @@ def run(demo: DemoCluster, screen: Screen, mailboxes: int) -> DemoResult:
         screen.step("Every checksum, through another node and on the cluster file system")
         _verify(demo, screen, result, mailboxes, files, successor)
 
-        screen.step("The NFS lock and the iSCSI disk, which were on that node, too")
-        result.rows += others.results()
+        if others:
+            screen.step("The NFS lock and the iSCSI disk, which were on that node, too")
+            result.rows += others.results()
 
     screen.step(f"The power of {victim} comes back")
     began_s = time.monotonic()

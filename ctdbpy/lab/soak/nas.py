@@ -72,6 +72,8 @@ class NasSpec:
     services: Collection[str] = SERVICES
 
     def serves(self, service: str) -> bool:
+        if self.stack and service not in FILE_SYSTEMS[self.stack.fs].services:
+            return False
         return service == "smb" or (self.flavour == "ctdbpy" and service in self.services)
 
     @property
@@ -174,7 +176,11 @@ class Nas:
             section = f"[{SHARE}]\n{settings}\tposix locking = no\n"
         else:
             self._start_ctdbd()
-            section = _POSIX_SECTION
+            section = (
+                f"{self._stack.section(POSIX_SHARE)}\tposix locking = yes\n"
+                if self._stack
+                else _POSIX_SECTION
+            )
         for host in self.hosts:
             with self.lab.path(host, "/etc/samba/smb.conf").open("a", encoding="utf-8") as file:
                 file.write(section)

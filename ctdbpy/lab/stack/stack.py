@@ -117,7 +117,7 @@ class Stack:
             public_addresses=[f"{address}/24" for address in self.addresses],
             tunables=tunables,
             fencing=fencing and not kind.has_pacemaker,
-            cluster_lock=cluster_lock,
+            cluster_lock=kind.lock if cluster_lock is True else cluster_lock,
             cluster_file=cluster_file,
             second_path=second_path,
             environ=environ,
@@ -160,7 +160,7 @@ class Stack:
             provisioned = pool.submit(self._domain.create, USER, PASSWORD) if self._domain else None
             self.storage.create()
             self._on_all_nodes(self.storage.mount)
-            self.lab.shell(first, f"mkdir -m 750 /cluster/{self.share}")
+            self.lab.shell(self.storage.host_with_mount(first), f"mkdir -m 750 /cluster/{self.share}")
             self.cluster.configure()
             self._write_smb_conf()
             self._on_all_nodes(self.cluster.start)
@@ -174,7 +174,10 @@ class Stack:
         if self._is_continuous:
             self._on_all_nodes(self._start_witness)
         self._on_all_nodes(lambda host: self.cluster.enable_script(host, "50.samba"))
-        self.lab.wait_for(first, f"chown {shlex.quote(self.user)} /cluster/{self.share}")
+        find_uid = f"id -u {shlex.quote(self.user)}"
+        self.lab.wait_for(first, find_uid)
+        uid = self.lab.shell(first, find_uid).strip()
+        self.lab.wait_for(self.storage.host_with_mount(first), f"chown {uid} /cluster/{self.share}")
         self.wait_serving()
 
     def boot(self, host: str) -> None:
@@ -185,7 +188,16 @@ class Stack:
 
     def copy_out(self, host: str) -> Path:
         """Return a directory with a copy of the share, as a node reads it."""
-        return copy_out(self.lab, host, f"/cluster/{self.share}")
+        return copy_out(self.lab, self.storage.host_with_mount(host), f"/cluster/{self.share}")
+
+    def section(self, name: str) -> str:
+        """Return the lines of smb.conf that offer the share's directory under this name."""
+        own = {
+            "path": self.storage.share_path(self.share),
+            "read only": "no",
+            **self.storage.share_parameters,
+        }
+        return f"[{name}]\n" + "".join(f"\t{parameter} = {value}\n" for parameter, value in own.items())
 
     def holders(self) -> dict[str, list[str]]:
         """Return the public addresses that the kernel of each node has. All nodes have to be running."""
@@ -225,7 +237,7 @@ class Stack:
             **self._smb_options,
         }
         lines = "".join(f"\t{name} = {value}\n" for name, value in options.items())
-        text = f"[global]\n{lines}[{self.share}]\n\tpath = /cluster/{self.share}\n\tread only = no\n"
+        text = f"[global]\n{lines}{self.section(self.share)}"
         for host in self.lab.nodes:
             self.lab.path(host, "/etc/samba/smb.conf").write_text(text, encoding="ascii")
         for host in self.lab.clients:

@@ -10,7 +10,7 @@ from __future__ import annotations
 import shutil
 import uuid
 from abc import ABC, abstractmethod
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import ClassVar, Final
 
 from ctdbpy.errors import LabError
@@ -55,6 +55,13 @@ class ClusterFileSystem(ABC):
     #: NFS-Ganesha's module for it, and the versions of NFS that `export add` offers on it.
     fsal_package: ClassVar[str] = "nfs-ganesha-vfs"
     nfs_versions: ClassVar[Sequence[int]] = (4, 3)
+    #: What the nodes can serve on it.
+    services: ClassVar[Sequence[str]] = ("smb", "nfs", "iscsi")
+    #: The setting `cluster lock`, for a cluster that has one.
+    lock: ClassVar[str] = "/cluster/.ctdb/lock"
+    #: What a share needs for it: the words of `share add`, or the lines of smb.conf.
+    share_options: ClassVar[str] = ""
+    share_parameters: ClassVar[Mapping[str, str]] = {}
     servers: ClassVar[Sequence[str]] = ()
     cluster: ClassVar[ClusterMount] = "empty"
     #: Its client is a part of the kernel, so each node needs a kernel of its own.
@@ -86,6 +93,14 @@ class ClusterFileSystem(ABC):
     def mount(self, host: str) -> None:
         """Mount the file system on a node that has just booted."""
         self._lab.wait_for(host, self.boot_script(host), timeout_s=_MOUNT_TIMEOUT_S)
+
+    def share_path(self, name: str) -> str:
+        """Return the `path` of a share whose directory is /cluster/NAME on a mount."""
+        return f"/cluster/{name}"
+
+    def host_with_mount(self, node: str) -> str:
+        """Return this node, or else another host that has the file system at /cluster."""
+        return node
 
     @abstractmethod
     def wait_healthy(self) -> None:
@@ -219,6 +234,42 @@ class KernelCephFs(CephFs):
     _fstab = ("admin@.nas=/", "ceph", "ms_mode=prefer-crc")
 
 
+class VfsCeph(CephFs):
+    """The same Ceph without a mount on the nodes: smbd reaches it through vfs_ceph, as `client.samba`."""
+
+    title = "CephFS through vfs_ceph"
+    packages = (*CephFs.packages, "samba-vfs-ceph | samba-vfs-modules (<< 2:4.20)")
+    #: `export add` and `lun add` need a mount.
+    services = ("smb",)
+    lock = "!/usr/libexec/ctdb/ctdb_mutex_ceph_rados_helper ceph client.admin metadata cluster-lock"
+    share_options = "--module ceph --ceph-user samba --ceph-fs nas"
+    share_parameters: ClassVar[Mapping[str, str]] = {
+        "vfs objects": "ceph",
+        "ceph:user_id": "samba",
+        "ceph:filesystem": "nas",
+    }
+
+    def create(self) -> None:
+        super().create()
+        self._lab.shell("ceph", f"ceph fs authorize nas client.samba / rwp >>{_CEPH_KEYS}")
+        for host in self._lab.nodes:
+            shutil.copy(self._lab.path("ceph", _CEPH_KEYS), self._lab.path(host, _CEPH_KEYS))
+            self._lab.path(host, "/etc/fstab").write_text("", encoding="ascii")
+
+    def boot_script(self, host: str) -> str:
+        return "mkdir -p /run/ceph /var/log/ceph"
+
+    def share_path(self, name: str) -> str:
+        return f"/{name}"
+
+    def host_with_mount(self, node: str) -> str:
+        mount = "ceph-fuse --client_acl_type=posix_acl --fuse_disable_pagecache=true /cluster >/dev/null 2>&1"
+        self._lab.wait_for(
+            "ceph", f"mkdir -p /cluster; mountpoint -q /cluster || {mount}; mountpoint /cluster"
+        )
+        return "ceph"
+
+
 class Gluster(ClusterFileSystem):
     """A replicated GlusterFS volume with a brick on each of the first three nodes."""
 
@@ -334,6 +385,7 @@ FILE_SYSTEMS: Final[dict[str, type[ClusterFileSystem]]] = {
     "shared": SharedDirectory,
     "cephfs": CephFs,
     "cephfs-kernel": KernelCephFs,
+    "vfs-ceph": VfsCeph,
     "gfs2": Gfs2,
     "ocfs2": Ocfs2,
     "gluster": Gluster,
