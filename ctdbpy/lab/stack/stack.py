@@ -240,6 +240,9 @@ class Stack:
         text = f"[global]\n{lines}{self.section(self.share)}"
         for host in self.lab.nodes:
             self.lab.path(host, "/etc/samba/smb.conf").write_text(text, encoding="ascii")
+            if self.cluster.flavour == "debian" and self.storage.share_parameters:
+                # Upstream's 50.samba looks for each share's path on the host.
+                self.lab.shell(host, "echo CTDB_SAMBA_SKIP_SHARE_CHECK=yes >>/etc/ctdb/script.options")
         for host in self.lab.clients:
             self.lab.path(host, "/etc/samba/smb.conf").write_text("[global]\n", encoding="ascii")
 

@@ -192,7 +192,7 @@ class CephFs(ClusterFileSystem):
 
     title = "CephFS"
     driver = "cephfs user=ctdbpy"
-    packages = ("ceph-fuse", "ceph-mon", "ceph-osd", "ceph-mds", "ceph-common")
+    packages: ClassVar[Sequence[str]] = ("ceph-fuse", "ceph-mon", "ceph-osd", "ceph-mds", "ceph-common")
     fsal_package = "nfs-ganesha-ceph"
     servers = ("ceph",)
     #: Source, type and options in /etc/fstab.
