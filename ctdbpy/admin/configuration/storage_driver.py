@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any, Final
 
 import ctdbpy
-from ctdbpy.config.schema.mounts import cluster_mounts
+from ctdbpy.config.schema.mounts import cluster_mounts, mount_of
 from ctdbpy.config.schema.storage import CEPHFS, FILE_SYSTEMS, detect_driver, driver_of
 from ctdbpy.errors import CtdbpyError, ProgramError, ProgramTimeout
 from ctdbpy.programs import run_program
@@ -81,8 +81,11 @@ def _find_direct_cephfs() -> set[str] | None:
     with suppress(CtdbpyError):
         # Without a daemon, testparm may fail to read the registry, and print nothing.
         text = run_program(["testparm", "-s"], timeout_s=_TESTPARM_TIMEOUT_S).output
-        if used := SambaConfiguration.parse(text).direct_storage():
+        configuration = SambaConfiguration.parse(text)
+        if used := configuration.direct_storage():
             return {name for kind, name in used if kind == CEPHFS} or None
+        if any((mount := mount_of(e.directory)) and not mount.is_disk for e in configuration.shares()):
+            return None
         if _CEPH_CONF.exists() and Path(build_option("MODULESDIR"), "vfs/ceph.so").exists():
             return set()
     return None

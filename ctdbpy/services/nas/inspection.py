@@ -243,9 +243,12 @@ def global_parameters(directories: Sequence[Directory]) -> Mapping[str, str]:
 
 
 def location_of(directory: Directory, defaults: Mapping[str, str]) -> DirectLocation | None:
-    """None for a directory of the host."""
+    """None for a directory of the host. Raises ServiceError."""
     share = decode(directory["key"], directory.get("share"))
-    return share.location(defaults) if isinstance(share, Share) else None
+    location = share.location(defaults) if isinstance(share, Share) else None
+    if location and location.config_file:
+        direct_directory.require_protected(location.config_file)
+    return location
 
 
 def _describe_servers(event: ScriptEvent, servers: list[str], result: NodeCheck) -> None:

@@ -89,6 +89,10 @@ def take(event: ScriptEvent, *, share: str) -> str:
 
     document, now = store.read(event), _cluster_time(event)
     found = document.find(Share(share, ""))
+    if found and found.client:
+        raise ServiceError(
+            f"cannot take a snapshot of {share!r}: that needs a mount, and it uses vfs_{found.client}"
+        )
     if found is None or not found.snapshots:
         raise ServiceError(f"cannot take a snapshot of {share!r}: give it a schedule first, with --snapshots")
     schedules = [each.snapshots for each in document.values(Share) if each.path == found.path]

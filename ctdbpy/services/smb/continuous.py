@@ -143,10 +143,11 @@ def _check_configuration(event: ScriptEvent) -> None:
     with checks.tolerate_check_errors(event):
         event.conditions.extend(_configuration_warnings(event, configuration))
         event.conditions.extend(share_risks.find(configuration))
+    with checks.tolerate_check_errors(event):
+        is_skipped = event.option_bool(direct_shares.SKIP_OPTION, default=False)
+        event.output.extend(f"note: {e}" for e in direct_shares.notes(configuration, is_skipped=is_skipped))
     event.output.extend(defaults.warnings(event, configuration))
-    event.output.extend(
-        f"note: {each}" for each in (*open_ids.proposals(configuration), *direct_shares.notes(configuration))
-    )
+    event.output.extend(f"note: {each}" for each in open_ids.proposals(configuration))
 
 
 def _configuration_warnings(event: ScriptEvent, configuration: SambaConfiguration) -> Iterator[Condition]:

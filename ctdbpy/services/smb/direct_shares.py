@@ -30,6 +30,7 @@ from ctdbpy.services.storage.locations import CEPH_NEW, DirectLocation, Location
 
 #: From this release on, vfs_ceph_new looks up the name "/". That ends the MDS of Ceph 18.2.7.
 CRASHING_SAMBA: Final = (4, 25)
+SKIP_OPTION: Final = "CTDB_SAMBA_SKIP_SHARE_CHECK"
 #: A health check looks at no more directories of one session.
 _PROBES_MAX: Final = 200
 #: Longer than any event: a check that gets no answer has to hang, as on a mount.
@@ -148,8 +149,10 @@ def risks(configuration: SambaConfiguration) -> Iterator[Condition]:
         yield codes.CEPH_NEW_CRASHES_MDS(share=name)
 
 
-def notes(configuration: SambaConfiguration) -> Iterator[str]:
-    """For `config check`: the shares that no health check looks at."""
+def notes(configuration: SambaConfiguration, *, is_skipped: bool = False) -> Iterator[str]:
+    """For `config check`: the shares that no health check looks at. is_skipped: all checks are turned off."""
+    if is_skipped and any(not why_unchecked(configuration, name) for name in configuration.direct_shares()):
+        yield f"remove {SKIP_OPTION}: unlike ctdbd, ctdbpyd can check the shares on CephFS without a mount"
     for name in configuration.direct_shares():
         if reason := why_unchecked(configuration, name):
             yield f"the share {name!r} is unchecked: {reason}; a node that cannot serve it stays healthy"

@@ -197,7 +197,7 @@ def _file_server(event: ScriptEvent, smbd: Daemon) -> FileServer:
         "50.samba",
         "smbd",
         "the share directory",
-        "CTDB_SAMBA_SKIP_SHARE_CHECK",
+        direct_shares.SKIP_OPTION,
         shares=lambda: (_cache(event).load() or _cache(event).run_testparm()).shares(),
         stop=lambda: service_control.stop(event, smbd),
         restart=lambda: service_control.restart(event, smbd),

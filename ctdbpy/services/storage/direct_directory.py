@@ -43,6 +43,18 @@ def opened(sessions: Sessions, location: DirectLocation, *, creates: bool = True
         yield directory
 
 
+def require_protected(config_file: str) -> None:
+    """Root reads Ceph's configuration, and that can name libraries to load. So only root may change it."""
+    try:
+        status = os.stat(config_file)
+    except OSError as error:
+        raise ServiceError(f"cannot read {config_file!r}: {error.strerror}") from None
+    if not os.path.isabs(config_file) or status.st_uid != 0 or status.st_mode & 0o022:
+        raise ServiceError(
+            f"cannot use {config_file!r}: give the full path of a file that only root can change"
+        )
+
+
 def mark(sessions: Sessions, location: DirectLocation, token: int, markers: ExitStack) -> None:
     """Create the marker, which `markers` deletes, unless the Ceph user may only read."""
     session = sessions.of(location)

@@ -8,7 +8,7 @@ from dataclasses import replace
 import pytest
 
 from ctdbpy.admin.nas import file
-from ctdbpy.errors import InvalidArgument
+from ctdbpy.errors import InvalidArgument, ServiceError
 from ctdbpy.services.nas import declarations, entries
 from ctdbpy.services.nas.document import Document
 from ctdbpy.services.nas.entries import Continuous, Export, Share, key_of
@@ -18,6 +18,7 @@ from ctdbpy.services.nas.planning.planner import plan_change
 from ctdbpy.services.nas.registry_shares import RegistryShares
 from ctdbpy.services.smb import direct_shares
 from ctdbpy.services.smb.smb_conf import SambaConfiguration
+from ctdbpy.services.storage import direct_directory
 from ctdbpy.services.storage.locations import DirectLocation, Location
 from tests.unit.services.nas.test_document import put
 from tests.unit.services.nas.test_planning import NODE, VIEW
@@ -152,6 +153,13 @@ def test_two_file_systems_get_a_warning():
     assert "same file ids" in plan(DOCS, conf=f"{BY_HAND}ceph:filesystem = other\n").warnings[0]
 
 
+def test_a_configuration_that_users_can_change_is_not_loaded(tmp_path):
+    (conf := tmp_path / "ceph.conf").touch()
+    conf.chmod(0o666)
+    with pytest.raises(ServiceError, match="only root can change"):
+        direct_directory.require_protected(str(conf))
+
+
 def test_shares_by_hand_have_a_location_or_are_unchecked():
     configuration = SambaConfiguration.parse(
         "[global]\nvfs objects = acl_xattr ceph\nceph:user_id = samba\n"
@@ -162,4 +170,5 @@ def test_shares_by_hand_have_a_location_or_are_unchecked():
     )
     assert configuration.location_of("a") == DirectLocation("cephfs", "nas", "/homes", "samba")
     assert [note.split("'")[1] for note in direct_shares.notes(configuration)] == ["b", "c"]
+    assert "remove CTDB_SAMBA_SKIP" in next(direct_shares.notes(configuration, is_skipped=True))
     assert configuration.without_posix_locks().keys() == {"a", "c"}
