@@ -9,7 +9,8 @@ Pacemaker has fenced the node. With `fence`, ctdbpyd decides, and Pacemaker's fe
 Pacemaker's own decisions are then off (stonith-enabled=false).
 
 ACTION is `off` or `status`, as the daemon calls fence commands. Status 0 after `off`: the node was certainly
-powered off. After `status`: 0 means on, and 2 off.
+powered off. After `status`: 2 means that Pacemaker has fenced the node since its last heartbeat, and 0 that
+it has not. The daemon trusts a 2, and stops waiting for the node. So a node that is only offline gets 0.
 
 Source: crm_mon(8), stonith_admin(8) and the XML schemas of Pacemaker 2.1.
 """
@@ -47,8 +48,8 @@ _QUERY_TIMEOUT_S: Final = 10.0
 #: timeout.
 _FENCE_TIMEOUT_S: Final = 600
 _POLL_INTERVAL_S: Final = 0.3
-#: Clocks of nodes differ, and Pacemaker may have fenced the node before ctdbpyd noticed that it was gone.
-_SKEW_S: Final = 5.0
+#: Pacemaker rounds the time of a fence down to a second, and clocks of nodes differ. No host boots this soon.
+_SKEW_S: Final = 2.0
 #: These actions cut the power at least for a moment.
 _POWER_ACTIONS: Final = ("off", "reboot")
 _BLOCK: Final = re.compile(r"\bnode\s*\{([^{}]*)\}")
@@ -100,8 +101,7 @@ def query_status() -> PacemakerStatus:
 def find_node_name(cluster: PacemakerStatus, pnn: int, names: Iterable[str]) -> str:
     """The name under which Pacemaker knows a node. Raises ServiceError."""
     known = {each.lower(): each for each in cluster.nodes}
-    names = [each for each in names if each]
-    for name in names:
+    for name in filter(None, names):
         if (found := known.get(name.lower()) or known.get(name.lower().partition(".")[0])) is not None:
             return found
     raise ServiceError(
@@ -110,9 +110,18 @@ def find_node_name(cluster: PacemakerStatus, pnn: int, names: Iterable[str]) -> 
     )
 
 
-def was_fenced(cluster: PacemakerStatus, name: str, lost_s: float) -> bool:
-    """Whether Pacemaker has fenced the node since it was lost, and not at an earlier time."""
-    return any(each.target == name and each.completed_s >= lost_s - _SKEW_S for each in cluster.fenced)
+def was_fenced(cluster: PacemakerStatus, name: str, heard_s: float) -> bool:
+    """Whether Pacemaker has fenced the node since it was last heard, and not at an earlier time."""
+    return any(each.target == name and each.completed_s >= heard_s - _SKEW_S for each in cluster.fenced)
+
+
+def last_heard_s(report: ReasonReport, now_s: float) -> float | None:
+    """When the daemon last heard the node of its report, by the wall clock. None if the node is not lost."""
+    if report.silent_ms:
+        return now_s - report.silent_ms / 1000
+    # The node has never sent a heartbeat, or its daemon has ended.
+    since = (each.wall_us / 1e6 for each in report.standing.entries if each.flags & NodeFlag.DISCONNECTED)
+    return next(since, None)
 
 
 def corosync_names(text: str, address: str) -> Iterator[str]:
@@ -127,28 +136,28 @@ def main(argv: Sequence[str]) -> int:
     """Run as a fence command."""
     try:
         mode, action, pnn, address = argv
-        if mode not in ("wait", "fence") or action not in ("off", "status"):
+        if mode not in ("wait", "fence") or action not in ("off", "on", "status"):
             raise ValueError
         number = int(pnn)
     except ValueError:
         sys.stderr.write("usage: ctdb_wait_for_pacemaker|ctdb_fence_with_pacemaker off|status PNN ADDRESS\n")
         return 1
     try:
-        lost_s, names = _query_daemon(number)
+        if action == "on":
+            raise ServiceError(f"cannot power node {number} on: Pacemaker's stonith-action decides that")
         cluster = query_status()
-        names += (*corosync_names(_read_text(COROSYNC), address), _host_name(address))
-        name = find_node_name(cluster, number, names)
+        name = find_node_name(cluster, number, _possible_names(number, address))
         if cluster.is_stonith_enabled != (mode == "wait"):
             raise ServiceError(_WRONG_MODE_ERRORS[mode])
         if action == "status":
-            return _power_status(cluster, name, is_lost=lost_s is not None)
+            return _power_status(cluster, name, _query_last_heard_s(number))
         if mode == "fence":
             limit = ["--timeout", str(_FENCE_TIMEOUT_S)]
             commands.run(
                 ["stonith_admin", "--fence", name, *limit], timeout_s=_FENCE_TIMEOUT_S + _QUERY_TIMEOUT_S
             )
         else:
-            _wait(name, time.time() if lost_s is None else lost_s)
+            _wait(name, number)
     except CtdbpyError as error:
         sys.stderr.write(f"{error}\n")
         return 1
@@ -163,10 +172,10 @@ _WRONG_MODE_ERRORS: Final = {
 }
 
 
-def _power_status(cluster: PacemakerStatus, name: str, *, is_lost: bool) -> int:
-    if not cluster.nodes[name]:
-        if is_lost:
-            return OFF
+def _power_status(cluster: PacemakerStatus, name: str, heard_s: float | None) -> int:
+    if heard_s is not None and was_fenced(cluster, name, heard_s):
+        return OFF
+    if heard_s is None and not cluster.nodes[name]:
         raise ServiceError(f"cannot rely on Pacemaker for '{name}': Pacemaker does not run there")
     # stonith_admin exits with 0 even if there is no device.
     output = commands.run(
@@ -177,21 +186,31 @@ def _power_status(cluster: PacemakerStatus, name: str, *, is_lost: bool) -> int:
     return ON
 
 
-def _wait(name: str, lost_s: float) -> None:
+def _wait(name: str, pnn: int) -> None:
     """Wait until Pacemaker has fenced the node. The daemon kills this program when it takes too long."""
-    while not was_fenced(query_status(), name, lost_s):
+    began_s = time.time()
+    # The daemon is asked last, and each time: it may hear the node again, from a boot after the fence.
+    while not was_fenced(query_status(), name, _query_last_heard_s(pnn) or began_s):
         select.select([], [], [], _POLL_INTERVAL_S)
 
 
-def _query_daemon(pnn: int) -> tuple[float | None, list[str]]:
-    """What this host's daemon knows about a node: since when it is lost (None: it is not), and its name."""
-    with Connection(Paths.from_environment(os.environ).socket) as connection:
-        report: ReasonReport = decode_reply(
-            Control.GET_REASONS, connection.control(Control.GET_REASONS, pnn).data
-        )
+def _query_last_heard_s(pnn: int) -> float | None:
+    with _connect() as connection:
+        reply = connection.control(Control.GET_REASONS, pnn)
+        return last_heard_s(decode_reply(Control.GET_REASONS, reply.data), time.time())
+
+
+def _possible_names(pnn: int, address: str) -> Iterator[str]:
+    """Names that Pacemaker may have for a node. The name service comes last, because it may hang."""
+    with _connect() as connection:
         names = node_names(connection)
-    since = [each.wall_us / 1e6 for each in report.standing.entries if each.flags & NodeFlag.DISCONNECTED]
-    return (since[0] if since else None), [names.get(pnn, "")]
+    yield names.get(pnn, "")
+    yield from corosync_names(_read_text(COROSYNC), address)
+    yield _host_name(address)
+
+
+def _connect() -> Connection:
+    return Connection(Paths.from_environment(os.environ).socket)
 
 
 def _parse_fence_events(events: Iterable[ElementTree.Element]) -> Iterator[FenceEvent]:

@@ -150,26 +150,33 @@ class ReasonReport(Structure):
     """Why nodes are in their current state (`standing`), and what led to it (`events`, the newest last).
 
     recovering_ms: for how long the reporting node has been in recovery mode; 0 if it is not, or does not say.
+    silent_ms: in a report on one node that is late or has no link, the time since its last heartbeat, at
+        least 1. 0 in any other report, if the time is not known, and from older releases.
     """
 
     standing: Reasons = Reasons()
     events: Reasons = Reasons()
     recovering_ms: int = 0
+    silent_ms: int = 0
 
     def write(self, writer: Writer) -> None:
         write_list(writer, self.standing.entries)
         write_list(writer, self.events.entries)
         reasons = self.standing.entries + self.events.entries
-        if self.recovering_ms or any(each.condition for each in reasons):
+        if self.recovering_ms or self.silent_ms or any(each.condition for each in reasons):
             _write_conditions(writer, reasons)
             writer.u64(self.recovering_ms, "recovering_ms")
+        if self.silent_ms:
+            writer.u64(self.silent_ms, "silent_ms")
 
     @classmethod
     def read(cls, reader: Reader) -> Self:
         standing = read_list(reader, Reason, Reason.SIZE_MIN)
         reasons = _read_conditions(reader, standing + read_list(reader, Reason, Reason.SIZE_MIN))
         recovering_ms = reader.u64("recovering_ms") if reader.remaining >= 8 else 0
-        return cls(Reasons(reasons[: len(standing)]), Reasons(reasons[len(standing) :]), recovering_ms)
+        silent_ms = reader.u64("silent_ms") if reader.remaining >= 8 else 0
+        count = len(standing)
+        return cls(Reasons(reasons[:count]), Reasons(reasons[count:]), recovering_ms, silent_ms)
 
 
 @dataclass(frozen=True, slots=True)

@@ -29,6 +29,8 @@ _TRUSTED_AGENTS: Final = re.compile(
     r"fence_(drac5?|bladecenter|hpblade|cisco_ucs|apc(_snmp)?|(eaton|tripplite)_snmp|emerson|ipdu|raritan(_px3)?|wti"
     r"|vmware_rest|rhevm)"
 )
+#: This command says "off" only if Pacemaker has fenced the node since its last heartbeat.
+_TRUSTED_COMMAND: Final = "ctdb_wait_for_pacemaker"
 #: These agents ask a single hypervisor host, which also says "off" after a live migration.
 SINGLE_HOST_AGENTS: Final = ("fence_virsh", "fence_vbox", "fence_virt", "fence_xvm")
 
@@ -103,6 +105,9 @@ class FenceDevice:
         """True if its status "off" proves that the node is off, so that a failover need not wait."""
         if self.trust_status is not None:
             return self.trust_status
+        if self.kind is FenceKind.COMMAND:
+            program = self.target.split()[0].rpartition("/")[2]
+            return program == _TRUSTED_COMMAND and ("status", "no") not in self.options
         if self.agent == "fence_pve":
             return dict(self.options).get("pve_node_auto", "").lower() in ("1", "yes", "on", "true")
         return self.kind.is_built_in or any(

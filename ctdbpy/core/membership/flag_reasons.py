@@ -20,9 +20,10 @@ from typing import Final
 from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition
 from ctdbpy.core.effects import LogLevel
+from ctdbpy.core.inputs import PeerState
 from ctdbpy.core.messaging.requests import ControlRequest
 from ctdbpy.core.model.node_history import SELF_REPORTED, new_reason
-from ctdbpy.core.state import Client, State
+from ctdbpy.core.state import ALIVE, Client, State
 from ctdbpy.errors import ProtocolError
 from ctdbpy.wire.arbiter import ArbiterStatus
 from ctdbpy.wire.constants import UNKNOWN_PNN, NodeFlag
@@ -249,7 +250,17 @@ class FlagReasons:
         current = tuple(reason for each in pnns for reason in self._current_reasons(each))
         events = tuple(each for each in state.history.events if pnn in (UNKNOWN_PNN, each.pnn))
         recovering_ms = 1 + int(1000 * (state.now_s - state.recovering_since_s)) if state.is_recovering else 0
-        return ReasonReport(Reasons(current), Reasons(events), recovering_ms)
+        return ReasonReport(Reasons(current), Reasons(events), recovering_ms, self._silent_ms(pnn))
+
+    def _silent_ms(self, pnn: int) -> int:
+        """The time since the last heartbeat of a node that is late or has no link. 0 if it is not known."""
+        liveness = self._state.liveness
+        if (heard_s := liveness.quiet_since_s.get(pnn)) is None:
+            is_heard = liveness.peers.get(pnn) in (*ALIVE, PeerState.STALLED)
+            return int(is_heard and pnn not in self._state.linked)
+        # A new link proves that the node runs, also if the guard has not heard it yet.
+        heard_s = max(heard_s, liveness.linked_since_s.get(pnn, heard_s))
+        return 1 + int(1000 * (self._state.now_s - heard_s))
 
     def _current_reasons(self, pnn: int) -> tuple[Reason, ...]:
         """Why a node has each of its flags. What the node itself says comes before what others say."""

@@ -36,6 +36,7 @@ def test_conditions_follow_the_bytes_that_older_releases_read(new, old) -> None:
 
 def test_the_age_of_a_recovery_is_sent_without_any_reason() -> None:
     assert ReasonReport.unpack(ReasonReport(recovering_ms=5).pack()).recovering_ms == 5
+    assert ReasonReport.unpack(ReasonReport(silent_ms=7).pack()) == ReasonReport(silent_ms=7)
 
 
 def test_a_code_of_a_later_release_keeps_its_level_and_its_words() -> None:

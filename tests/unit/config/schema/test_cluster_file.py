@@ -486,6 +486,10 @@ def test_a_value_in_a_likely_but_wrong_form_is_explained(line: str, said: str) -
         ("agent: fence_pve, options: {pve_node_auto: 1}", True),
         ("command: /bin/off, status: yes", False),
         ("command: /bin/off, trust status: yes", True),
+        ("command: /usr/libexec/ctdb/ctdb_wait_for_pacemaker", True),
+        ("command: /usr/libexec/ctdb/ctdb_wait_for_pacemaker, status: no", False),
+        ("command: /usr/libexec/ctdb/ctdb_wait_for_pacemaker, trust status: no", False),
+        ("command: /usr/libexec/ctdb/ctdb_fence_with_pacemaker, status: yes", False),
     ],
 )
 def test_only_devices_that_know_the_power_of_the_node_are_trusted(device: str, is_trusted: bool) -> None:

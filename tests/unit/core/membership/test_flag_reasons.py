@@ -7,7 +7,16 @@ import pytest
 
 from ctdbpy.conditions import codes
 from ctdbpy.core.effects import SendMessage
-from ctdbpy.core.inputs import ClockSet, LinkDown, LinkUp, MessageArrived, Paused
+from ctdbpy.core.inputs import (
+    ClockSet,
+    HeartbeatsLate,
+    LinkDown,
+    LinkUp,
+    MessageArrived,
+    Paused,
+    PeerState,
+    PeerStateChanged,
+)
 from ctdbpy.core.model.node_history import EVENTS_MAX
 from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import UNKNOWN_PNN, NodeFlag
@@ -44,6 +53,20 @@ def events(harness: Harness, pnn: int) -> list[Reason]:
 def order(cluster: Cluster, asked: int, about: int, control: Control, data: bytes = b"") -> None:
     """A client of one node sends an order to another."""
     assert cluster.ask(asked, control, data, dest=about)[0] == 0
+
+
+def test_a_report_on_a_late_node_has_the_time_since_its_last_heartbeat() -> None:
+    cluster = running(3)
+
+    def silent_ms(about: int) -> int:
+        return ReasonReport.unpack(cluster.ask(0, Control.GET_REASONS, U32.pack(about))[1]).silent_ms
+
+    cluster.give(0, HeartbeatsLate(2, boot_id=1, seconds=0.5))
+    cluster.advance(2)
+    assert silent_ms(2) == pytest.approx(2500, abs=50)
+    assert silent_ms(1) == silent_ms(UNKNOWN_PNN) == 0
+    cluster.give(0, PeerStateChanged(2, PeerState.LIVE, "heard again"))
+    assert silent_ms(2) == 0
 
 
 @pytest.mark.parametrize("asked", [0, 1, 2])

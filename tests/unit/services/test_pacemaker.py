@@ -1,0 +1,29 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Which of Pacemaker's fences count for a lost node."""
+
+from __future__ import annotations
+
+import pytest
+
+from ctdbpy.services.pacemaker import FenceEvent, PacemakerStatus, last_heard_s, was_fenced
+from ctdbpy.wire.constants import NodeFlag
+from ctdbpy.wire.extensions import FLAGS, Reason, ReasonReport, Reasons
+
+#: The last heartbeat was at 1000 s. The pause tolerance has delayed the flag.
+DISCONNECTED = Reasons((Reason(1_011_500_000, 2, 0, NodeFlag.DISCONNECTED, FLAGS, "silent"),))
+
+
+@pytest.mark.parametrize(
+    ("target", "completed_s", "counts"),
+    [("n2", 1004, True), ("n2", 999, True), ("n2", 996, False), ("n1", 1004, False)],
+    ids=["before the flag", "rounded down", "an earlier boot", "another node"],
+)
+def test_a_fence_counts_from_the_last_heartbeat(target: str, completed_s: float, counts: bool) -> None:
+    heard_s = last_heard_s(ReasonReport(DISCONNECTED, silent_ms=20_000), now_s=1020)
+    cluster = PacemakerStatus({"n1": False, "n2": False}, True, (FenceEvent(target, completed_s),))
+    assert was_fenced(cluster, "n2", heard_s) is counts
+
+
+def test_without_heartbeats_a_node_was_last_heard_when_its_link_broke() -> None:
+    assert last_heard_s(ReasonReport(DISCONNECTED), now_s=1020) == 1011.5
+    assert last_heard_s(ReasonReport(), now_s=1020) is None
