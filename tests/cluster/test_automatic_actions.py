@@ -50,7 +50,13 @@ def running(*, disk: str = "ext4", fencing: bool = False, **tunables: int) -> It
     """Three nodes with a volatile and a persistent database. If the test fails, the logs are shown."""
     with Lab(nodes=3, clients=0, disk=disk) as lab:
         cluster = Cluster(
-            lab, "ctdbpy", cluster_lock=False, fencing=fencing, tunables=tunables, priority=True
+            lab,
+            "ctdbpy",
+            cluster_lock=False,
+            fencing=fencing,
+            tunables=tunables,
+            priority=True,
+            tolerates_pauses=fencing,
         )
         cluster.configure()
         for host in lab.nodes:
@@ -186,8 +192,8 @@ def test_free_space_ends_the_bans_of_nodes_that_could_not_recover_on_full_disks(
 
 
 @pytest.mark.long
-def test_a_paused_host_that_was_fenced_gets_its_power_back_and_one_that_was_off_does_not() -> None:
-    with running(fencing=True, PowerOnDelay=2) as cluster:
+def test_a_paused_host_that_was_fenced_gets_its_power_back_and_one_that_was_off_does_not(timeouts) -> None:
+    with running(fencing=True, PowerOnDelay=2, **timeouts()) as cluster:
         lab, leader = cluster.lab, cluster.leader("n0")
         off, paused = (host for host in cluster.hosts if host != leader)
         lab.freeze(paused)

@@ -16,6 +16,7 @@ import pytest
 
 from ctdbpy.lab import Lab, wait_until
 from ctdbpy.lab.services import Cluster
+from ctdbpy.wire.tunables import Tunables
 from tests.cluster.file_systems import shell
 from tests.cluster.test_fencing import LIMIT_S, Scene
 
@@ -30,10 +31,17 @@ nft add rule inet wall in ip saddr {peer} {what} drop
 
 
 @pytest.fixture
-def scene() -> Iterator[Scene]:
+def scene(timeouts) -> Iterator[Scene]:
     with Lab(nodes=3, clients=0) as lab:
         cluster = Cluster(
-            lab, "ctdbpy", cluster_lock=False, fencing=True, public_addresses=_ADDRESSES, priority=True
+            lab,
+            "ctdbpy",
+            cluster_lock=False,
+            fencing=True,
+            public_addresses=_ADDRESSES,
+            priority=True,
+            tolerates_pauses=True,
+            tunables=timeouts(),
         )
         cluster.configure()
         for host in lab.nodes:
@@ -49,7 +57,9 @@ def scene() -> Iterator[Scene]:
 @pytest.mark.release(large=True)
 @pytest.mark.parametrize(("what", "limit_s"), [("", 2.0), ("meta l4proto tcp", 20.0)], ids=["all", "tcp"])
 @pytest.mark.parametrize("end", ["leader", pytest.param("follower", marks=pytest.mark.long)])
-def test_two_nodes_go_on_and_the_link_is_named(scene: Scene, end: str, what: str, limit_s: float) -> None:
+def test_two_nodes_go_on_and_the_link_is_named(
+    scene: Scene, end: str, what: str, limit_s: float, timeouts
+) -> None:
     lab, leader = scene.lab, scene.leader()
     stays, leaves = scene.others(leader)
     ends = sorted((leader if end == "leader" else stays, leaves))
@@ -81,4 +91,4 @@ def test_two_nodes_go_on_and_the_link_is_named(scene: Scene, end: str, what: str
         shell(lab, host, "nft delete table inet wall")
     scene.serves(*lab.nodes)
     scene.nobody_is_fenced()
-    assert took_s < limit_s
+    assert took_s < limit_s + timeouts().get("PauseTolerance", Tunables().get("PauseTolerance"))

@@ -59,18 +59,18 @@ class Scene:
 
 
 @pytest.fixture
-def cluster() -> Iterator[Cluster]:
-    with running(threshold=7) as found:
+def cluster(timeouts) -> Iterator[Cluster]:
+    with running(timeouts(**PATIENT), threshold=7) as found:
         yield found
 
 
 @contextmanager
-def running(threshold: int) -> Iterator[Cluster]:
+def running(tunables: dict[str, int], threshold: int) -> Iterator[Cluster]:
     with Lab(nodes=3, clients=0) as lab:
         cluster = Cluster(lab, "ctdbpy", cluster_lock=False)
         cluster.configure()
         lab.path("n0", "/cluster/heartbeat").write_bytes(bytes(1 << 20))
-        lines = ["quorum: majority", f"tunables: {PATIENT}", "nodes:"]
+        lines = ["quorum: majority", f"tunables: {tunables}", "nodes:"]
         for number, host in enumerate(lab.nodes):
             address = lab.address(host, "private")
             lines.append(f"  - {{number: {number}, address: {address}, fence: [disk: yes]}}")
@@ -190,8 +190,8 @@ def test_a_disk_that_one_node_has_lost_moves_its_addresses_and_one_that_all_have
 
 
 @pytest.mark.long
-def test_a_disk_that_takes_40_seconds_changes_nothing_with_the_default_threshold() -> None:
-    with running(threshold=31) as cluster:
+def test_a_disk_that_takes_40_seconds_changes_nothing_with_the_default_threshold(timeouts) -> None:
+    with running(timeouts(**PATIENT), threshold=31) as cluster:
         scene = Scene(cluster)
         led, *others = scene.leader_and_others()
         for slow in ([others[0]], cluster.hosts):

@@ -45,7 +45,7 @@ fi
 
 
 @pytest.fixture
-def cluster() -> Iterator[Cluster]:
+def cluster(timeouts) -> Iterator[Cluster]:
     """Three nodes with a controller each. Node 1 also has one that does not answer, which is tried first."""
     with Lab(nodes=4, clients=0) as lab:
         cluster = Cluster(lab, "ctdbpy", cluster_lock=False, members=3)
@@ -62,7 +62,9 @@ def cluster() -> Iterator[Cluster]:
             lab.spawn(beside, argv, lab.path(beside, f"/tmp/log{number}"))
         login = f"ipmi: {lab.address(beside, 'private')}, username: fencer, password file: /etc/ctdbpy/secret"
         ports = ([PORT], [PORT + 99, PORT + 1], [PORT + 2])
-        _start(cluster, [[f"{{{login}, port: {port}}}" for port in each] for each in ports])
+        _start(
+            cluster, [[f"{{{login}, port: {port}}}" for port in each] for each in ports], timeouts(**PATIENT)
+        )
         yield cluster
 
 
@@ -72,10 +74,10 @@ def _write_control(lab: Lab, host: str) -> None:
     control.chmod(0o755)
 
 
-def _start(cluster: Cluster, devices: list[list[str]]) -> None:
+def _start(cluster: Cluster, devices: list[list[str]], tunables: dict[str, int]) -> None:
     """Start all nodes, each with its fence devices."""
     lab = cluster.lab
-    lines = ["quorum: majority", f"tunables: {PATIENT}", "nodes:"]
+    lines = ["quorum: majority", f"tunables: {tunables}", "nodes:"]
     for number, host in enumerate(cluster.hosts):
         fence = ", ".join(devices[number])
         lines.append(f"  - {{number: {number}, address: {lab.address(host, 'private')}, fence: [{fence}]}}")
@@ -143,13 +145,13 @@ def test_devices_are_tested_and_a_lost_node_is_switched_off(cluster: Cluster) ->
 
 
 @pytest.mark.long
-def test_the_cluster_waits_while_a_power_switch_has_no_power_or_lies() -> None:
+def test_the_cluster_waits_while_a_power_switch_has_no_power_or_lies(timeouts) -> None:
     with Lab(nodes=4, clients=0) as lab:
         cluster = Cluster(lab, "ctdbpy", cluster_lock=False, members=3)
         cluster.configure()
         beside, address = lab.nodes[3], lab.address(lab.nodes[3], "private")
         switch = f"{{snmp: {address}, outlet: 7, community file: /etc/ctdbpy/secret, timeout: 8}}"
-        _start(cluster, [["command: /bin/false"], ["command: /bin/false"], [switch]])
+        _start(cluster, [["command: /bin/false"], ["command: /bin/false"], [switch]], timeouts(**PATIENT))
         scene = Scene(cluster)
         lab.freeze("n2")
         leader = scene.wait_said("cannot fence node 2: snmp", "n0", "n1")

@@ -20,7 +20,7 @@ import pytest
 from ctdbpy.client.connection import DEFAULT_SOCKET, Connection
 from ctdbpy.errors import LabError
 from ctdbpy.lab import Lab, power, wait_until
-from ctdbpy.lab.services import Cluster
+from ctdbpy.lab.services import PATIENT, Cluster
 from ctdbpy.wire.constants import RecoveryMode
 from ctdbpy.wire.controls import Control
 
@@ -117,10 +117,17 @@ class Scene:
 
 
 @pytest.fixture
-def cluster() -> Iterator[Cluster]:
+def cluster(timeouts) -> Iterator[Cluster]:
     """Three nodes, of which a majority may serve. The daemon of the last one does not run yet."""
     with Lab(nodes=3, clients=0) as lab:
-        cluster = Cluster(lab, "ctdbpy", cluster_lock=False, fencing=True, patient=True)
+        cluster = Cluster(
+            lab,
+            "ctdbpy",
+            cluster_lock=False,
+            fencing=True,
+            tolerates_pauses=True,
+            tunables=timeouts(**PATIENT),
+        )
         cluster.configure()
         for host in lab.nodes[:2]:
             cluster.start(host)

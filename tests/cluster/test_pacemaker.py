@@ -4,16 +4,18 @@
 from __future__ import annotations
 
 import json
+import os
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
 
-from ctdbpy.lab import Lab, wait_until
+from ctdbpy.lab import Lab, power, wait_until
 from ctdbpy.lab.services import Cluster
 from tests.cluster import pacemaker
 from tests.cluster.pacemaker import Pacemaker
+from tests.cluster.test_fencing import Scene
 
 pytestmark = [
     pytest.mark.long,
@@ -29,7 +31,7 @@ _WAIT, _FENCE = (
 _ENVIRON = {"CTDBPY_PYTHON": sys.executable, "PYTHONPATH": str(_ROOT)}
 
 
-def configuration(lab: Lab, command: Path) -> str:
+def configuration(lab: Lab, command: Path, tunables: dict[str, int]) -> str:
     """A cluster file whose nodes are fenced by this command."""
     device = f"{{command: {command}, status: yes, timeout: 60}}"
     nodes = [
@@ -38,12 +40,7 @@ def configuration(lab: Lab, command: Path) -> str:
     ]
     logging = "  logging: {location: file:/var/log/ctdb/log.ctdb, log level: NOTICE}"
     more = ["settings:", logging, "  legacy: {realtime scheduling: no}"]
-    return (
-        "\n".join(
-            ["quorum: majority", "tunables: {HeartbeatLimit: 15, PauseTolerance: 0}", "nodes:", *nodes, *more]
-        )
-        + "\n"
-    )
+    return "\n".join(["quorum: majority", f"tunables: {tunables}", "nodes:", *nodes, *more]) + "\n"
 
 
 def ctdbctl(lab: Lab, *arguments: str, host: str = "n0") -> subprocess.CompletedProcess[str]:
@@ -57,7 +54,7 @@ def command(lab: Lab, program: Path, deed: str, host: str) -> subprocess.Complet
     return lab.run("n0", argv, timeout_s=LIMIT_S, check=False, env=_ENVIRON)
 
 
-def test_one_side_decides_and_the_other_follows() -> None:
+def test_one_side_decides_and_the_other_follows(timeouts) -> None:
     with Lab(nodes=3, clients=0) as lab:
         stack = Pacemaker(lab, lab.nodes)
         cluster = Cluster(lab, "ctdbpy", cluster_lock=False, environ=_ENVIRON, patient=True)
@@ -66,7 +63,7 @@ def test_one_side_decides_and_the_other_follows() -> None:
         for host in lab.nodes:
             etc = lab.path(host, "/etc/ctdbpy")
             etc.mkdir(exist_ok=True)
-            (etc / "cluster.yaml").write_text(configuration(lab, _WAIT))
+            (etc / "cluster.yaml").write_text(configuration(lab, _WAIT, timeouts(HeartbeatLimit=15)))
             notice = lab.path(host, "/etc/ctdb/events/notification/10.stack.script")
             notice.write_text(f'#!/bin/sh\necho "$1 $CTDB_NODE $CTDB_NODE_NAME" >>{heard}\n')
             notice.chmod(0o755)
@@ -107,3 +104,49 @@ def test_one_side_decides_and_the_other_follows() -> None:
         assert command(lab, _FENCE, "status", "n1").returncode == 0
         assert command(lab, _FENCE, "off", "n1").returncode == 0
         assert lab.power("n1") == "off"
+
+
+def test_a_fence_since_the_last_heartbeat_ends_the_pause_tolerance_and_nothing_else_does() -> None:
+    with Lab(nodes=3, clients=0) as lab:
+        stack = Pacemaker(lab, lab.nodes)
+        cluster = Cluster(lab, "ctdbpy", cluster_lock=False, environ=_ENVIRON)
+        cluster.configure()
+        wait_until(
+            "Pacemaker has its device",
+            lambda: all("power" in stack.run("stonith_admin --list n2", host=host) for host in lab.nodes),
+            timeout_s=LIMIT_S,
+        )
+        for host in lab.nodes:
+            etc = lab.path(host, "/etc/ctdbpy")
+            etc.mkdir(exist_ok=True)
+            (etc / "cluster.yaml").write_text(configuration(lab, _WAIT, {"PauseTolerance": 300}))
+            cluster.start(host)
+        cluster.wait_healthy()
+        assert ctdbctl(lab, "fence", "test", "2").returncode == 0
+        scene = Scene(cluster)
+
+        # Pacemaker sees the node as offline, but cannot fence it yet.
+        hidden = os.path.dirname(power.SOCKET)
+        for host in ("n0", "n1"):
+            lab.run(host, ["mount", "-t", "tmpfs", "none", hidden], timeout_s=LIMIT_S)
+        lab.freeze("n2")
+        wait_until("it is offline", lambda: "n2" not in stack.online(), timeout_s=LIMIT_S, pause_s=0.5)
+        assert command(lab, _WAIT, "status", "n2").returncode == 0
+        assert "is silent" not in scene.log("n0") + scene.log("n1")
+
+        for host in ("n0", "n1"):
+            lab.run(host, ["umount", hidden], timeout_s=LIMIT_S)
+        stack.run("stonith_admin --fence n2")
+        scene.wait_said("node 2 is silent: .* its fence device has told node . that it is off", "n0")
+        scene.wait_said("(?s)node 2 is fenced: .*recovery done", "n0", "n1")
+        scene.serves("n0", "n1")
+        assert command(lab, _WAIT, "status", "n2").returncode == 2
+
+        # That fence says nothing about the node's next boot.
+        scene.put_right("n2")
+        scene.serves(*lab.nodes)
+        lab.freeze("n2")
+        lab.shell("n0", "sleep 2")  # Its heartbeats are late by now; no log line says so.
+        assert command(lab, _WAIT, "status", "n2").returncode == 0
+        lab.thaw("n2")
+        scene.serves(*lab.nodes)

@@ -38,14 +38,14 @@ def lab() -> Iterator[Lab]:
 
 
 @pytest.mark.release(large=True)
-def test_a_machine_whose_daemon_hangs_is_reset_before_the_others_go_on(lab: Lab) -> None:
+def test_a_machine_whose_daemon_hangs_is_reset_before_the_others_go_on(lab: Lab, timeouts) -> None:
     cluster = Cluster(lab, "ctdbpy", cluster_lock=False, members=2)
     cluster.configure()
     # The fence command always fails, so that only the watchdog can help.
     nodes = [*(lab.address(host) for host in lab.nodes[:2]), ADDRESS]
     lines = [
         "quorum: majority",
-        "tunables: {HeartbeatLimit: 80, StallLimit: 15000, PauseTolerance: 0}",
+        f"tunables: {timeouts(HeartbeatLimit=80, StallLimit=15000)}",
         "nodes:",
     ]
     for number, address in enumerate(nodes):
