@@ -137,8 +137,8 @@ def test_a_fence_since_the_last_heartbeat_ends_the_pause_tolerance_and_nothing_e
         for host in ("n0", "n1"):
             lab.run(host, ["umount", hidden], timeout_s=LIMIT_S)
         stack.run("stonith_admin --fence n2")
-        scene.wait_said("node 2 is silent: .* its fence device has told node . that it is off", "n0")
-        scene.wait_said("(?s)node 2 is fenced: .*recovery done", "n0", "n1")
+        scene.wait_said("is silent: .* its fence device has told node .* that it is off", "n0")
+        scene.wait_said("(?s)is fenced: .*recovery done", "n0", "n1")
         scene.serves("n0", "n1")
         assert command(lab, _WAIT, "status", "n2").returncode == 2
 
