@@ -205,3 +205,15 @@ def test_a_disk_that_takes_40_seconds_changes_nothing_with_the_default_threshold
             assert scene.states(led) == ["OK"] * 3
             for host in cluster.hosts:
                 assert "recovery" not in scene.log(host) and "UNHEALTHY" not in scene.log(host)
+
+
+@pytest.mark.long
+def test_the_warning_of_a_disk_that_is_still_empty_ends_when_all_nodes_have_started(scene: Scene) -> None:
+    wait_until(
+        "no node warns",
+        lambda: (
+            not any("the shared disk" in scene.ctdbctl(host, "status").stdout for host in scene.cluster.hosts)
+        ),
+        timeout_s=30,
+    )
+    assert "has written nothing to it yet" in scene.cluster.log("n0").read_text()

@@ -24,6 +24,9 @@ from ctdbpy.wire.text import reason_text
 INTERVAL_S: Final = 3600.0
 #: If a device has failed, it is probed again sooner: the administrator may be repairing it.
 RETRY_S: Final = 300.0
+#: Some devices fail until their node has started, such as the shared disk. They are probed once more when the
+#: node has sent heartbeats for this long. More attempts could lock the account of a controller.
+STARTED_AFTER_S: Final = 10.0
 
 
 class FenceDeviceMonitor:
@@ -39,6 +42,8 @@ class FenceDeviceMonitor:
         self._trusted: dict[int, dict[int, bool]] = {}
         #: By pnn: the start of the node's heartbeats (`live_since_s`) for which it was last probed.
         self._probed_for_s: dict[int, float] = {}
+        #: By pnn, for nodes with a device that has failed: the start of its heartbeats that has had a retry.
+        self._retried_for_s: dict[int, float | None] = {}
         #: Counter: increased when the devices may have changed, so that earlier answers do not count.
         self._version = 0
         #: Ends the wait for the next round. None until the first round begins.
@@ -60,7 +65,12 @@ class FenceDeviceMonitor:
         self._pending.resolve(checked.check_id, checked)
 
     def reconcile(self) -> None:
-        """Probe a node that has begun to send heartbeats, if a trusted device has yet to report it as on."""
+        """Probe a node that has begun to send heartbeats, if a device has yet to report it as on."""
+        for pnn, retried_for_s in self._retried_for_s.items():
+            if self._is_heard(pnn) and (since_s := self._state.liveness.live_since_s[pnn]) != retried_for_s:
+                self._retried_for_s[pnn] = since_s
+                if (wait_s := since_s + STARTED_AFTER_S - self._state.now_s) > 0:
+                    self._runner.spawn(f"retry the devices of {pnn}", self._retry(pnn, wait_s))
         for pnn, levels in self._trusted.items():
             if all(levels.values()) or pnn in self._running or not self._is_heard(pnn):
                 continue
@@ -106,9 +116,15 @@ class FenceDeviceMonitor:
             for pnn in [pnn for pnn in self._results if not self._exists(pnn)]:
                 del self._results[pnn]
                 self._trusted.pop(pnn, None)
+                self._retried_for_s.pop(pnn, None)
                 state.set_warning(f"fence {pnn}", None)
             has_failure = any(entry.error for entry in self.states().entries)
             await self._runner.with_timeout(wakeup, RETRY_S if has_failure else INTERVAL_S, None)
+
+    async def _retry(self, pnn: int, wait_s: float) -> None:
+        await self._runner.sleep(wait_s)
+        if pnn in self._retried_for_s and self._is_heard(pnn):
+            await self.check(pnn)
 
     def _exists(self, pnn: int) -> bool:
         node = self._state.peer(pnn)
@@ -155,6 +171,10 @@ class FenceDeviceMonitor:
             tuple(FenceTime(_milliseconds(each.took_s), _milliseconds(each.timeout_s)) for each in devices),
         )
         self._results[pnn] = result
+        if any(each.error for each in result.entries):
+            self._retried_for_s.setdefault(pnn, None)
+        else:
+            self._retried_for_s.pop(pnn, None)
         self._state.set_warning(f"fence {pnn}", _warning(pnn, result.entries))
         return result
 

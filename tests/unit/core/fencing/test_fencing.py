@@ -10,6 +10,7 @@ import pytest
 from ctdbpy.admin.health.verdict import HealthVerdict, Snapshot, evaluate
 from ctdbpy.conditions import codes
 from ctdbpy.core.effects import CheckFence, Fence, StopFence
+from ctdbpy.core.fencing.device_monitor import STARTED_AFTER_S
 from ctdbpy.core.inputs import (
     DeviceState,
     FenceChecked,
@@ -477,6 +478,29 @@ def test_a_device_that_was_replaced_is_forgotten_at_the_reload() -> None:
     assert [each.device for each in found.entries] == ["new", "new"]
     assert found.times == (FenceTime(1500, 20_000),) * 2
     assert not cluster.nodes[2].node.state.history.warnings
+
+
+@pytest.mark.parametrize("is_repaired", [True, False])
+def test_a_device_that_fails_while_its_node_starts_is_asked_once_more(is_repaired: bool) -> None:
+    cluster = running()
+    empty = DeviceState("the shared disk", 0, "", "it has written nothing to it yet")
+    answer_checks(cluster, 2, empty)
+    harness = cluster.nodes[2]
+    cluster.kill(1)
+    cluster.give(2, PeerStateChanged(1, PeerState.GONE, "its daemon has ended"))
+    cluster.advance(20)
+    harness.effects.clear()
+    cluster.restart(1)
+    cluster.give(2, PeerStateChanged(1, PeerState.LIVE, "it is heard"))
+    cluster.advance(STARTED_AFTER_S + 1)
+    (retry,) = of_kind(harness.effects, CheckFence)
+    cluster.give(
+        2, FenceChecked(retry.check_id, (replace(empty, state="on", error="") if is_repaired else empty,))
+    )
+    warned = [each.text for each in harness.node.state.history.warnings if "node 1 could not" in each.text]
+    assert bool(warned) is not is_repaired
+    cluster.advance(60)
+    assert len(list(of_kind(harness.effects, CheckFence))) == 1
 
 
 def verdict(cluster: Cluster, pnn: int) -> HealthVerdict:
