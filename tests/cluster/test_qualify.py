@@ -18,6 +18,7 @@ from ctdbpy.admin.qualify.context import Pace, QualifyOptions
 from ctdbpy.admin.qualify.pool import WorkerPool
 from ctdbpy.admin.qualify.report import CheckOutcome, CheckResult, QualifyVerdict, Report
 from ctdbpy.admin.qualify.run import PREFIX, run
+from ctdbpy.admin.qualify.uses import Use
 from ctdbpy.lab import Lab, wait_until
 from ctdbpy.lab.logins import allow_logins
 from tests.cluster.file_systems import PLACE, mount_broken, shell
@@ -96,6 +97,7 @@ def test_a_file_system_without_mistakes_passes(workers: WorkerPool) -> None:
 def test_each_mistake_is_noticed(workers: WorkerPool, mistake: str) -> None:
     found = one(run_tests(workers, f"{PLACE}/{mistake}", mistake))
     assert found.outcome in (CheckOutcome.FAILED, CheckOutcome.LIMITED), found.text
+    assert found.rules_out == ((Use.PROGRAMS,) if mistake in ("data.append", "data.mapped") else ())
     print(found.text)
 
 

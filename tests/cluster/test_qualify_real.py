@@ -17,6 +17,7 @@ import pytest
 from ctdbpy.admin.qualify.context import QUICK, QualifyOptions
 from ctdbpy.admin.qualify.report import CheckOutcome, QualifyVerdict, Report
 from ctdbpy.admin.qualify.run import PREFIX, run
+from ctdbpy.admin.qualify.uses import Use
 from ctdbpy.lab import Lab, wait_until
 from ctdbpy.lab.logins import allow_logins
 from ctdbpy.lab.services import Cluster, Samba
@@ -125,6 +126,7 @@ def test_ceph_fuse_loses_appended_lines_and_keeps_the_locks_of_a_lost_node():
             storage.mount(host)
         report = look(lab, "/cluster", cut_off=2, cut_off_s=90)
         assert names(report, CheckOutcome.FAILED) == {"data.append"}
+        assert [use for use in Use if report.verdict_for(use).failed] == [Use.PROGRAMS]
         assert names(report, CheckOutcome.LIMITED) == {
             "data.mapped",
             "files.acl",

@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 
 from ctdbpy.admin.qualify.pool import REPLY_TIMEOUT_S, Agent, ClockOffset, WorkerPool, measure_offset
+from ctdbpy.admin.qualify.uses import Use
 from ctdbpy.errors import ClientError
 
 #: Settings for smb.conf, by name.
@@ -34,7 +35,10 @@ class Measurement:
 
 
 class CheckFailed(ClientError):
-    """Something does not work. `repair` says what to change; otherwise `remedies` may know it."""
+    """Something does not work. `repair` says what to change; otherwise `remedies` may know it.
+
+    rules_out: see `CheckResult`.
+    """
 
     def __init__(
         self,
@@ -43,9 +47,11 @@ class CheckFailed(ClientError):
         repair: str = "",
         advice: Advice | None = None,
         measurement: Measurement | None = None,
+        rules_out: tuple[Use, ...] = (),
     ) -> None:
         super().__init__(text)
         self.repair = repair
+        self.rules_out = rules_out
         self.measurement = measurement or Measurement(advice=advice or {})
 
 

@@ -13,6 +13,7 @@ from typing import Final
 from ctdbpy.admin.commands.cluster import ClusterStatus, Qualification
 from ctdbpy.admin.qualify import saved_reports
 from ctdbpy.admin.qualify.report import QualifyVerdict, Report
+from ctdbpy.admin.qualify.uses import Use
 from ctdbpy.admin.qualify.versions import mount_facts, versions
 
 #: These files change whenever a package is installed.
@@ -41,7 +42,11 @@ class LastQualification:
         when = datetime.fromtimestamp(self.report.tested_at).strftime("%Y-%m-%d %H:%M")
         if self.report.verdict is not QualifyVerdict.QUALIFIED:
             why = "'ctdbctl qualify --last' says why"
-            return f"{self.report.path} is {self.report.verdict} (tested on {when}): {why}"
+            passed = [
+                use.label for use in Use if self.report.verdict_for(use).verdict is QualifyVerdict.QUALIFIED
+            ]
+            but = f", except for {', '.join(passed)}" if passed else ""
+            return f"{self.report.path} is {self.report.verdict}{but} (tested on {when}): {why}"
         changes = f"; since then: {'; '.join(self.changes)}. Test again" if self.changes else ""
         return f"{self.report.path} was qualified on {when}{changes}"
 

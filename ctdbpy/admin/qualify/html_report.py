@@ -10,6 +10,7 @@ from math import log10
 from typing import Final
 
 from ctdbpy.admin.qualify.report import CheckOutcome, CheckResult, Distribution, QualifyVerdict, Report
+from ctdbpy.admin.qualify.uses import Use
 
 _COLOURS: Final = {
     CheckOutcome.PASSED: "good",
@@ -46,6 +47,7 @@ def render_html(report: Report) -> str:
         f"<title>{escape(title)}</title><style>{_STYLE}</style></head><body>",
         f'<h1 class="{_COLOURS.get(report.verdict, "limited")}">{escape(title)}</h1>',
         f"<p>{len(report.results)} tests, {report.pace}, in {report.seconds:.0f} s on {tested_at}.</p>",
+        _uses(report),
         _results(report.results),
         *_smb_conf(report.advice),
         "<h2>Nodes</h2>",
@@ -67,6 +69,17 @@ def _nodes(report: Report) -> str:
         for name in dict.fromkeys(name for each in columns for name in each)
     ]
     return _table(("", *(f"Node {node.pnn} {node.name}" for node in report.nodes)), rows)
+
+
+def _uses(report: Report) -> str:
+    lines = ["<tr><th>Use</th><th>Verdict</th><th>Tests</th></tr>"]
+    for use in Use:
+        found = report.verdict_for(use)
+        lines.append(
+            f'<tr><td class="name">{use.label}</td><td class="name {_COLOURS.get(found.verdict, "limited")}">'
+            f"{found.verdict}</td><td>{escape(found.reasons)}</td></tr>"
+        )
+    return "<h2>Uses</h2><table>" + "\n".join(lines) + "</table>"
 
 
 def _results(results: Sequence[CheckResult]) -> str:

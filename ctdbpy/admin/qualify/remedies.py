@@ -30,6 +30,14 @@ _OCFS2_LOCKS: Final = (
     "with its own cluster stack (o2cb), OCFS2 has byte-range locks on each node only: use it with pacemaker "
     "and DLM (O2CB_STACK=pcmk), or use another file system"
 )
+_OCFS2_APPEND: Final = (
+    "OCFS2 takes the offset for O_APPEND from the node's cache, and no option changes that: append to each "
+    "file on one node only, or call fstat under the lock before each write"
+)
+_OCFS2_RENAME: Final = (
+    "if the kernel logs 'Corrupt state (nlink = 0', it takes a deleted file that is still open for a damaged "
+    "one: use a kernel without that fault, or GFS2"
+)
 
 #: Kind of file system ("" for any), start of a test's name, and the advice. The first match counts.
 _REMEDIES: Final[tuple[tuple[str, str, str], ...]] = (
@@ -46,6 +54,8 @@ _REMEDIES: Final[tuple[tuple[str, str, str], ...]] = (
     ("fuse.mfs", "data.counter", _MOOSEFS_DATA),
     ("fuse.mfs", "data.turns", _MOOSEFS_DATA),
     ("ocfs2", "locks.", _OCFS2_LOCKS),
+    ("ocfs2", "data.append", _OCFS2_APPEND),
+    ("ocfs2", "names.rename", _OCFS2_RENAME),
     ("nfs", "", "nodes must not share files by NFS: use a cluster file system"),
     ("nfs4", "", "nodes must not share files by NFS: use a cluster file system"),
     ("", "locks.silent", "set a 'storage driver', or shorten the file system's timeout for lost clients"),

@@ -10,6 +10,8 @@ from dataclasses import asdict, dataclass, field
 from enum import StrEnum
 from typing import Any, Final, Self
 
+from ctdbpy.admin.qualify.uses import Use, uses_of
+
 #: Histograms have a logarithmic scale.
 _BUCKETS_PER_DECADE: Final = 10
 
@@ -64,7 +66,10 @@ def _round(number: float) -> float:
 
 @dataclass(frozen=True, slots=True)
 class CheckResult:
-    """What one test has found. `counts`: whether the verdict depends on it."""
+    """What one test has found. `counts`: whether the verdict depends on it.
+
+    rules_out: the uses that a failure makes unsafe, if the test has found out more than `uses_of` says.
+    """
 
     name: str
     title: str
@@ -77,6 +82,30 @@ class CheckResult:
     distributions: Mapping[str, Distribution] = field(default_factory=dict)
     pairs: Mapping[str, Mapping[str, float]] = field(default_factory=dict)
     advice: Mapping[str, str] = field(default_factory=dict)
+    rules_out: tuple[str, ...] = ()
+
+    def outcome_for(self, use: Use) -> CheckOutcome | None:
+        """What this result means for a use. None if it means nothing."""
+        if self.rules_out:
+            return CheckOutcome.FAILED if use in self.rules_out else None
+        is_skipped = self.outcome is CheckOutcome.NOT_TESTED and not self.counts
+        return None if is_skipped or use not in uses_of(self.name) else self.outcome
+
+
+@dataclass(frozen=True, slots=True)
+class UseVerdict:
+    """The verdict for one use, and the names of the tests that matter for it and have not passed."""
+
+    verdict: QualifyVerdict
+    failed: tuple[str, ...]
+    not_tested: tuple[str, ...]
+    limited: tuple[str, ...]
+
+    @property
+    def reasons(self) -> str:
+        """Those tests in words."""
+        lists = {"failed": self.failed, "not tested": self.not_tested, "limited by": self.limited}
+        return "; ".join(f"{word} {', '.join(names)}" for word, names in lists.items() if names)
 
 
 @dataclass(frozen=True, slots=True)
@@ -117,6 +146,19 @@ class Report:
             else QualifyVerdict.QUALIFIED
         )
 
+    def verdict_for(self, use: Use) -> UseVerdict:
+        """The verdict by the tests that matter for this use."""
+        outcomes = [(each.name, found) for each in self.results if (found := each.outcome_for(use))]
+        failed, not_tested, limited = (
+            tuple(dict.fromkeys(name for name, found in outcomes if found is wanted))
+            for wanted in (CheckOutcome.FAILED, CheckOutcome.NOT_TESTED, CheckOutcome.LIMITED)
+        )
+        if failed:
+            verdict = QualifyVerdict.NOT_QUALIFIED
+        else:
+            verdict = QualifyVerdict.NOT_TESTED if not_tested or not outcomes else QualifyVerdict.QUALIFIED
+        return UseVerdict(verdict, failed, not_tested, limited)
+
     @property
     def advice(self) -> dict[str, str]:
         """Settings for smb.conf. A setting with several values has them all."""
@@ -131,7 +173,8 @@ class Report:
 
     def as_data(self) -> dict[str, Any]:
         """The report as JSON data. `from_data` reads it again."""
-        return {"verdict": self.verdict.value, **asdict(self), "smb_conf": self.advice}
+        uses = {use.value: asdict(self.verdict_for(use)) for use in Use}
+        return {"verdict": self.verdict.value, "uses": uses, **asdict(self), "smb_conf": self.advice}
 
     @classmethod
     def from_data(cls, data: Mapping[str, Any]) -> Self:
@@ -146,6 +189,7 @@ class Report:
 def _parse_result(data: Mapping[str, Any]) -> CheckResult:
     fields = _known_fields(CheckResult, data)
     fields["outcome"] = CheckOutcome(fields["outcome"])
+    fields["rules_out"] = tuple(fields.get("rules_out", ()))
     fields["distributions"] = {
         name: Distribution(**{**_known_fields(Distribution, each), "bars": tuple(map(tuple, each["bars"]))})
         for name, each in fields.get("distributions", {}).items()

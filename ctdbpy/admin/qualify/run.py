@@ -134,6 +134,7 @@ _NOT_SHARED: Final = "the nodes see different file systems"
 def _run_one(context: RunContext, test: Test) -> CheckResult:
     started_s = time.monotonic()
     outcome, measurement, repair, counts = CheckOutcome.FAILED, Measurement(), "", test.is_required
+    rules_out: tuple[str, ...] = ()
     try:
         alive = context.pool.alive()
         if len(alive) < test.nodes_min:
@@ -150,7 +151,7 @@ def _run_one(context: RunContext, test: Test) -> CheckResult:
     except ActionTimeout as error:
         text = str(error)
     except CheckFailed as error:
-        text, measurement, repair = str(error), error.measurement, error.repair
+        text, measurement, repair, rules_out = str(error), error.measurement, error.repair, error.rules_out
     if outcome is CheckOutcome.FAILED:
         outcome = CheckOutcome.FAILED if test.is_required else CheckOutcome.LIMITED
         kinds = {file_system_type(facts.get("mount", {})) for facts in context.facts.values()}
@@ -167,6 +168,7 @@ def _run_one(context: RunContext, test: Test) -> CheckResult:
         distributions={name: Distribution.of(times) for name, times in measurement.samples.items() if times},
         pairs=measurement.pairs,
         advice=measurement.advice,
+        rules_out=rules_out,
     )
 
 

@@ -83,15 +83,22 @@ def counted(_state: AgentState, *, file: str) -> int:
         return int(_COUNTER.unpack(stream.read(_COUNTER.size))[0])
 
 
-def append(state: AgentState, *, file: str, seconds: float, name: str, pause_s: float = 0.0) -> int:
-    """Append lines to a file, each under a lock of another file. Returns how many."""
+def append(
+    state: AgentState, *, file: str, seconds: float, name: str, pause_s: float = 0.0, at_size: bool = False
+) -> int:
+    """Append lines to a file, each under a lock of another file. Returns how many.
+
+    at_size: write at the size that fstat gives, in place of O_APPEND.
+    """
     lock = state.file(f"{file}.lock")
-    fd = os.open(file, os.O_WRONLY | os.O_APPEND)
+    fd = os.open(file, os.O_WRONLY | (0 if at_size else os.O_APPEND))
     done = 0
     deadline_s = time.monotonic() + seconds
     try:
         while time.monotonic() < deadline_s:
             locking.wait_for_lock(lock, "write", 0, 1, _LOCK_TIMEOUT_S)
+            if at_size:
+                os.lseek(fd, os.fstat(fd).st_size, os.SEEK_SET)
             os.write(fd, f"{name} {done}\n".encode())
             locking.set_lock(lock, "none", 0, 1)
             done += 1

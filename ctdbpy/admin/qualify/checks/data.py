@@ -8,6 +8,7 @@ from typing import Final
 
 from ctdbpy.admin.qualify.context import CheckFailed, Measurement, RunContext, Test
 from ctdbpy.admin.qualify.pool import ActionFailed, Agent
+from ctdbpy.admin.qualify.uses import Use
 
 #: A shorter delay comes from the test itself, on a busy node. Caches delay by a second or more.
 _DELAY_MAX_S: Final = 0.5
@@ -51,7 +52,8 @@ def _run_counter(context: RunContext, *, mapped: bool) -> Measurement:
     if lowest != expected:
         raise CheckFailed(
             f"{expected - lowest} of {expected} additions to a number are lost on {node}: behind a lock, "
-            f"nodes read old data{' from mapped memory' if mapped else ''}"
+            f"nodes read old data{' from mapped memory' if mapped else ''}",
+            rules_out=(Use.PROGRAMS,) if mapped else (),
         )
     rate = round(expected / context.pace.seconds, 1)
     return Measurement(f"{expected} additions, none lost", {"additions/s": rate})
@@ -95,13 +97,36 @@ def _take_turns(context: RunContext, agents: list[Agent], file: str, mtime_s: in
 
 
 def check_append(context: RunContext) -> Measurement:
-    """All nodes append lines to one file, each under a lock."""
+    """All nodes append lines to one file, each under a lock.
+
+    Programs do so with O_APPEND. SMB and NFS clients ask for the size, and write at that offset. That is
+    tested only after a failure, to find out whether it concerns them.
+    """
+    lines, loss = _append(context, "log", at_size=False)
+    if not loss:
+        return Measurement(f"{lines} lines, none lost")
+    if _append(context, "offsets", at_size=True)[1]:
+        raise CheckFailed(f"{loss}: nodes do not know the end of a file that others have written")
+    raise CheckFailed(
+        f"{loss}: O_APPEND misses what other nodes have written. Writes at the file's size, as SMB and NFS "
+        "clients append, lose nothing",
+        rules_out=(Use.PROGRAMS,),
+    )
+
+
+def _append(context: RunContext, name: str, *, at_size: bool) -> tuple[int, str]:
+    """Returns how many lines were appended, and what was lost or ""."""
     agents = context.new_agents()
-    file = context.create_file(agents[0], "log")
-    context.create_file(agents[0], "log.lock", size=1)
+    file = context.create_file(agents[0], name)
+    context.create_file(agents[0], f"{name}.lock", size=1)
     calls = [
         agent.submit(
-            "append", file=file, seconds=context.pace.seconds, name=agent.name, pause_s=context.pace.pause_s
+            "append",
+            file=file,
+            seconds=context.pace.seconds,
+            name=agent.name,
+            pause_s=context.pace.pause_s,
+            at_size=at_size,
         )
         for agent in agents
     ]
@@ -111,13 +136,10 @@ def check_append(context: RunContext) -> Measurement:
         )
     )
     found = context.new_agents()[-1].call("appended", file=file)
-    lost = sum(done.values()) - sum(found.get(name, 0) for name in done)
-    if lost or found[""]:
-        raise CheckFailed(
-            f"{lost} of {sum(done.values())} appended lines are lost and {found['']} are damaged: nodes do "
-            "not know the end of a file that others have written"
-        )
-    return Measurement(f"{sum(done.values())} lines, none lost")
+    lines = sum(done.values())
+    lost = lines - sum(found.get(each, 0) for each in done)
+    loss = f"{lost} of {lines} appended lines are lost and {found['']} are damaged"
+    return lines, loss if lost or found[""] else ""
 
 
 def check_close_to_open(context: RunContext) -> Measurement:

@@ -94,9 +94,11 @@ def qualify(
     """Test whether the file system at PATH, the nodes and their network are fit for a cluster.
 
     The tests take a minute and leave nothing behind. They need no daemon, but root must be able to log in on
-    the other nodes without a password. Each node keeps the report.
+    the other nodes without a password. Each node keeps the report. Beside the overall verdict, it has one for
+    each use: SMB, NFS, LUNs, and programs on the nodes.
 
-    Exit codes: 0 qualified, 3 not qualified, 4 something that the cluster needs was not tested.
+    Exit codes, by the overall verdict: 0 qualified, 3 not qualified, 4 something that the cluster needs was
+    not tested.
     """
     if worker:
         return run_worker()

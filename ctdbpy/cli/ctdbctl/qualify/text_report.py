@@ -7,12 +7,13 @@ from collections.abc import Iterator, Sequence
 from datetime import datetime
 
 from ctdbpy.admin.qualify.report import CheckOutcome, CheckResult, QualifyVerdict, Report, ReportDifference
+from ctdbpy.admin.qualify.uses import Use
 from ctdbpy.cli.ctdbctl.framework import tables
 from ctdbpy.cli.ctdbctl.framework.session import colourize, terminal_width
 
 
 def format_report(report: Report) -> str:
-    """The verdict first, then what to do, then all tests."""
+    """The verdict first, then what to do, the verdict for each use, and all tests."""
     notable = [*_notable_results(report)]
     parts = [f"{headline(report)}\n"]
     # Tests with the same problem, such as a lost node, share a line.
@@ -22,6 +23,7 @@ def format_report(report: Report) -> str:
     for (outcome, text, repair), titles in by_problem.items():
         parts.append(f"{outcome.upper()}: {'; '.join(titles)}: {text}\n")
         parts += [f"    repair: {repair}\n"] if repair else []
+    parts.append(f"\n{''.join(_use_lines(report))}")
     rows = [
         {
             "test": each.name,
@@ -35,6 +37,14 @@ def format_report(report: Report) -> str:
         lines = "".join(f"    {name} = {value}\n" for name, value in report.advice.items())
         parts.append(f"\nIn smb.conf, for shares on {report.path}:\n{lines}")
     return "".join(parts)
+
+
+def _use_lines(report: Report) -> Iterator[str]:
+    width = max(len(use.label) for use in Use) + len(":")
+    for use in Use:
+        found = report.verdict_for(use)
+        reasons = f" ({found.reasons})" if found.reasons else ""
+        yield f"for {f'{use.label}:':<{width}} {found.verdict}{reasons}\n"
 
 
 def _notable_results(report: Report) -> Iterator[CheckResult]:

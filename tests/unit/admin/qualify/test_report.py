@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from ctdbpy.admin.qualify import saved_reports
+from ctdbpy.admin.qualify import saved_reports, table
 from ctdbpy.admin.qualify.html_report import render_html
 from ctdbpy.admin.qualify.report import (
     CheckOutcome,
@@ -21,6 +21,7 @@ from ctdbpy.admin.qualify.report import (
     Report,
     compare,
 )
+from ctdbpy.admin.qualify.uses import Use, uses_of
 from ctdbpy.cli.ctdbctl.qualify.text_report import format_changes, format_report
 from ctdbpy.errors import ClientError
 
@@ -62,6 +63,67 @@ def test_the_verdict_is_that_of_the_worst_result_that_counts(
     results: list[CheckResult], verdict: QualifyVerdict
 ) -> None:
     assert report(*results).verdict is verdict
+
+
+def failure(name: str, *rules_out: Use) -> CheckResult:
+    return replace(FAILED, name=name, rules_out=rules_out)
+
+
+ALL_PASSED = [replace(PASSED, name=test.name) for test in table.TESTS]
+
+
+@pytest.mark.parametrize(
+    ("result", "unsafe"),
+    [
+        (failure("data.append", Use.PROGRAMS), "programs"),
+        (failure("data.append"), "smb nfs programs"),
+        (failure("names.rename"), "smb nfs programs"),
+        (failure("data.turns"), "smb nfs luns programs"),
+        (failure("locks.woken"), "nfs luns programs"),
+        (failure("files.attributes"), "smb"),
+        (failure("nfs.coherent"), "nfs"),
+        (failure("network.moves"), "smb nfs luns"),
+        (failure("of.a-later-release"), "smb nfs luns programs"),
+        (replace(LIMITED, name="data.mapped"), ""),
+        (replace(LIMITED, name="data.mapped", rules_out=(Use.PROGRAMS,)), "programs"),
+    ],
+)
+def test_a_failure_rules_out_the_uses_that_need_what_has_failed(result: CheckResult, unsafe: str) -> None:
+    whole = Report.from_data(json.loads(json.dumps(report(*ALL_PASSED, result).as_data())))
+    verdicts = {name: each["verdict"] for name, each in whole.as_data()["uses"].items()}
+    assert verdicts == {use: "not qualified" if use in unsafe.split() else "qualified" for use in Use}
+
+
+def test_a_use_is_not_tested_if_one_of_its_tests_is_missing_or_none_was_chosen() -> None:
+    whole = report(*ALL_PASSED, ABSENT, replace(IRRELEVANT, name="nfs.coherent"))
+    assert whole.verdict_for(Use.NFS).not_tested == ("names.create",)
+    assert whole.verdict_for(Use.NFS).verdict is QualifyVerdict.NOT_TESTED
+    assert whole.verdict_for(Use.LUNS).verdict is QualifyVerdict.QUALIFIED
+    assert report(PASSED).verdict_for(Use.SMB).verdict is QualifyVerdict.NOT_TESTED
+
+
+def test_a_report_of_an_earlier_release_gets_verdicts_for_the_uses_in_all_formats() -> None:
+    data = json.loads(json.dumps(report(*ALL_PASSED, failure("data.append"), LIMITED).as_data()))
+    del data["uses"]
+    for each in data["results"]:
+        del each["rules_out"]
+    old = Report.from_data(data)
+    lines = [" ".join(line.split()) for line in format_report(old).splitlines()]
+    assert "for SMB: not qualified (failed data.append; limited by hints.leases)" in lines
+    assert "for LUNs: qualified" in lines
+    assert '>LUNs</td><td class="name good">qualified<' in render_html(old)
+
+
+def test_the_manual_names_the_uses_of_each_test() -> None:
+    text = (Path(__file__).parents[4] / "docs/internals/qualification.md").read_text()
+    rows = {
+        line.split("`")[1]: line.split("|")[-2].strip()
+        for line in text.splitlines()
+        if line.startswith("| `")
+    }
+    for test in table.TESTS:
+        labels = [use.label.split()[0] for use in uses_of(test.name)]
+        assert rows[test.name] == ("all" if len(labels) == len(Use) else ", ".join(labels)), test.name
 
 
 def test_a_report_reads_itself_again_also_with_fields_of_a_later_release() -> None:
