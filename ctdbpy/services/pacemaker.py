@@ -66,11 +66,15 @@ class FenceEvent:
 
 @dataclass(frozen=True, slots=True)
 class PacemakerStatus:
-    """The cluster as crm_mon reports it. nodes: by name, whether a node is online."""
+    """The cluster as crm_mon reports it. nodes: by name, whether a node is online.
+
+    has_unclean_node: Pacemaker has lost a node, and has not fenced it yet.
+    """
 
     nodes: dict[str, bool]
     is_stonith_enabled: bool
     fenced: tuple[FenceEvent, ...] = ()
+    has_unclean_node: bool = False
 
 
 def parse_status(text: str) -> PacemakerStatus:
@@ -89,6 +93,7 @@ def parse_status(text: str) -> PacemakerStatus:
         {each.get("name", ""): each.get("online") == "true" for each in root.iterfind("nodes/node")},
         options is None or options.get("stonith-enabled") != "false",
         tuple(_parse_fence_events(root.iterfind("fence_history/fence_event"))),
+        any(each.get("unclean") == "true" for each in root.iterfind("nodes/node")),
     )
 
 
@@ -113,6 +118,12 @@ def find_node_name(cluster: PacemakerStatus, pnn: int, names: Iterable[str]) -> 
 def was_fenced(cluster: PacemakerStatus, name: str, heard_s: float) -> bool:
     """Whether Pacemaker has fenced the node since it was last heard, and not at an earlier time."""
     return any(each.target == name and each.completed_s >= heard_s - _SKEW_S for each in cluster.fenced)
+
+
+def is_fencing(cluster: PacemakerStatus, since_s: float) -> bool:
+    """Whether Pacemaker is about to fence a node, or has fenced one since this time."""
+    is_due = cluster.is_stonith_enabled and cluster.has_unclean_node
+    return is_due or any(each.completed_s >= since_s for each in cluster.fenced)
 
 
 def last_heard_s(report: ReasonReport, now_s: float) -> float | None:

@@ -10,6 +10,7 @@ import time
 from collections.abc import Sequence
 from typing import Any, Final
 
+from ctdbpy.cli.compat.ctdb.resource_agent import with_stranded_unhealthy
 from ctdbpy.cli.compat.ctdb.tool import (
     UNKNOWN,
     CommandFailed,
@@ -55,7 +56,7 @@ def do_version(tool: Tool, *_ignored: str) -> None:
 
 
 def do_status(tool: Tool) -> None:
-    nodes = _with_known_state(tool, tool.nodes)
+    nodes = with_stranded_unhealthy(tool, _with_known_state(tool, tool.nodes))
     online = _partially_online(tool, nodes)
     if tool.options.is_machine:
         _print_table(tool, nodes, online)
