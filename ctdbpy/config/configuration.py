@@ -250,7 +250,7 @@ def _is_interface(name: str) -> bool:
 def _unused_file_warnings(paths: Paths, source: str) -> Iterator[str]:
     """Warnings about upstream's files that have no effect, because there is a cluster file."""
     files = (paths.conf, Path(paths.nodes), paths.public_addresses, paths.home_nodes, paths.tunables)
-    found = [str(path) for path in files if path.exists()]
+    found = [str(path) for path in (*files, paths.own_conf) if path.exists()]
     is_used = source == str(paths.cluster)
     name = f"'{source}'" if is_used else "this cluster file"
     if found:

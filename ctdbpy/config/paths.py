@@ -96,6 +96,11 @@ class Paths:
         return self.etc / "ctdb.conf"
 
     @property
+    def own_conf(self) -> Path:
+        """Settings that override `conf`. Pacemaker's resource agent does not rewrite this file."""
+        return self.etc / "ctdbpy.conf"
+
+    @property
     def tunables(self) -> Path:
         """The tunables that are set at start."""
         return self.etc / "ctdb.tunables"

@@ -36,6 +36,7 @@ SUBJECTS: Final = {
     "risks": "ctdbpy.services.system.risks",
     "samba": "ctdbpy.services.smb.setup",
     "script": "ctdbpy.services.runtime.script_setup",
+    "settings": "ctdbpy.services.system.settings",
     "shares": "ctdbpy.services.smb.share_list",
     "api": "ctdbpy.services.system.api_database",
     "smbd": "ctdbpy.services.smb.smbd",

@@ -15,7 +15,9 @@ from pathlib import Path
 
 import pytest
 
-from ctdbpy.lab import Lab
+from ctdbpy.cli.compat.ctdb.resource_agent import STRANDED_AFTER_S
+from ctdbpy.lab import Lab, wait_until
+from tests.cluster.test_pacemaker import ctdbctl
 
 AGENT = "/usr/lib/ocf/resource.d/heartbeat/CTDB"
 
@@ -57,8 +59,8 @@ def install(lab: Lab, host: str) -> None:
 
 
 @pytest.fixture
-def lab() -> Iterator[Lab]:
-    with Lab(nodes=2, clients=0) as lab:
+def lab(request: pytest.FixtureRequest) -> Iterator[Lab]:
+    with Lab(nodes=getattr(request, "param", 2), clients=0) as lab:
         nodes = "".join(f"{lab.address(host, 'private')}\n" for host in lab.nodes)
         for host in lab.nodes:
             install(lab, host)
@@ -103,3 +105,88 @@ def test_the_agent_starts_watches_and_stops_the_daemon(lab: Lab) -> None:
     assert [processes(lab, host) for host in lab.nodes] == [[], []]
     assert on_all(lab, "monitor") == [NOT_RUNNING, NOT_RUNNING]
     assert on_all(lab, "stop") == [OK, OK]
+
+
+def log(lab: Lab, host: str) -> str:
+    return lab.path(host, "/var/log/ctdb/log.ctdb").read_text()
+
+
+def restart(lab: Lab, host: str) -> None:
+    assert [agent(lab, host, action).returncode for action in ("stop", "start")] == [OK, OK]
+
+
+def commits(lab: Lab, host: str, text: str) -> None:
+    """Check that a node serves."""
+    for words in (["attach", "kept.tdb", "persistent"], ["pstore", "kept.tdb", "key", text]):
+        lab.run(host, ["ctdb", *words], timeout_s=LIMIT_S)
+    assert lab.run(host, ["ctdb", "pfetch", "kept.tdb", "key"], timeout_s=LIMIT_S).stdout == f"{text}\n"
+
+
+@pytest.mark.release
+@pytest.mark.parametrize("lab", [3], indirect=True)
+def test_nodes_change_from_a_majority_to_the_lock_one_by_one_and_the_last_one_serves(lab: Lab) -> None:
+    # An earlier release has a majority under the agent.
+    for host in lab.nodes:
+        lab.path(host, "/etc/ctdb/ctdbpy.conf").write_text("[cluster]\nquorum = majority\n")
+    assert on_all(lab, "start") == [OK] * 3
+    for host in lab.nodes:
+        assert "need the cluster lock" not in log(lab, "n2")
+        lab.path(host, "/etc/ctdb/ctdbpy.conf").unlink()
+        restart(lab, host)
+        for each in lab.nodes:
+            commits(lab, each, f"{host} {each}")
+        assert on_all(lab, "monitor") == [OK] * 3
+    wait_until(
+        "all nodes go by the lock",
+        lambda: all("nodes need the cluster lock" in log(lab, host) for host in lab.nodes),
+        timeout_s=LIMIT_S,
+    )
+    leader = "n" + lab.run("n0", ["ctdb", "leader"], timeout_s=LIMIT_S).stdout.strip()
+    last, other = (host for host in lab.nodes if host != leader)
+    for host in (other, leader):
+        assert agent(lab, host, "stop").returncode == OK
+    commits(lab, last, "alone")
+    assert agent(lab, last, "monitor").returncode == OK
+    restart(lab, last)
+    commits(lab, last, "alone again")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("lab", [3], indirect=True)
+def test_our_settings_outlast_the_agent_and_a_node_without_a_quorum_fails_its_monitor(lab: Lab) -> None:
+    assert on_all(lab, "start") == [OK] * 3
+    for name, value in (("quorum", "majority"), ("MonitorInterval", "1 min")):
+        done = ctdbctl(lab, "config", "set", name, value, "--yes")
+        assert done.returncode == 0 and "stored on node 0, 1, 2" in done.stdout, done
+    getvar = ["ctdb", "getvar", "MonitorInterval"]
+    assert lab.run("n2", getvar, timeout_s=LIMIT_S).stdout.split()[-1] == "60"
+    refused = ctdbctl(lab, "config", "set", "fence-command", "/bin/true", "--yes")
+    assert refused.returncode == 1 and "without TLS" in refused.stderr, refused
+    assert "fence" not in lab.path("n0", "/etc/ctdb/ctdbpy.conf").read_text()
+    own = ctdbctl(lab, "config", "set", "fence-command", "/bin/true", "--node", "0", "--dry-run")
+    assert own.returncode == 0 and "/bin/true (after a restart)" in own.stdout, own
+    for host in lab.nodes:
+        restart(lab, host)
+    assert lab.run("n2", getvar, timeout_s=LIMIT_S).stdout.split()[-1] == "60"
+    wait_until(
+        "all nodes go by a majority",
+        lambda: all("nodes need a majority" in log(lab, host) for host in lab.nodes),
+        timeout_s=LIMIT_S,
+    )
+    checked = ctdbctl(lab, "config", "check")
+    assert checked.returncode == 0, checked
+
+    for host in ("n2", "n1"):
+        assert agent(lab, host, "stop").returncode == OK
+    # The agent's `ctdb status` waits this long for a leader.
+    brief = {"OCF_RESKEY_ctdb_timeout": "2"}
+    assert agent(lab, "n0", "monitor", **brief).returncode == OK, "the others may return in a moment"
+    wait_until(
+        "the monitor fails",
+        lambda: agent(lab, "n0", "monitor", **brief).returncode == FAILED,
+        timeout_s=STRANDED_AFTER_S + 30,
+        pause_s=2,
+    )
+    assert agent(lab, "n1", "start").returncode == OK
+    commits(lab, "n0", "back")
+    assert agent(lab, "n0", "monitor").returncode == OK

@@ -37,7 +37,7 @@ from ctdbpy.wire.constants import DbFlag
 _AUTO_LOADED: Final = (
     *("ctdb.conf", "nodes", "public_addresses", "home_nodes", "ctdb.tunables", "tunables.d/*"),
     *("script.options", "events/*/*", "nfs-checks.d/*", "rc.local", "rc.local.d/*", "static-routes"),
-    "iscsi.yaml",
+    *("iscsi.yaml", "ctdbpy.conf"),
 )
 _PRIVATE_MODE: Final = 0o700
 _SCRATCH: Final = ".restore-"

@@ -61,7 +61,7 @@ _SPLIT_BRAIN: Final = (
 )
 _QUORUM_FACTS: Final = (facts.QUORUM, facts.ARBITER)
 #: Tunables that are only read when a database is opened.
-_READ_AT_OPEN: Final = frozenset({f"{facts.TUNABLE}DatabaseHashSize"})
+READ_AT_OPEN: Final = frozenset({f"{facts.TUNABLE}DatabaseHashSize"})
 #: Nodes with different values of these cannot form one cluster, or form two.
 NEED_FULL_RESTART: Final = frozenset({_LOCK, "[cluster] port", "[cluster] transport"})
 _UNITS: Final = {
@@ -103,7 +103,7 @@ class RolloutPlan:
 
     def told(self) -> list[str]:
         """The changes as lines of text."""
-        return list(_format_changes(self.changes))
+        return list(format_changes(self.changes, _needs_restart))
 
     def restarts(self) -> dict[int, list[str]]:
         """By node, the settings that it uses only after a restart."""
@@ -281,7 +281,7 @@ def _activate_and_confirm(
         return RolloutResult([*failures, *change.confirm()], [])
     failures = []
     for pnn in change.unguarded:
-        failures += _set_values(cluster, pnn, [(name, new, old) for name, old, new in changed.get(pnn, ())])
+        failures += set_values(cluster, pnn, [(name, new, old) for name, old, new in changed.get(pnn, ())])
         failures.append(
             f"node {pnn} cannot roll back by itself, and has the new file; apply the previous one"
         )
@@ -394,7 +394,7 @@ def _check_deleted(
             )
 
 
-def _format_changes(plan: _Changes) -> Iterator[str]:
+def format_changes(plan: _Changes, needs_restart: Callable[[str], bool]) -> Iterator[str]:
     """The plan as lines of text. Nodes with the same change share a line."""
     by_change: dict[tuple[str, str | None, str | None], list[int]] = {}
     for pnn, changed in plan.items():
@@ -403,7 +403,7 @@ def _format_changes(plan: _Changes) -> Iterator[str]:
     for (name, before, after), pnns in by_change.items():
         where = "every node" if len(pnns) == len(plan) else f"node {format_pnns(pnns)}"
         when = "at once"
-        if _needs_restart(name):
+        if needs_restart(name):
             when = "after a restart of all nodes together" if name in NEED_FULL_RESTART else "after a restart"
         yield f"{where}: {name}: {_with_unit(name, before)} -> {_with_unit(name, after)} ({when})"
 
@@ -465,7 +465,7 @@ def _activate(cluster: Cluster, plan: _Changes, is_in_time: Callable[[], bool] =
     """Activate the changes that need no restart, until the deadline. Returns the errors."""
     failures: list[str] = []
     for pnn, changed in plan.items():
-        failures += _set_values(cluster, pnn, changed, is_in_time)
+        failures += set_values(cluster, pnn, changed, is_in_time)
     if not is_in_time():
         return failures
     if any(
@@ -487,12 +487,13 @@ def _activate(cluster: Cluster, plan: _Changes, is_in_time: Callable[[], bool] =
     return failures
 
 
-def _set_values(
+def set_values(
     cluster: Cluster,
     pnn: int,
     changed: list[tuple[str, str | None, str | None]],
     is_in_time: Callable[[], bool] = lambda: True,
 ) -> list[str]:
+    """Give a running node the tunables and the log level among these changes. Returns the errors."""
     failures = []
     # Raise values before others are lowered: a node refuses tunables that are too low together.
     for name, _before, after in sorted(changed, key=lambda each: _is_lowered(*each)):
@@ -548,7 +549,7 @@ def _reload_nodes(cluster: Cluster, plan: _Changes) -> list[str]:
 
 
 def _needs_restart(name: str) -> bool:
-    if name in _READ_AT_OPEN:
+    if name in READ_AT_OPEN:
         return True
     return name not in (_LOG_LEVEL, _LINK_SECURITY, facts.FILES, *_QUORUM_FACTS) and not name.startswith(
         (facts.NODE, facts.ADDRESS, facts.HOME, facts.TUNABLE, facts.SERVICE, facts.FENCE)

@@ -8,7 +8,7 @@ Python's standard library. Its working directory holds:
     ctdb.deb            the installed package, for going back without a network
     before.json         how the node ran with ctdbd
     files/, scripts/    the files of the package ctdb that were edited, and the enabled event scripts
-    added.conf          the lines that set the storage driver in ctdb.conf
+    added.conf          the lines that set the storage driver in ctdb.conf or ctdbpy.conf
     persistent/         the persistent databases as ctdbd left them
 
 `serve` reads the names of steps with their argument, and answers each with a line of JSON. `recover` runs
@@ -62,6 +62,8 @@ _SCRIPTS: Final = Path("/etc/ctdb/events/legacy")
 _VAR: Final = Path("/var/lib/ctdb")
 _APT_CACHE: Final = Path("/var/cache/apt/archives")
 _CONF: Final = Path("/etc/ctdb/ctdb.conf")
+#: Pacemaker's resource agent rewrites ctdb.conf at each start, but not this file.
+_OWN_CONF: Final = _CONF.with_name("ctdbpy.conf")
 _ADDED_CONF: Final = Path("added.conf")
 _CONF_MODE: Final = 0o644
 _BEFORE: Final = Path("before.json")
@@ -217,10 +219,13 @@ def replace_package() -> None:
 
 
 def set_storage_driver(setting: str) -> None:
+    from ctdbpy.config.schema.settings import is_written_by_agent
+
     lines = f"\n[cluster]\n\tstorage driver = {setting}\n".encode()
     _ADDED_CONF.write_bytes(lines)
     run("sync", str(_ADDED_CONF), ".")
-    _edit_conf(lambda text: text if lines in text else text + lines)
+    file = _OWN_CONF if is_written_by_agent(_CONF) else _CONF
+    _edit_conf(file, lambda text: text if lines in text else text + lines)
 
 
 def start_ctdbpyd() -> None:
@@ -299,8 +304,8 @@ def restore_package() -> None:
 
 
 def unset_storage_driver() -> None:
-    if _ADDED_CONF.exists():
-        _edit_conf(lambda text: text.replace(_ADDED_CONF.read_bytes(), b""))
+    for file in filter(Path.exists, (_CONF, _OWN_CONF)) if _ADDED_CONF.exists() else ():
+        _edit_conf(file, lambda text: text.replace(_ADDED_CONF.read_bytes(), b""))
 
 
 def start_ctdbd() -> None:
@@ -381,9 +386,9 @@ def _disarm(unit: str) -> None:
     syslog.syslog(f"this node runs {unit} from now on")
 
 
-def _edit_conf(change: Callable[[bytes], bytes]) -> None:
-    """Change ctdb.conf in place and under a lock: it may be a link to one file that all nodes share."""
-    with open(os.open(_CONF, os.O_RDWR | os.O_CREAT, _CONF_MODE), "r+b") as file:
+def _edit_conf(path: Path, change: Callable[[bytes], bytes]) -> None:
+    """Change a file in place and under a lock: it may be a link to one file that all nodes share."""
+    with open(os.open(path, os.O_RDWR | os.O_CREAT, _CONF_MODE), "r+b") as file:
         fcntl.lockf(file, fcntl.LOCK_EX)
         text = change(file.read())
         file.seek(0)

@@ -229,5 +229,6 @@ def _configuration_files(paths: Paths) -> Iterator[Path]:
     """The node's configuration files."""
     yield from (paths.cluster, paths.own_node, paths.conf, paths.tunables, paths.public_addresses)
     yield from (paths.home_nodes, paths.script_options, paths.cluster_options, paths.etc / "nodes")
+    yield paths.own_conf
     for pattern in ("tunables.d/*.tunables", "events/legacy/*.options", "nfs-checks.d/*.check"):
         yield from sorted(paths.etc.glob(pattern))

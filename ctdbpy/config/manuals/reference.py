@@ -31,7 +31,8 @@ def settings_markdown() -> str:
         "<!-- Made by `python -m ctdbpy.config.manuals.reference settings.md`: change the tables only. -->",
         "# Settings and tunables",
         "",
-        "A *setting* is read from `/etc/ctdb/ctdb.conf` when the daemon starts. A *tunable* is a number that",
+        "A *setting* is read from `/etc/ctdb/ctdb.conf` when the daemon starts, and then from",
+        "`/etc/ctdb/ctdbpy.conf`, which has the same format and overrides it. A *tunable* is a number that",
         "can be changed while the daemon runs (`ctdbctl tunable set`). It starts with the value in a line",
         "`NAME=NUMBER` of `/etc/ctdb/ctdb.tunables` or any `/etc/ctdb/tunables.d/*.tunables`. If",
         "`/etc/ctdbpy/cluster.yaml` exists, it is read instead of these files, with the same names: see",
@@ -119,7 +120,8 @@ def settings_manual() -> str:
                     f'.BR {spec.name} " (default {spec.default}{_escape_roff(unit)})"',
                     _escape_roff(_meaning(spec)),
                 ]
-    lines += [".SH FILES", ".I /etc/ctdb/ctdb.conf", ".br", ".I /etc/ctdb/ctdb.tunables", ".br"]
+    lines += [".SH FILES", ".I /etc/ctdb/ctdb.conf", ".br", ".I /etc/ctdb/ctdbpy.conf", ".br"]
+    lines += [".I /etc/ctdb/ctdb.tunables", ".br"]
     lines += [".I /etc/ctdb/tunables.d/*.tunables", ".SH SEE ALSO", ".BR ctdbpyd (8),", ".BR ctdb (7)"]
     return "\n".join(lines) + "\n"
 

@@ -61,6 +61,24 @@ def parse_items(text: str) -> Iterator[Item]:
             yield Option(number, name.strip(), value.strip() if equals else None)
 
 
+def with_option(text: str, section: str | None, name: str, value: str) -> str:
+    """The text in which an option has this value. All other lines stay. section: None in ctdb.tunables."""
+    lines, current, last = text.split("\n"), None, None
+    for item in parse_items(text):
+        if isinstance(item, Section):
+            current = item.name.lower()
+        elif isinstance(item, Option) and current == section and item.name.lower() == name.lower():
+            last = item.line - 1
+    line = f"{name}={value}" if section is None else f"\t{name} = {value}"
+    if last is None:
+        heading = "" if current == section else f"[{section}]\n"
+        return f"{text.rstrip()}\n{heading}{line}\n".lstrip("\n")
+    end = last
+    while lines[end].rstrip().endswith("\\") and end + 1 < len(lines):
+        end += 1
+    return "\n".join((*lines[:last], line, *lines[end + 1 :]))
+
+
 def _joined_lines(text: str) -> Iterator[tuple[int, str]]:
     """Yield (number, line), without comments and empty lines. Joins continued lines and collapses spaces."""
     lines = enumerate(text.split("\n"), start=1)

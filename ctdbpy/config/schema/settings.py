@@ -4,9 +4,10 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 from pathlib import Path
+from typing import Final
 
 from ctdbpy.config.parsing.files import read_text
 from ctdbpy.config.parsing.inifile import MalformedLine, Option, Section, parse_items
@@ -17,6 +18,11 @@ from ctdbpy.config.schema.old_names import migration_hint
 from ctdbpy.config.schema.table import SETTINGS, SettingSpec
 from ctdbpy.errors import ConfigError
 from ctdbpy.wire.link_security import LinkSecurity
+
+#: Lies beside ctdb.conf, has its format, and overrides it. Only ctdbpy reads this file.
+OWN_CONF: Final = "ctdbpy.conf"
+#: Pacemaker's resource agent `ocf:heartbeat:CTDB` writes ctdb.conf at each start, and begins it with this.
+_AGENT_MARK: Final = "# CTDB-RA: Auto-generated"
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,7 +104,7 @@ _BY_NAME = {(spec.section, spec.option): spec for spec in SETTINGS}
 
 
 def load_ctdb_conf(path: Path) -> tuple[Settings, tuple[str, ...]]:
-    """Read ctdb.conf. A missing file gives the defaults. Returns the settings, and warnings for the log.
+    """Read ctdb.conf and OWN_CONF. Missing files give the defaults. Returns the settings, and warnings.
 
     As in upstream's daemon, unknown sections and options only cause warnings. Scripts have to be in the
     file's own directory. Raises ConfigError that lists all invalid lines.
@@ -112,16 +118,15 @@ def load_ctdb_conf(path: Path) -> tuple[Settings, tuple[str, ...]]:
 def load_settings_leniently(path: Path) -> tuple[Settings, tuple[str, ...], str]:
     """The settings of the valid lines, the warnings, and an error text for the invalid lines or "".
 
-    Raises ConfigError if the file cannot be read.
+    Raises ConfigError if a file cannot be read.
     """
-    text = read_text(path)
-    if text is None:
+    texts = _read_files(path)
+    if not texts:
         return Settings(), (f"'{path}' does not exist; every setting has its default",), ""
     problems: list[str] = []
     warnings: list[str] = []
     values: dict[str, Value] = {}
-    for line, spec, raw in _known_options(text, str(path), problems, warnings):
-        where = f"{path}:{line}: [{spec.section}] {spec.option}"
+    for where, spec, raw in _located_options(texts, problems, warnings):
         if raw == "":
             problems.append(f"{where}: the value is empty; give one or leave the line out")
             continue
@@ -133,6 +138,8 @@ def load_settings_leniently(path: Path) -> tuple[Settings, tuple[str, ...], str]
         except InvalidValue as error:
             problems.append(f"{where}: '{raw}' is not valid: {error}")
     settings = replace(Settings(), **values)  # type: ignore[arg-type]
+    if _has_agent_mark(texts.get(path)):
+        settings = _with_agent_quorum(settings)
     if problem := settings.quorum_problem():
         problems.append(f"{option_location(path, 'cluster', 'quorum')}: {problem}")
     return settings, tuple(warnings), "cannot load the settings: " + "\n".join(problems) if problems else ""
@@ -140,13 +147,46 @@ def load_settings_leniently(path: Path) -> tuple[Settings, tuple[str, ...], str]
 
 def option_location(path: Path, section: str, option: str) -> str:
     """File, line, section and option for messages. If several lines set the option, the last one is valid."""
-    text = read_text(path) or ""
     locations = [
-        f"{path}:{line}: [{section}] {option}"
-        for line, spec, _raw in _known_options(text, str(path), [], [])
+        where
+        for where, spec, _raw in _located_options(_read_files(path), [], [])
         if (spec.section, spec.option) == (section, option)
     ]
     return locations[-1] if locations else f"{path}: [{section}] {option}"
+
+
+def is_written_by_agent(path: Path) -> bool:
+    """Whether Pacemaker's resource agent has written this ctdb.conf. False if it cannot be read."""
+    try:
+        return _has_agent_mark(read_text(path))
+    except ConfigError:
+        return False
+
+
+def _has_agent_mark(text: str | None) -> bool:
+    return text is not None and text.startswith(_AGENT_MARK)
+
+
+def _with_agent_quorum(settings: Settings) -> Settings:
+    """Pacemaker has a quorum of its own, and may stop all daemons but one. That one has to serve."""
+    if settings.quorum is QuorumSetting.AUTO and settings.lock and not settings.arbiter:
+        return replace(settings, quorum=QuorumSetting.LOCK)
+    return settings
+
+
+def _read_files(path: Path) -> dict[Path, str]:
+    """The texts of ctdb.conf and OWN_CONF, as far as they exist."""
+    files = (path, path.with_name(OWN_CONF))
+    return {file: text for file in files if (text := read_text(file)) is not None}
+
+
+def _located_options(
+    texts: Mapping[Path, str], problems: list[str], warnings: list[str]
+) -> Iterator[tuple[str, SettingSpec, str]]:
+    """Yield (location for messages, row, value) of each known option in these files."""
+    for path, text in texts.items():
+        for line, spec, raw in _known_options(text, str(path), problems, warnings):
+            yield f"{path}:{line}: [{spec.section}] {spec.option}", spec, raw
 
 
 def _known_options(

@@ -32,7 +32,7 @@ def with_setting(
     node: Set it for this node alone. script: `name` is an option of this event script, and may be any name.
     """
     file = read_cluster(text, source)
-    name = name if script else _resolve_name(name)
+    name = name if script else resolve_name(name)
     headings = ("services",) if script else HEADINGS[name]
     keys: Keys = (*headings, name)
     if node is not None:
@@ -48,7 +48,8 @@ def with_setting(
     return with_value(text, _as_written(keys, load_as_strings(text)), value, source)
 
 
-def _resolve_name(requested: str) -> str:
+def resolve_name(requested: str) -> str:
+    """The key of HEADINGS for a name in any spelling. Raises ConfigError."""
     names = {_normalize(name): name for name in HEADINGS}
     if _normalize(requested) in names:
         return names[_normalize(requested)]

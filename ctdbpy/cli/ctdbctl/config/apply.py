@@ -13,7 +13,7 @@ import click
 
 from ctdbpy.admin.checks.host import read_cluster_text
 from ctdbpy.admin.commands import configuration
-from ctdbpy.admin.configuration import rollout
+from ctdbpy.admin.configuration import agent_settings, rollout
 from ctdbpy.admin.configuration.rollback import ROLLBACK_AFTER_S
 from ctdbpy.cli.ctdbctl.framework.session import Session, print_note
 from ctdbpy.client.names import format_pnns
@@ -84,6 +84,23 @@ def apply_text(
     if result.rolled_back:
         return _report(session, (), (), {}, result.failed, result.rolled_back)
     return _report(session, plan.reachable, plan.fresh, plan.restarts(), result.failed, copied=result.copied)
+
+
+def set_under_agent(session: Session, name: str, value: str, node: int | None, options: ApplyOptions) -> int:
+    """Set one value in the files that Pacemaker's resource agent leaves alone. Returns the exit code."""
+    with session.connect() as connection:
+        cluster = Cluster(connection)
+        plan = agent_settings.make_plan(cluster, name, value, node, skip_unreachable=options.skip_unreachable)
+        changes = plan.told()
+        absent = [f"node {pnn} cannot be asked: set the value again when it is back" for pnn in plan.absent]
+        _show_changes(session, changes, absent, options)
+        if options.dry_run:
+            return 0
+        if changes:
+            session.confirm(f"'{name}' is set on node {format_pnns(plan.changes)}")
+        stored, failures = agent_settings.apply_plan(cluster, plan)
+    restarts = {pnn: names for pnn, names in plan.restarts().items() if pnn in stored}
+    return _report(session, stored, (), restarts, failures)
 
 
 def _apply_by_api(session: Session, text: str, source: Path, options: ApplyOptions) -> int:

@@ -15,7 +15,7 @@ from ctdbpy.admin.checks.host import check_host, paths_in_directory, read_cluste
 from ctdbpy.admin.commands import configuration as commands
 from ctdbpy.admin.configuration.check import check_configuration
 from ctdbpy.admin.configuration.rollback import ROLLBACK_AFTER_S, ROLLBACK_AFTER_S_MAX
-from ctdbpy.cli.ctdbctl.config.apply import ApplyOptions, apply_file, apply_text
+from ctdbpy.cli.ctdbctl.config.apply import ApplyOptions, apply_file, apply_text, set_under_agent
 from ctdbpy.cli.ctdbctl.framework.commands import NODE, LegacyNOption, group, yes_option
 from ctdbpy.cli.ctdbctl.framework.remote import local_only_error, supports_api
 from ctdbpy.cli.ctdbctl.framework.session import Session, print_note
@@ -23,8 +23,9 @@ from ctdbpy.config.configuration import load
 from ctdbpy.config.facts import facts_of, format_facts
 from ctdbpy.config.importer import export_file, import_nodes
 from ctdbpy.config.paths import Paths
+from ctdbpy.config.schema.settings import is_written_by_agent
 from ctdbpy.config.validation.secrets import has_secrets
-from ctdbpy.config.yaml.edits import HEADINGS, with_setting
+from ctdbpy.config.yaml.edits import HEADINGS, resolve_name, with_setting
 from ctdbpy.config.yaml.writer import cluster_data, format_cluster
 from ctdbpy.errors import ConfigError
 
@@ -203,8 +204,16 @@ def set_(
 
     NAME is a setting (log-level), a tunable (MonitorInterval) or an option of event scripts
     (CTDB_SAMBA_SKIP_SHARE_CHECK). Comments and all other lines of the file stay as they are.
+
+    If Pacemaker's resource agent runs the daemon and there is no cluster file, the value is written to
+    /etc/ctdb/ctdbpy.conf or ctdb.tunables on every node, which the agent leaves alone. That change is not
+    rolled back.
     """
     paths = _paths()
+    if not os.path.lexists(paths.cluster) and is_written_by_agent(paths.conf):
+        return set_under_agent(
+            session, name if script else resolve_name(name), value, node, ApplyOptions(**options)
+        )
     before = read_cluster_text(paths.cluster)
     text = with_setting(before, str(paths.cluster), name, value, node=node, script=script)
     return apply_text(session, paths, text, paths.cluster, ApplyOptions(**options), made_from=before)

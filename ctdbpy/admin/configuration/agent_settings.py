@@ -1,0 +1,98 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""`config set` for nodes that Pacemaker's resource agent runs, which have no cluster file.
+
+First all nodes check the value, then each stores it. A tunable takes effect at once, a setting at the
+daemon's next start.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass
+
+from ctdbpy.admin.configuration.rollout import READ_AT_OPEN, format_changes, set_values
+from ctdbpy.client.names import format_pnns
+from ctdbpy.client.nodes import Cluster, connected
+from ctdbpy.config import facts
+from ctdbpy.errors import ClientError
+from ctdbpy.services.runtime.node_actions import run_on_nodes
+from ctdbpy.services.system.settings import Change, set_unprivileged_value, set_value
+from ctdbpy.wire.constants import NodeFlag
+
+
+@dataclass(frozen=True, slots=True)
+class ValuePlan:
+    """A value that the nodes in `changes` have accepted. absent: nodes that cannot be asked."""
+
+    name: str
+    value: str
+    changes: Mapping[int, Change]
+    absent: tuple[int, ...]
+
+    def told(self) -> list[str]:
+        """The changes as lines of text."""
+        return list(
+            format_changes({pnn: _differences(each) for pnn, each in self.changes.items()}, _needs_restart)
+        )
+
+    def restarts(self) -> dict[int, list[str]]:
+        """By node, the settings that it uses only after a restart."""
+        return {
+            pnn: [each["fact"]]
+            for pnn, each in self.changes.items()
+            if _differences(each) and _needs_restart(each["fact"])
+        }
+
+
+def make_plan(
+    cluster: Cluster, name: str, value: str, node: int | None, *, skip_unreachable: bool
+) -> ValuePlan:
+    """Have one node, or all, check a value. Raises ClientError; nothing is changed."""
+    nodes = cluster.nodes()
+    wanted = [each.pnn for each in nodes if not each.flags & NodeFlag.DELETED and node in (None, each.pnn)]
+    reachable = [pnn for pnn in connected(nodes) if pnn in wanted]
+    absent = tuple(pnn for pnn in wanted if pnn not in reachable)
+    if not wanted:
+        raise ClientError(f"cannot set '{name}' for node {node}: there is no such node")
+    if absent and not (skip_unreachable and reachable):
+        raise ClientError(
+            f"cannot set '{name}': no daemon answers on node {format_pnns(absent)}; start it, or leave it "
+            "out with --skip-unreachable and set the value again later"
+        )
+    changes, errors = _ask(cluster, reachable, name, value, dry_run=True)
+    if errors:
+        raise ClientError("nothing was changed: " + "\n".join(errors))
+    return ValuePlan(name, value, changes, absent)
+
+
+def apply_plan(cluster: Cluster, plan: ValuePlan) -> tuple[list[int], list[str]]:
+    """Returns the nodes that have stored the value, and the errors."""
+    stored, failures = _ask(cluster, plan.changes, plan.name, plan.value, dry_run=False)
+    for pnn, each in stored.items():
+        if not _needs_restart(each["fact"]):
+            failures += set_values(cluster, pnn, [(each["fact"], None, each["after"])])
+    return sorted(stored), failures
+
+
+def _ask(
+    cluster: Cluster, nodes: Collection[int], name: str, value: str, *, dry_run: bool
+) -> tuple[dict[int, Change], list[str]]:
+    connection = cluster.connection
+    changes, errors = run_on_nodes(connection, nodes, set_value, name=name, value=value, dry_run=dry_run)
+    # A node refuses that action over a plain link. If it had another objection, it repeats that one.
+    others = [pnn for pnn in errors if pnn != connection.pnn]
+    more, still = run_on_nodes(
+        connection, others, set_unprivileged_value, name=name, value=value, dry_run=dry_run
+    )
+    errors = {pnn: text for pnn, text in (errors | still).items() if pnn not in more}
+    return dict(sorted((changes | more).items())), [f"node {pnn}: {text}" for pnn, text in errors.items()]
+
+
+def _differences(change: Change) -> list[tuple[str, str | None, str | None]]:
+    return (
+        [] if change["before"] == change["after"] else [(change["fact"], change["before"], change["after"])]
+    )
+
+
+def _needs_restart(fact: str) -> bool:
+    return fact in READ_AT_OPEN or not fact.startswith(facts.TUNABLE)

@@ -1,0 +1,103 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The settings of a node whose ctdb.conf Pacemaker's resource agent writes."""
+
+from __future__ import annotations
+
+import pytest
+
+from ctdbpy.config.configuration import load
+from ctdbpy.config.importer import import_files
+from ctdbpy.config.parsing.inifile import with_option
+from ctdbpy.config.paths import Paths
+from ctdbpy.errors import ConfigError
+from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.services.system.settings import set_unprivileged_value, set_value
+
+MARK = "# CTDB-RA: Auto-generated\n"
+LOCK = "[cluster]\n\trecovery lock = /cluster/lock\n"
+
+
+@pytest.fixture
+def event(tmp_path) -> ScriptEvent:
+    (tmp_path / "ctdb.conf").write_text(MARK + LOCK)
+    (tmp_path / "nodes").write_text("127.0.0.1\n127.0.0.2\n127.0.0.3\n")
+    return ScriptEvent.from_environment("set", (), {"CTDB_TEST_MODE": "yes", "CTDB_BASE": str(tmp_path)})
+
+
+@pytest.fixture
+def paths(event) -> Paths:
+    return Paths.from_environment(event.environ)
+
+
+@pytest.mark.parametrize(
+    ("conf", "own", "quorum"),
+    [
+        (LOCK, "", "majority"),
+        (MARK + LOCK, "", "lock"),
+        (MARK + LOCK, "[cluster]\nquorum = majority\n", "majority"),
+        (MARK + LOCK, "[cluster]\narbiter = 192.0.2.9\n", "majority"),
+        (LOCK + "quorum = none\n", "[cluster]\nquorum = lock\n", "lock"),
+    ],
+)
+def test_the_lock_is_the_agents_quorum_and_our_own_file_has_the_last_word(paths, conf, own, quorum):
+    paths.conf.write_text(conf)
+    paths.own_conf.write_text(own)
+    assert load(paths).quorum.value == quorum
+
+
+def test_an_import_keeps_the_agents_quorum(paths):
+    assert ("quorum", "lock") in [
+        (each.option, each.text) for each in import_files(paths, "new").file.settings
+    ]
+
+
+def test_values_are_stored_outside_the_agents_files(event, paths):
+    change = set_value.function(event, name="quorum", value="majority", dry_run=True)
+    assert change == {"fact": "[cluster] quorum", "before": "lock", "after": "majority"}
+    assert not paths.own_conf.exists()
+    for name, value in (("storage driver", "cephfs"), ("fence timeout", "2 min"), ("PauseTolerance", "25s")):
+        set_unprivileged_value.function(event, name=name, value=value, dry_run=False)
+    assert paths.conf.read_text() == MARK + LOCK
+    loaded = load(paths)
+    assert (loaded.settings.storage_driver, loaded.settings.fence_timeout_s) == ("cephfs", 120)
+    assert loaded.tunables.get("PauseTolerance") == 25
+
+
+@pytest.mark.parametrize(
+    ("name", "value", "why"),
+    [
+        ("log level", "INFO", "ctdb_debuglevel"),
+        ("CTDB_SAMBA_SKIP_SHARE_CHECK", "yes", "SCRIPT.options"),
+        ("quorum", "most", "ctdbpy.conf:2"),
+        ("quorum", "lock\nfence command = /bin/true", "one line"),
+        ("watchdog", "/dev/watchdog", "quorum: majority"),
+        ("StallLimit", "5", "StallLimit"),
+        ("MonitorInterval", "20", "overrides it"),
+        ("fence command", "/bin/true", "without TLS"),
+    ],
+)
+def test_a_refused_value_changes_nothing(event, paths, name, value, why):
+    paths.tunables_directory.mkdir()
+    (paths.tunables_directory / "site.tunables").write_text("MonitorInterval=30\n")
+    with pytest.raises(ConfigError, match=why):
+        set_unprivileged_value.function(event, name=name, value=value, dry_run=False)
+    assert not paths.own_conf.exists() and not paths.tunables.exists()
+
+
+def test_a_node_with_a_cluster_key_takes_no_value_over_a_plain_link(event, paths):
+    paths.cluster_key.touch()
+    with pytest.raises(ConfigError, match="without TLS"):
+        set_unprivileged_value.function(event, name="quorum", value="lock", dry_run=False)
+
+
+@pytest.mark.parametrize(
+    ("before", "after"),
+    [
+        ("", "[cluster]\n\tport = 2\n"),
+        ("# mine\n[Cluster]\nport = \\\n 1\n# end\n", "# mine\n[Cluster]\n\tport = 2\n# end\n"),
+        ("[cluster]\nx = 1", "[cluster]\nx = 1\n\tport = 2\n"),
+        ("[legacy]\nport = 1\n", "[legacy]\nport = 1\n[cluster]\n\tport = 2\n"),
+    ],
+)
+def test_other_lines_of_the_file_stay(before, after):
+    assert with_option(before, "cluster", "port", "2") == after
