@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """One of the three links of a cluster is cut. Its ends are healthy, and both reach the third node.
 
-The time limits are the defaults, which a busy machine does not always keep.
+The heartbeats have their default timeout, which a busy machine does not always keep.
 tests/simulation/test_cut_links.py has such cases for every run.
 """
 
@@ -16,6 +16,7 @@ import pytest
 
 from ctdbpy.lab import Lab, wait_until
 from ctdbpy.lab.services import Cluster
+from ctdbpy.wire.timeouts import link_allowance_s, pause_allowance_s
 from ctdbpy.wire.tunables import Tunables
 from tests.cluster.file_systems import shell
 from tests.cluster.test_fencing import LIMIT_S, Scene
@@ -66,7 +67,12 @@ def test_two_nodes_go_on_and_the_link_is_named(
     shell(lab, ends[0], _DROP.format(peer=lab.address(ends[1], "private"), what=what))
     cut_s = time.time()
     shell(lab, ends[1], _DROP.format(peer=lab.address(ends[0], "private"), what=what))
-    scene.wait_said("recovery done", leader)
+    # The tolerance delays the loss of the link. A node that is cut off from the leader then still has the
+    # third node's lease, which takes as long as a silence to end.
+    tolerance_s = timeouts().get("PauseTolerance", Tunables().pause_tolerance)
+    limit_s += link_allowance_s(tolerance_s) if what else pause_allowance_s(tolerance_s)
+    limit_s += pause_allowance_s(tolerance_s) if end == "leader" else 0
+    wait_until("two nodes go on", lambda: "recovery done" in scene.log(leader), timeout_s=LIMIT_S + limit_s)
     (done, *_) = re.findall(r"^(\S+) .*recovery done", scene.log(leader), re.MULTILINE)
     took_s = datetime.fromisoformat(done).timestamp() - cut_s
     print(f"two nodes went on after {took_s:.2f} s")
@@ -91,4 +97,4 @@ def test_two_nodes_go_on_and_the_link_is_named(
         shell(lab, host, "nft delete table inet wall")
     scene.serves(*lab.nodes)
     scene.nobody_is_fenced()
-    assert took_s < limit_s + timeouts().get("PauseTolerance", Tunables().get("PauseTolerance"))
+    assert took_s < limit_s

@@ -2,6 +2,7 @@
 """A shared disk that fails on one host or on all, and what nodes tell each other by it.
 
 Each host has its own path to one disk. The threshold is 7, so that a disk counts as lost after 12 s.
+The default PauseTolerance adds 12 s.
 """
 
 from __future__ import annotations
@@ -156,10 +157,10 @@ def test_a_node_without_power_is_told_from_one_that_is_cut_off(scene: Scene) -> 
 
 
 @pytest.mark.long
-def test_a_path_that_fails_over_in_time_changes_nothing(scene: Scene) -> None:
+def test_a_path_that_fails_over_in_time_changes_nothing(scene: Scene, timeouts) -> None:
     led, victim, _other = scene.leader_and_others()
     scene.path("hang", victim)
-    scene.wait_said(victim, "does not answer; it counts as lost after 12 s")
+    scene.wait_said(victim, f"does not answer; it counts as lost after {12 if timeouts() else 24} s")
     assert "does not answer" in scene.ctdbctl(led, "status").stdout
     scene.path("works", victim)
     scene.wait_said(victim, "the shared disk answers again")
@@ -201,7 +202,7 @@ def test_a_disk_that_takes_40_seconds_changes_nothing_with_the_default_threshold
             scene.path("works")
             for host in slow:
                 scene.wait_said(host, "the shared disk answers again")
-                assert "it counts as lost after 60 s" in scene.log(host)
+                assert f"it counts as lost after {60 if timeouts() else 72} s" in scene.log(host)
             assert scene.states(led) == ["OK"] * 3
             for host in cluster.hosts:
                 assert "recovery" not in scene.log(host) and "UNHEALTHY" not in scene.log(host)
