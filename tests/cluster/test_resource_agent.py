@@ -7,6 +7,7 @@ The agent is started as Pacemaker starts it: with an action, and its parameters 
 from __future__ import annotations
 
 import os
+import re
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -107,8 +108,14 @@ def test_the_agent_starts_watches_and_stops_the_daemon(lab: Lab) -> None:
     assert on_all(lab, "stop") == [OK, OK]
 
 
-def log(lab: Lab, host: str) -> str:
-    return lab.path(host, "/var/log/ctdb/log.ctdb").read_text()
+def quorums(lab: Lab) -> set[str]:
+    """The quorums that the nodes have agreed on. The agent's log level hides the lines that say so."""
+    files = (lab.path(host, f"/var/lib/ctdb/state/quorum.{host[1:]}") for host in lab.nodes)
+    return {
+        found
+        for file in files
+        for found in re.findall("majority|lock|none", file.read_text().splitlines()[-1])
+    }
 
 
 def restart(lab: Lab, host: str) -> None:
@@ -130,7 +137,7 @@ def test_nodes_change_from_a_majority_to_the_lock_one_by_one_and_the_last_one_se
         lab.path(host, "/etc/ctdb/ctdbpy.conf").write_text("[cluster]\nquorum = majority\n")
     assert on_all(lab, "start") == [OK] * 3
     for host in lab.nodes:
-        assert "need the cluster lock" not in log(lab, "n2")
+        assert quorums(lab) == {"majority"}
         lab.path(host, "/etc/ctdb/ctdbpy.conf").unlink()
         restart(lab, host)
         for each in lab.nodes:
@@ -138,7 +145,7 @@ def test_nodes_change_from_a_majority_to_the_lock_one_by_one_and_the_last_one_se
         assert on_all(lab, "monitor") == [OK] * 3
     wait_until(
         "all nodes go by the lock",
-        lambda: all("nodes need the cluster lock" in log(lab, host) for host in lab.nodes),
+        lambda: quorums(lab) == {"lock"},
         timeout_s=LIMIT_S,
     )
     leader = "n" + lab.run("n0", ["ctdb", "leader"], timeout_s=LIMIT_S).stdout.strip()
@@ -155,6 +162,7 @@ def test_nodes_change_from_a_majority_to_the_lock_one_by_one_and_the_last_one_se
 @pytest.mark.parametrize("lab", [3], indirect=True)
 def test_our_settings_outlast_the_agent_and_a_node_without_a_quorum_fails_its_monitor(lab: Lab) -> None:
     assert on_all(lab, "start") == [OK] * 3
+    assert quorums(lab) == {"lock"}
     for name, value in (("quorum", "majority"), ("MonitorInterval", "1 min")):
         done = ctdbctl(lab, "config", "set", name, value, "--yes")
         assert done.returncode == 0 and "stored on node 0, 1, 2" in done.stdout, done
@@ -170,7 +178,7 @@ def test_our_settings_outlast_the_agent_and_a_node_without_a_quorum_fails_its_mo
     assert lab.run("n2", getvar, timeout_s=LIMIT_S).stdout.split()[-1] == "60"
     wait_until(
         "all nodes go by a majority",
-        lambda: all("nodes need a majority" in log(lab, host) for host in lab.nodes),
+        lambda: quorums(lab) == {"majority"},
         timeout_s=LIMIT_S,
     )
     checked = ctdbctl(lab, "config", "check")

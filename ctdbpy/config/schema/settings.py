@@ -14,6 +14,7 @@ from ctdbpy.config.parsing.inifile import MalformedLine, Option, Section, parse_
 from ctdbpy.config.parsing.loglevels import LOG_LEVELS
 from ctdbpy.config.parsing.notes import Ignored
 from ctdbpy.config.parsing.values import InvalidValue, ParseContext, QuorumSetting, Value, did_you_mean
+from ctdbpy.config.schema.cluster_lock import read_lock
 from ctdbpy.config.schema.old_names import migration_hint
 from ctdbpy.config.schema.table import SETTINGS, SettingSpec
 from ctdbpy.errors import ConfigError
@@ -126,6 +127,7 @@ def load_settings_leniently(path: Path) -> tuple[Settings, tuple[str, ...], str]
     problems: list[str] = []
     warnings: list[str] = []
     values: dict[str, Value] = {}
+    is_agents = _has_agent_mark(texts.get(path))
     for where, spec, raw in _located_options(texts, problems, warnings):
         if raw == "":
             problems.append(f"{where}: the value is empty; give one or leave the line out")
@@ -133,12 +135,14 @@ def load_settings_leniently(path: Path) -> tuple[Settings, tuple[str, ...], str]
         if _COMMENT.search(raw):
             warnings.append(f"{where}: '#' does not begin a comment after a value, so the value is '{raw}'")
         context = ParseContext(path.parent, lambda note, where=where: warnings.append(f"{where}: {note}"))  # type: ignore[misc]
+        # The agent writes the old name, and no administrator can change that.
+        read = read_lock if is_agents and spec.field == "recovery_lock" else spec.read
         try:
-            values[spec.field] = spec.read(raw, context)
+            values[spec.field] = read(raw, context)
         except InvalidValue as error:
             problems.append(f"{where}: '{raw}' is not valid: {error}")
     settings = replace(Settings(), **values)  # type: ignore[arg-type]
-    if _has_agent_mark(texts.get(path)):
+    if is_agents:
         settings = _with_agent_quorum(settings)
     if problem := settings.quorum_problem():
         problems.append(f"{option_location(path, 'cluster', 'quorum')}: {problem}")

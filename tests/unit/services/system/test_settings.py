@@ -45,6 +45,10 @@ def test_the_lock_is_the_agents_quorum_and_our_own_file_has_the_last_word(paths,
     assert load(paths).quorum.value == quorum
 
 
+def test_the_agents_old_name_for_the_lock_is_no_reason_for_a_warning(paths):
+    assert load(paths).warnings == ()
+
+
 def test_an_import_keeps_the_agents_quorum(paths):
     assert ("quorum", "lock") in [
         (each.option, each.text) for each in import_files(paths, "new").file.settings
