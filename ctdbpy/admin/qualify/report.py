@@ -14,6 +14,8 @@ from ctdbpy.admin.qualify.uses import Use, uses_of
 
 #: Histograms have a logarithmic scale.
 _BUCKETS_PER_DECADE: Final = 10
+#: The verdict for a use names this many of the tests that it lacks.
+_NAMED_MAX: Final = 3
 
 
 class CheckOutcome(StrEnum):
@@ -104,7 +106,9 @@ class UseVerdict:
     @property
     def reasons(self) -> str:
         """Those tests in words."""
-        lists = {"failed": self.failed, "not tested": self.not_tested, "limited by": self.limited}
+        # One lost node leaves most tests untested.
+        missing = self.not_tested[:_NAMED_MAX] + ("others",) * (len(self.not_tested) > _NAMED_MAX)
+        lists = {"failed": self.failed, "lacks": missing, "limited by": self.limited}
         return "; ".join(f"{word} {', '.join(names)}" for word, names in lists.items() if names)
 
 
