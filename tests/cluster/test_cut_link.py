@@ -71,7 +71,7 @@ def test_two_nodes_go_on_and_the_link_is_named(
     # third node's lease, which takes as long as a silence to end.
     tolerance_s = timeouts().get("PauseTolerance", Tunables().pause_tolerance)
     limit_s += link_allowance_s(tolerance_s) if what else pause_allowance_s(tolerance_s)
-    limit_s += pause_allowance_s(tolerance_s) if end == "leader" else 0
+    limit_s += pause_allowance_s(tolerance_s) if end == "leader" and not what else 0
     wait_until("two nodes go on", lambda: "recovery done" in scene.log(leader), timeout_s=LIMIT_S + limit_s)
     (done, *_) = re.findall(r"^(\S+) .*recovery done", scene.log(leader), re.MULTILINE)
     took_s = datetime.fromisoformat(done).timestamp() - cut_s

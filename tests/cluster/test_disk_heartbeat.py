@@ -195,6 +195,12 @@ def test_a_disk_that_takes_40_seconds_changes_nothing_with_the_default_threshold
     with running(timeouts(**PATIENT), threshold=31) as cluster:
         scene = Scene(cluster)
         led, *others = scene.leader_and_others()
+        # On a busy machine the disk is already slow while the daemons start.
+        wait_until(
+            "all nodes use the disk",
+            lambda: all(scene.ctdbctl(led, "fence", "test", host[1:]).returncode == 0 for host in others),
+            timeout_s=LIMIT_S,
+        )
         for slow in ([others[0]], cluster.hosts):
             scene = Scene(cluster)
             scene.path("hang", *slow)
@@ -210,11 +216,17 @@ def test_a_disk_that_takes_40_seconds_changes_nothing_with_the_default_threshold
 
 @pytest.mark.long
 def test_the_warning_of_a_disk_that_is_still_empty_ends_when_all_nodes_have_started(scene: Scene) -> None:
-    wait_until(
-        "no node warns",
-        lambda: (
-            not any("the shared disk" in scene.ctdbctl(host, "status").stdout for host in scene.cluster.hosts)
-        ),
-        timeout_s=30,
-    )
-    assert "has written nothing to it yet" in scene.cluster.log("n0").read_text()
+    def warns(text: str) -> bool:
+        return text in scene.ctdbctl("n0", "status").stdout
+
+    cluster = scene.cluster
+    for host in cluster.hosts:
+        cluster.stop(host)
+    with scene.lab.path("n0", "/cluster/heartbeat").open("r+b") as disk:
+        disk.write(bytes(1 << 20))
+    for host in ("n0", "n1"):
+        cluster.start(host)
+    wait_until("the missing node is named", lambda: warns("node 2 has written nothing"), timeout_s=LIMIT_S)
+    cluster.start("n2")
+    cluster.wait_healthy()
+    wait_until("no node warns", lambda: not warns("the shared disk"), timeout_s=30)
