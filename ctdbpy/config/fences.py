@@ -14,8 +14,6 @@ from ctdbpy.config.schema.nodes import ConfiguredNode
 from ctdbpy.config.schema.settings import Settings
 from ctdbpy.config.schema.storage import DLM, driver_of, file_system_of
 
-#: The fence command that leaves the decision to Pacemaker.
-WAIT_PROGRAM: Final = "ctdb_wait_for_pacemaker"
 NEEDS_QUORUM: Final = (
     "it needs a quorum, or both sides of a split cluster run it; set 'cluster lock' or 'quorum' too"
 )
@@ -45,7 +43,7 @@ def second_decider(arbiter: str | None, watchdog: object, fences: Iterable[Fence
     own = [
         device.title if device.name else f"the fence device '{device.title}'"
         for device in devices
-        if device.kind.controls_power and not device.runs_program(WAIT_PROGRAM)
+        if device.controls_power
     ]
     return next(iter(["the arbiter"] * bool(arbiter) + ["the watchdog"] * bool(watchdog) + own), "")
 

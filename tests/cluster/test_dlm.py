@@ -34,7 +34,11 @@ def other(host):
 
 def cut_our_links(bed, host):
     rules = "; ".join(f"{kind} {port} 4379 drop" for kind in ("tcp", "udp") for port in ("sport", "dport"))
-    table = f"table inet cut {{ chain in {{ type filter hook input priority 0; {rules}; }}; }}"
+    # In one direction alone, the node's heartbeats would still prove that it has given up.
+    chains = (
+        f"chain {way} {{ type filter hook {way} priority 0; {rules}; }};" for way in ("input", "output")
+    )
+    table = f"table inet cut {{ {' '.join(chains)} }}"
     bed.lab.run(host, ["nft", table], timeout_s=LIMIT_S)
 
 

@@ -11,8 +11,7 @@ from typing import Final
 from ctdbpy.admin.checks.findings import Finding, finding, note
 from ctdbpy.admin.checks.programs import output_of
 from ctdbpy.conditions import codes
-from ctdbpy.config.fences import WAIT_PROGRAM
-from ctdbpy.config.schema.fence_devices import FenceDevice, FenceKind
+from ctdbpy.config.schema.fence_devices import WAIT_PROGRAM, FenceDevice, FenceKind
 
 FENCE_PROGRAM: Final = "ctdb_fence_with_pacemaker"
 #: Pacemaker's configuration. It exists once Pacemaker has run on this host.

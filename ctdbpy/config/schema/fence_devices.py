@@ -30,7 +30,7 @@ _TRUSTED_AGENTS: Final = re.compile(
     r"|vmware_rest|rhevm)"
 )
 #: This command says "off" only if Pacemaker has fenced the node since its last heartbeat.
-_TRUSTED_COMMAND: Final = "ctdb_wait_for_pacemaker"
+WAIT_PROGRAM: Final = "ctdb_wait_for_pacemaker"
 #: These agents ask a single hypervisor host, which also says "off" after a live migration.
 SINGLE_HOST_AGENTS: Final = ("fence_virsh", "fence_vbox", "fence_virt", "fence_xvm")
 
@@ -54,11 +54,6 @@ class FenceKind(Enum):
     DISK = "disk"
     STORAGE = "storage"
     DLM = "dlm"
-
-    @property
-    def controls_power(self) -> bool:
-        """False for the kinds by which this node cannot power a host on."""
-        return self not in (FenceKind.DISK, FenceKind.STORAGE, FenceKind.DLM)
 
     @property
     def is_built_in(self) -> bool:
@@ -106,8 +101,7 @@ class FenceDevice:
         if self.trust_status is not None:
             return self.trust_status
         if self.kind is FenceKind.COMMAND:
-            program = self.target.split()[0].rpartition("/")[2]
-            return program == _TRUSTED_COMMAND and ("status", "no") not in self.options
+            return self.runs_program(WAIT_PROGRAM) and ("status", "no") not in self.options
         if self.agent == "fence_pve":
             return dict(self.options).get("pve_node_auto", "").lower() in ("1", "yes", "on", "true")
         return self.kind.is_built_in or any(
@@ -134,6 +128,12 @@ class FenceDevice:
                 return "the shared disk"
             case FenceKind.STORAGE | FenceKind.DLM:
                 return self.target
+
+    @property
+    def controls_power(self) -> bool:
+        """False if it only acts on the storage, or waits for Pacemaker."""
+        is_passive = self.kind in (FenceKind.DISK, FenceKind.STORAGE, FenceKind.DLM)
+        return not (is_passive or self.runs_program(WAIT_PROGRAM))
 
     def runs_program(self, name: str) -> bool:
         """True if it is a command, and its program has this name."""

@@ -113,12 +113,12 @@ class FenceRunner:
             )
         has_cut_power = not errors and all(answer.has_switched for answer in answers)
         is_in_doubt = bool(errors) and operation.is_cancelled
-        may_cut_power = is_in_doubt and all(e.is_trusted and e.kind.controls_power for e in levels[number])
+        may_cut_power = is_in_doubt and all(e.is_trusted and e.controls_power for e in levels[number])
         self.step(replace(fenced, has_cut_power=has_cut_power, may_cut_power=may_cut_power, level=number))
 
     async def _power_on(self, effect: PowerOn) -> None:
         devices = dict(enumerate(self.levels.get(effect.pnn, ()))).get(effect.level, ())
-        if not devices or not all(device.kind.controls_power for device in devices):
+        if not devices or not all(device.controls_power for device in devices):
             self.step(PoweredOn(effect.pnn, "its fence devices have changed"))
             return
         operation = FenceOperation(effect.pnn, effect.address, FenceAction.ON)

@@ -19,7 +19,7 @@ from ctdbpy.errors import CtdbpyError
 from ctdbpy.host.ip import connections
 from ctdbpy.host.ip.netlink import Netlink
 from ctdbpy.net.rpc import oncrpc
-from ctdbpy.services.nfs.handover import ceph_connections, notices
+from ctdbpy.services.nfs.handover import ceph_connections, dlm_waits, notices
 from ctdbpy.services.nfs.handover.client_watch import ClientWatch
 from ctdbpy.services.nfs.handover.core import effects, inputs
 from ctdbpy.services.nfs.handover.core.model import Reclaims, Traits, home_role, owner_of
@@ -224,15 +224,18 @@ class LocalServer:
             self._event.warnings.extend(result.output.splitlines())
 
     def check_storage(self, job: effects.CheckStorage) -> None:
-        """A stall shows only for the FSAL CEPH, and only with the kernel's module tcp_diag."""
-        stalled = []
+        """A stall shows only for NFS-Ganesha: on DLM, and with the FSAL CEPH if the kernel has tcp_diag."""
+        stalled, waits_for_dlm = [], False
         if isinstance(self.server, Ganesha):
+            pid = int(job.server.split()[0])
+            with suppress(OSError):
+                waits_for_dlm = dlm_waits.is_stalled(pid)
             with suppress(OSError), closing(Netlink(connections.FAMILY)) as netlink:
-                stalled = ceph_connections.stalled(netlink, int(job.server.split()[0]))
+                stalled = ceph_connections.stalled(netlink, pid)
                 if job.blocked:
                     self._reset_clients(netlink, job.blocked)
                     ceph_connections.reconnect(netlink, stalled)
-        self._post(inputs.StorageChecked(job.server, bool(stalled)))
+        self._post(inputs.StorageChecked(job.server, bool(stalled) or waits_for_dlm))
 
     def _reset_clients(self, netlink: Netlink, blocked: effects.BlockPorts) -> None:
         for each in connections.established_at(netlink, self.nfs_port):
