@@ -54,6 +54,8 @@ def running(lab: BootedLab) -> Iterator[None]:
                     (home / "state").write_text(str(int(lab.has_power(node))))
                     (home / "state").rename(home / node.name)
 
+        # Otherwise the bridge has the address of one of its ports, which goes with the power of a node.
+        lab.switch.shell("ip link set net-eth0 address 02:00:00:00:00:01")
         for number, node in enumerate(lab.nodes, 201):
             control = f"{home}/control {home / node.name}"
             text = CONTROLLER.format(listen=f"10.0.0.{number}", port=623, control=control, secret="a-secret")

@@ -12,8 +12,10 @@ import os
 import pty
 import re
 import select
+import shlex
 import subprocess
 import time
+import tty
 from collections.abc import Collection
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
@@ -101,7 +103,12 @@ def _follow_on(host: Host, step: Step) -> str:
 def run_on_terminal(host: Host, script: str) -> tuple[int, str]:
     """Run a script and answer its questions. Return its exit code, and what stays on the screen."""
     terminal, other_end = pty.openpty()
-    argv = host.argv("env", "NO_COLOR=1", "COLUMNS=200", "setsid", "--ctty", "--wait", "bash", "-ec", script)
+    command = ["setsid", "--ctty", "--wait", "bash", "-ec", script]
+    if host.is_guest:
+        # Only bytes reach a guest, so it needs a terminal of its own.
+        tty.setraw(other_end)
+        command = ["script", "-qec", shlex.join(command[3:]), "/dev/null"]
+    argv = host.argv("env", "NO_COLOR=1", "COLUMNS=200", *command)
     process = subprocess.Popen(argv, stdin=other_end, stdout=other_end, stderr=other_end)
     data, answered, end_s = b"", 0, time.monotonic() + TIMEOUT_S
     try:
