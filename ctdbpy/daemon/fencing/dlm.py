@@ -64,8 +64,9 @@ async def watch(storage: StorageDriverClient, second_decider: Callable[[], str])
         warning = None
         if has_driver and (event := (await storage.call("waits_until"))[1]):
             warning = codes.DLM_WAITING(until=event)
-        elif not has_driver and (decider := second_decider()) and await asyncio.to_thread(mounts_of, DLM):
-            warning = codes.SECOND_DECIDER(decider=decider)
+        elif not has_driver and (decider := second_decider()):
+            mounts = await asyncio.to_thread(mounts_of, DLM)
+            warning = codes.SECOND_DECIDER(decider=decider) if mounts else None
         if warning != reported:
             storage.step(WarningChanged("dlm", reported := warning))
         await asyncio.sleep(_WATCH_INTERVAL_S if has_driver else INTERVAL_S)
