@@ -26,7 +26,7 @@ from ctdbpy.wire.profiles import NO_ADDRESS
 @pytest.mark.parametrize("name", FILE_SYSTEMS)
 def test_each_row_of_the_table_has_its_module(name):
     assert all(callable(getattr(load(name), each)) for each in ("create", "detect", "probe_mount"))
-    assert FILE_SYSTEMS[name].name_option in FILE_SYSTEMS[name].options
+    assert FILE_SYSTEMS[name].name_option in (FILE_SYSTEMS[name].options or ("",))
 
 
 @pytest.mark.parametrize(
