@@ -206,7 +206,7 @@ def test_under_systemd_the_mount_unit_is_started_and_the_daemon_that_requires_it
         lab.on_nodes(
             """
             mkdir -p /clusterfs /etc/systemd/system/ctdbpyd.service.d
-            echo 'none /clusterfs fuse.ceph ceph.id=admin,_netdev 0 0' >>/etc/fstab
+            echo 'none /clusterfs fuse.ceph ceph.id=admin,ceph.client_acl_type=posix_acl,_netdev' >>/etc/fstab
             cd /etc/systemd/system
             printf '[Unit]\\nRequiresMountsFor=/clusterfs\\n' >ctdbpyd.service.d/mount.conf
             printf '[Unit]\\nBindsTo=clusterfs.mount\\nAfter=clusterfs.mount\\n' >bound.service
