@@ -89,7 +89,7 @@ class TestTwoNodes:
             wait_served_by(bed, [other(leader)])
             assert not lockers.report(400).problems
         bed.ctl("tunable set PauseTolerance 10", other(leader))
-        assert re.search(r"(?s)has told node . that it is off.*is fenced: DLM says.*recovery begins", log())
+        assert re.search(r"(?s)has told node .* that it is off.*is fenced: DLM says.*recovery begins", log())
 
     def test_after_a_split_the_node_that_pacemaker_keeps_serves_although_the_other_has_led(self, bed):
         if bed.cluster.leader("n0") == "n0":
