@@ -1565,6 +1565,25 @@ KEYTABS_FAILING: Final = _code(
     "Services that use a keytab fail after the next change of the machine password.",
 )
 
+_section("Alerts")
+
+ALERT_NOT_DELIVERED: Final = _code(
+    "alert_not_delivered",
+    _WARNING,
+    "alerts cannot be delivered to the receiver {receiver!r}",
+    "The nodes retry in turn. The receiver then hears of the conditions that still hold, and of this one.",
+    "'ctdbctl alert test {receiver}' says why",
+    subject="receiver",
+)
+ALERT_WITHOUT_URL: Final = _code(
+    "alert_without_url",
+    _WARNING,
+    "the receiver {receiver!r} has no URL, so it gets no alerts",
+    "The receiver comes from a dump, or from a backup without secrets.",
+    "give it with 'ctdbctl alert add {receiver}'",
+    subject="receiver",
+)
+
 _section("The host")
 
 DISK_USAGE_HIGH: Final = _code(

@@ -297,11 +297,11 @@ class Bed:
         lab = self.lab
         if not self._has_image:
             data, scripts = lab.path(host, _TREE_DATA), _TREE / "eventscripts"
-            for pattern, place in (("*.script", "events/legacy"), ("*.sh", "scripts")):
+            for pattern, place in (("*.script", "events/legacy"), ("winbind*.sh", "scripts")):
                 (data / place).mkdir(parents=True)
                 for script in scripts.glob(pattern):
                     shutil.copy(script, data / place)
-            for name in ("functions", "statd-callout"):
+            for name in ("functions", "statd-callout", "notify.sh"):
                 shutil.copy(scripts / name, data)
             # The machine has the files of Debian's ctdb there.
             shutil.rmtree(lab.path(host, "/etc/ctdb"), ignore_errors=True)

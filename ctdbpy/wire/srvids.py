@@ -50,6 +50,8 @@ SRVID_EVENTS_ASKED: Final = 0xF4D0 << 48
 SRVID_EVENTS_TOLD: Final = 0xF4D1 << 48
 #: Our own, from `ctdbpy-watch` to the APIs of all nodes: which files a node has changed.
 SRVID_CHANGES: Final = 0xF4D2 << 48
+#: Our own, between the nodes' watchers for alerts: a heartbeat, with what the receivers have been told.
+SRVID_ALERTS: Final = 0xF4D8 << 48
 SRVID_RECD_UPDATE_IP: Final = 0xF500 << 48
 SRVID_VACUUM_FETCH: Final = 0xF700 << 48
 SRVID_DETACH_DATABASE: Final = 0xF701 << 48

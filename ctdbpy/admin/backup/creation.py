@@ -29,7 +29,7 @@ SECRETS_MEMBER: Final = "secrets.tar.gz.gpg"
 #: Samba's secrets in cluster databases: the machine account's password, and those of local users.
 SAMBA_SECRET_DATABASES: Final = frozenset({"secrets.tdb", "passdb.tdb"})
 #: The API's database has the private key of its CA.
-SECRET_DATABASES: Final = SAMBA_SECRET_DATABASES | {"ctdbpy_api.tdb"}
+SECRET_DATABASES: Final = SAMBA_SECRET_DATABASES | {"ctdbpy_api.tdb", "ctdbpy_alerts.tdb"}
 
 _PREFIX: Final = "cluster-"
 

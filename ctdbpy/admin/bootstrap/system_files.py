@@ -38,6 +38,7 @@ _COPIES: Final = (
     ("events/legacy/*.script", f"{_DATA}/events/legacy", 0o755),
     ("functions", _DATA, 0o644),
     ("statd-callout", _DATA, 0o755),
+    ("notify.sh", _DATA, 0o755),
     ("scripts/*", f"{_DATA}/scripts", 0o755),
     ("helpers/*", "/usr/libexec/ctdb", 0o755),
     ("etc/*.service", _UNITS, 0o644),
@@ -140,7 +141,7 @@ class SystemFiles:
                 )
                 yield f"{directory}/{source.name}", (data, mode)
         yield "/etc/logrotate.d/ctdbpy", ((share / "ctdbpy/etc/logrotate").read_bytes(), 0o644)
-        for name in ("functions", "statd-callout"):
+        for name in ("functions", "statd-callout", "notify.sh"):
             yield f"/etc/ctdb/{name}", f"{_DATA}/{name}"
         for page in (page for pattern in _MAN_PAGES for page in share.glob(f"man/man?/{pattern}")):
             yield f"/usr/share/{page.relative_to(share)}", (page.read_bytes(), 0o644)

@@ -9,17 +9,28 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from ctdbpy.admin.commands import domain as domain_commands
+from ctdbpy.admin.commands.alerts import require_usable
 from ctdbpy.admin.commands.answers import Answer
 from ctdbpy.admin.commands.definition import Role, command
 from ctdbpy.admin.nas import change
 from ctdbpy.admin.nas.change import Current, EntryRefused, Outcome
 from ctdbpy.admin.nas.file import Domain, NasFile, format_file, format_value, parse
-from ctdbpy.client.nodes import Cluster
+from ctdbpy.client.nodes import Cluster, active
 from ctdbpy.errors import ClientError, InvalidArgument
+from ctdbpy.services.alerts import receivers
 from ctdbpy.services.domain import steps
-from ctdbpy.services.nas import declarations, entries, inspection
+from ctdbpy.services.nas import declarations, entries, inspection, store
 from ctdbpy.services.nas.document import Document, EntryError
-from ctdbpy.services.nas.entries import Continuous, Export, LocalOpenIds, Service, Share, Target, Value
+from ctdbpy.services.nas.entries import (
+    Continuous,
+    Export,
+    LocalOpenIds,
+    Receiver,
+    Service,
+    Share,
+    Target,
+    Value,
+)
 from ctdbpy.services.nas.registry_shares import inherit_options
 from ctdbpy.services.nfs import managed_exports
 
@@ -85,6 +96,8 @@ def dump(cluster: Cluster) -> NasText:
         each.name for key in current.changed_by_hand if isinstance(each := document.value(key), Share)
     ]:
         warnings.append(f"what was changed by hand in these shares is left out: {_enumerate(changed)}")
+    if names := [each.name for each in document.values(Receiver)]:
+        warnings.append(f"the URLs of these receivers are secret, and left out: {_enumerate(names)}")
     needs = declarations.collect(document)
     if files := [*needs.files, *needs.secrets]:
         warnings.append(f"each node also needs these files: {_enumerate(files)}")
@@ -118,6 +131,9 @@ def apply(
     change.require_ready(cluster)
     if force and not dry_run:
         change.replace_if_unreadable(cluster)
+    for name, url in file.urls.items():
+        Receiver(name).check()
+        require_usable(cluster, Receiver(name), url)
     is_member = (domain := _domain_of(cluster)) is not None or file.domain is not None
     joined = _join(cluster, file, domain, user, password, is_dry_run=dry_run)
 
@@ -133,7 +149,7 @@ def apply(
             current = change.read(cluster, with_shares=True)
             outcome = Outcome(current.document, dict(edit(current)))
         else:
-            scripts = {each.script for each in file.values.values()}
+            scripts = {each.script for each in file.values.values()} - {entries.NODE}
             outcome = change.change(
                 cluster,
                 edit,
@@ -147,7 +163,19 @@ def apply(
         kind = InvalidArgument if isinstance(error, EntryError) else ClientError
         done = "only the domain was joined" if joined else "nothing was changed"
         raise kind(f"cannot apply '{file.place(error.key)}', {done}: {error}") from None
-    return _report(file, outcome, joined, is_dry_run=dry_run)
+    further = joined + _store_urls(cluster, file, outcome, is_dry_run=dry_run)
+    return _report(file, outcome, further, is_dry_run=dry_run)
+
+
+def _store_urls(cluster: Cluster, file: NasFile, outcome: Outcome, *, is_dry_run: bool) -> list[str]:
+    """Store the file's URLs, and delete those of removed receivers. Returns lines of the changes."""
+    before = outcome.before.values(Receiver)
+    removed = [each.identity for each in before if outcome.changes.get(entries.key_of(each), each) is None]
+    if not (urls := dict.fromkeys(removed, "") | file.urls):
+        return []
+    changed = change.run_here(cluster, receivers.store, urls=urls, is_dry_run=is_dry_run)
+    store.notify(cluster.connection, active(cluster.nodes()))
+    return [f"change the URL of {e}" for e in before if e.identity in changed and e.identity in file.urls]
 
 
 def _domain_of(cluster: Cluster) -> Domain | None:
@@ -226,7 +254,7 @@ def _differences(
                 yield key, replace(present, is_on=False)
             case LocalOpenIds(is_on=True) if prune:
                 yield key, LocalOpenIds(is_on=False)
-            case Share() | Export() | Target() if prune:
+            case Share() | Export() | Target() | Receiver() if prune:
                 yield key, None
             case _:
                 pass
@@ -245,7 +273,7 @@ def _refuse_if_incomplete(file: NasFile, document: Document, changes: change.Cha
                 raise EntryError(key, f"{old} would lose its option {min(lost)!r}; {advice}")
         if isinstance(new, Target) and isinstance(old, Target) and old.user and not new.user:
             raise EntryError(key, f"{old} would need no password; {advice}")
-        if isinstance(old, Share | Export | Target) and old.KIND not in kinds:
+        if isinstance(old, Share | Export | Target | Receiver) and old.KIND not in kinds:
             raise EntryError(key, f"it has no {old.KIND}s, so all would be removed; {advice}")
     if changes and not kinds and not file.domain:
         raise EntryError("", f"it has no entries, so all services would stop; {advice}")
@@ -277,8 +305,8 @@ def _with_derived(value: Value, old: Value | None) -> Value:
     return old if isinstance(old, Continuous) and old.is_on else value
 
 
-def _report(file: NasFile, outcome: Outcome, joined: list[str], *, is_dry_run: bool) -> NasApplied:
-    changes, diff = list(joined), []
+def _report(file: NasFile, outcome: Outcome, further: list[str], *, is_dry_run: bool) -> NasApplied:
+    changes, diff = list(further), []
     for key, new in sorted(outcome.changes.items()):
         old = outcome.before.value(key)
         if isinstance(new, entries.Switch):

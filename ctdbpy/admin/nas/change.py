@@ -208,7 +208,7 @@ def _plan(
 ) -> survey.Planned:
     """Have the change planned, and fill in the outcome."""
     outcome.changes = dict(changes)
-    if not scripts and not any(changes.values()):
+    if not scripts and not any(each and each.script != entries.NODE for each in changes.values()):
         return survey.Planned(used_ids=[], steps={})
     cluster.progress("all nodes have checked the change")
     result = run_here(

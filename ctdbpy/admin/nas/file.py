@@ -19,20 +19,33 @@ from ctdbpy.config.yaml.writer import quoted
 from ctdbpy.errors import ConfigError, InvalidArgument
 from ctdbpy.services.nas import entries
 from ctdbpy.services.nas.document import BYTES_MAX, Document
-from ctdbpy.services.nas.entries import Continuous, Export, LocalOpenIds, Lun, Service, Share, Target, Value
+from ctdbpy.services.nas.entries import (
+    Continuous,
+    Export,
+    LocalOpenIds,
+    Lun,
+    Receiver,
+    Service,
+    Share,
+    Target,
+    Value,
+)
 from ctdbpy.services.nfs.export_table import normalize_clients
 from ctdbpy.services.storage import snapshot_schedule
 from ctdbpy.services.storage.shared_directory import normalize
 
 _HEADING: Final = "# The shares, exports, LUNs and services of the cluster. 'ctdbctl apply FILE' makes it so."
-_LISTS: Final[dict[str, type[Share | Export | Target]]] = {
+_LISTS: Final[dict[str, type[Value]]] = {
     "shares": Share,
     "exports": Export,
     "targets": Target,
+    "alerts": Receiver,
 }
 #: The parser needs about 0.5 kB for each value. 3,000 shares with all their fields stay below this.
 _VALUES_MAX: Final = 200_000
-_TOP: Final = ("domain", "services", "local open ids", "shares", "continuous shares", "exports", "targets")
+_TOP: Final = ("domain", "services", "local open ids", "continuous shares", *_LISTS)
+#: Names that an entry can have beside its fields.
+_EXTRAS: Final = {"shares": ["continuous"], "alerts": ["url"]}
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,12 +61,13 @@ class Domain:
 
 @dataclass(slots=True)
 class NasFile:
-    """The values by key, and the line of each. The domain's line has the key "domain"."""
+    """The values by key, and the line of each. The domain's line has the key "domain". urls: by receiver."""
 
     source: str
     values: dict[str, Value] = field(default_factory=dict)
     lines: dict[str, int] = field(default_factory=dict)
     domain: Domain | None = None
+    urls: dict[str, str] = field(default_factory=dict)
 
     def place(self, key: str) -> str:
         """FILE:LINE of an entry, or only the file."""
@@ -160,11 +174,13 @@ def _read(file: NasFile, tree: Tree) -> None:
         if len(items := _items(top.get(name))) > entries.LIMITS[kind.KIND]:
             raise _Invalid(top[name], f"it has {len(items)} {name}; the most is {entries.LIMITS[kind.KIND]}")
         for item in items:
-            extra: dict[str, Tree | None] = {"continuous": None} if kind is Share else {}
+            extra: dict[str, Tree | None] = dict.fromkeys(_EXTRAS.get(name, ()))
             value = _record(kind, item, extra)
             _add(file, value, item)
             if (flag := extra.get("continuous")) and _convert(bool, "continuous", flag):
                 _add(file, Continuous(value.name), flag)
+            if url := extra.get("url"):
+                file.urls[value.identity] = _text(url, "'url'").strip()
 
 
 def _add(file: NasFile, value: Value, tree: Tree) -> None:
@@ -196,7 +212,7 @@ def _normalized(value: Value) -> Value:
             return value
 
 
-_HINTS: Final = {each: get_type_hints(each) for each in (Share, Export, Target, Lun, Domain)}
+_HINTS: Final = {each: get_type_hints(each) for each in (*_LISTS.values(), Lun, Domain)}
 
 
 def _record(kind: type[Any], tree: Tree, extra: dict[str, Tree | None] | None = None) -> Any:

@@ -6,6 +6,7 @@ from __future__ import annotations
 from typing import Generic
 
 from ctdbpy.admin.commands import addresses as _addresses
+from ctdbpy.admin.commands import alerts as _alerts
 from ctdbpy.admin.commands import clients as _clients
 from ctdbpy.admin.commands import cluster as _cluster
 from ctdbpy.admin.commands import configuration as _configuration
@@ -45,6 +46,15 @@ class AddressesService(Service[C]):
     connection_delete = Method(_addresses.connection_delete)
     create = Method(_membership.create)
     destroy = Method(_membership.destroy)
+
+
+class AlertsService(Service[C]):
+    """The receivers of alerts: list, add, test and remove them."""
+
+    list = Method(_alerts.list_)
+    add = Method(_alerts.add)
+    test = Method(_alerts.test)
+    remove = Method(_alerts.remove)
 
 
 class ClientsService(Service[C]):
@@ -216,6 +226,7 @@ class Services(Generic[C]):
 
     def __init__(self, client: C) -> None:
         self.addresses: AddressesService[C] = AddressesService(client)
+        self.alerts: AlertsService[C] = AlertsService(client)
         self.clients: ClientsService[C] = ClientsService(client)
         self.cluster: ClusterService[C] = ClusterService(client)
         self.configuration: ConfigurationService[C] = ConfigurationService(client)

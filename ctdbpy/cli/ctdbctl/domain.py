@@ -3,9 +3,7 @@
 
 from __future__ import annotations
 
-import codecs
-import sys
-from typing import Any, BinaryIO, Final
+from typing import Any, BinaryIO
 
 import click
 
@@ -13,10 +11,8 @@ from ctdbpy.admin.commands import domain as commands
 from ctdbpy.cli.ctdbctl.framework.commands import group, yes_option
 from ctdbpy.cli.ctdbctl.framework.derived import confirm, derive
 from ctdbpy.cli.ctdbctl.framework.remote import supports_api
+from ctdbpy.cli.ctdbctl.framework.secrets import read_secret
 from ctdbpy.cli.ctdbctl.framework.session import Session
-from ctdbpy.errors import ClientError
-
-_PASSWORD_BYTES_MAX: Final = 4096
 
 domain = group("Join or leave an Active Directory domain.")
 
@@ -86,14 +82,4 @@ def leave(session: Session, user: str, password_file: BinaryIO | None, force: bo
 
 def read_password(user: str, file: BinaryIO | None) -> str:
     """The first line of the file, or the answer to a prompt. Raises ClientError."""
-    if file is None or file.isatty():
-        if not sys.stdin.isatty():
-            raise ClientError("cannot ask for the password without a terminal: add --password-file")
-        return str(click.prompt(f"Password of {user!r}", hide_input=True, err=True))
-    data = file.read(_PASSWORD_BYTES_MAX)
-    try:
-        # Windows PowerShell writes UTF-16.
-        text = data.decode("utf-16" if data.startswith(codecs.BOM_UTF16_LE) else "utf-8-sig")
-    except UnicodeDecodeError:
-        raise ClientError("cannot read the password: the file is not in UTF-8") from None
-    return text.partition("\n")[0].removesuffix("\r")
+    return read_secret("password", user, file)

@@ -10,7 +10,7 @@ import json
 import re
 from collections.abc import Mapping
 from dataclasses import MISSING, dataclass, field, fields
-from typing import Any, ClassVar, Final, NoReturn, TypeVar
+from typing import Any, ClassVar, Final, NoReturn, TypeVar, get_args
 
 from ctdbpy.errors import InvalidArgument
 from ctdbpy.services.nfs.export_table import IDS, check_fsal, normalize_clients
@@ -18,6 +18,8 @@ from ctdbpy.services.storage import locations, snapshot_schedule
 from ctdbpy.services.storage.locations import CEPH, CEPH_NEW, DIRECT_MODULES, DirectLocation
 from ctdbpy.services.storage.shared_directory import normalize, reject_control_characters
 
+#: For entries that need no server.
+NODE: Final = "00.ctdb"
 SAMBA: Final = "50.samba"
 WINBIND: Final = "49.winbind"
 NFS: Final = "60.nfs"
@@ -454,16 +456,44 @@ class LocalOpenIds:
         """Only a node can find a fault."""
 
 
+@dataclass(frozen=True, slots=True)
+class Receiver:
+    """Gets the alerts. `alerts.receivers` has its URL."""
+
+    KIND: ClassVar = "receiver"
+    script: ClassVar = NODE
+
+    name: str
+
+    @property
+    def identity(self) -> str:
+        return self.name.lower()
+
+    def __str__(self) -> str:
+        return f"the receiver {self.name!r}"
+
+    def check(self, _old: Receiver | None = None) -> None:
+        """Raises InvalidArgument. It does not repeat the name, which may be a URL by mistake."""
+        if not re.fullmatch(r"\w[\w.-]{0,39}", self.name):
+            raise InvalidArgument(
+                "cannot use this name for a receiver: give up to 40 letters, digits and . - _"
+            )
+
+
 #: The kinds that are on or off.
 Switch = Continuous | Service | SambaSetup | LocalOpenIds
-Value = Share | Export | Target | Switch
-V = TypeVar("V", Share, Continuous, Export, Target, Service, SambaSetup, LocalOpenIds)
+Value = Share | Export | Target | Receiver | Switch
+V = TypeVar("V", bound=Value)
 
-KINDS: Final[dict[str, type[Value]]] = {
-    each.KIND: each for each in (Share, Continuous, Export, Target, Service, SambaSetup, LocalOpenIds)
-}
+KINDS: Final[dict[str, type[Value]]] = {each.KIND: each for each in get_args(Value)}
 #: The most entries of a kind. Samba's time to store and to load shares grows with the square of their number.
-LIMITS: Final = {Share.KIND: 3000, Continuous.KIND: 200, Export.KIND: 1000, Target.KIND: 250}
+LIMITS: Final = {
+    Share.KIND: 3000,
+    Continuous.KIND: 200,
+    Export.KIND: 1000,
+    Target.KIND: 250,
+    Receiver.KIND: 10,
+}
 
 
 def key_of(value: Value) -> str:

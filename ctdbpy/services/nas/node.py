@@ -20,6 +20,7 @@ from ctdbpy.client.nodes import Cluster, active
 from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition
 from ctdbpy.errors import CheckError, CtdbpyError, ServiceError
+from ctdbpy.services.alerts import node as alerts_node
 from ctdbpy.services.nas import previous_versions
 from ctdbpy.services.runtime import checks, commands, configured, state, supervisor
 from ctdbpy.services.runtime.actions import script_options
@@ -33,7 +34,7 @@ from ctdbpy.wire.records import db_id_of
 if TYPE_CHECKING:
     from ctdbpy.services.nas.run import Run
 
-_WATCHED: Final = ("ctdbpy_shares.tdb", "ctdbpy_domain.tdb", "registry.tdb")
+_WATCHED: Final = ("ctdbpy_shares.tdb", "ctdbpy_domain.tdb", "registry.tdb", alerts_node.DATABASE)
 _DAEMON_TIMEOUT_S: Final = 5.0
 #: A run that takes longer hangs. Its process then ends, and the next health check starts another.
 _RUN_TIMEOUT_S: Final = 1200
@@ -73,6 +74,7 @@ def _monitor(event: ScriptEvent) -> None:
     )
     event.warnings.extend(last.get("warnings", ()))
     previous_versions.monitor(event)
+    alerts_node.run(event)
     risks.run(event)  # 00.ctdb starts only one process.
     with suppress(CtdbpyError), _connect(event) as connection:
         if (
@@ -189,8 +191,8 @@ def _apply_and_report(
 
 def _steps() -> list[tuple[str, Callable[[Run], None]]]:
     """The steps of a run, each with the script whose entries depend on it; "" for all."""
-    from ctdbpy.services.nas import declarations, exports, samba, services, targets
-    from ctdbpy.services.nas.entries import ISCSI, NFS, SAMBA
+    from ctdbpy.services.nas import alerts, declarations, exports, samba, services, targets
+    from ctdbpy.services.nas.entries import ISCSI, NFS, NODE, SAMBA
 
     def with_options(script: str, step: Callable[[Run], None]) -> tuple[str, Callable[[Run], None]]:
         def run_step(this: Run) -> None:
@@ -209,6 +211,7 @@ def _steps() -> list[tuple[str, Callable[[Run], None]]]:
         with_options(SAMBA, samba.finish),
         with_options(NFS, exports.load),
         with_options(ISCSI, targets.load),
+        (NODE, alerts.follow),
     ]
 
 

@@ -15,6 +15,7 @@ from ctdbpy.errors import CheckError
 #: Name of a service -> its module, which has `run(event: Event) -> None` and raises ServiceError.
 #: Names and their events must not change: processes from before a package upgrade still use them.
 SERVICES: Final[dict[str, str]] = {
+    "alerts": "ctdbpy.services.alerts.node",
     "backup": "ctdbpy.services.system.backup",
     "database": "ctdbpy.services.system.database",
     "continuous": "ctdbpy.services.smb.continuous",

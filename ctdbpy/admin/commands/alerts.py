@@ -1,0 +1,112 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The receivers of alerts: list, add, test and remove them."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass
+from typing import Final
+
+from ctdbpy.admin.commands.answers import Answer, Done
+from ctdbpy.admin.commands.definition import Role, command
+from ctdbpy.admin.nas.change import Changes, Current, change, drop, put, require_ready, run_here
+from ctdbpy.client.nodes import Cluster, active, connected
+from ctdbpy.errors import ClientError, InvalidArgument, NotFound
+from ctdbpy.services.alerts import receivers
+from ctdbpy.services.nas.entries import Receiver
+from ctdbpy.services.runtime.node_actions import run_on_nodes
+
+_URL_MAX: Final = 2000
+
+
+@dataclass(frozen=True, slots=True)
+class AlertReceiver(Answer):
+    """A receiver. Its URL is a secret, which no command shows.
+
+    Attributes:
+        kind: The scheme of its URL, such as `mailtos`. Empty if it has no URL.
+        is_failing: The last delivery to it has failed.
+    """
+
+    receiver: str
+    kind: str
+    is_failing: bool
+
+
+@dataclass(frozen=True, slots=True)
+class AlertReceivers(Answer):
+    """The receivers, sorted by name."""
+
+    receivers: tuple[AlertReceiver, ...]
+
+
+@command("Alerts", Role.VIEW)
+def list_(cluster: Cluster) -> AlertReceivers:
+    """Show who is told when a warning or an error begins and ends."""
+    found = run_here(cluster, receivers.list_)
+    return AlertReceivers(tuple(AlertReceiver(name, *found[name]) for name in sorted(found)))
+
+
+@command("Alerts", Role.ADMINISTER, secrets=("url",))
+def add(cluster: Cluster, *, receiver: str, url: str) -> Done:
+    """Tell a receiver when a warning or an error begins and ends. One that exists gets the new URL.
+
+    Args:
+        receiver: A name of your choice.
+        url: A URL of Apprise, such as mailtos://USER:PASSWORD@example.com?to=ADDRESS or jsons://HOST/PATH.
+    """
+    new = Receiver(receiver)
+    new.check()
+    require_ready(cluster)
+    require_usable(cluster, new, url := url.strip())
+    change(cluster, lambda _current: put(new), is_dry_run=True)
+    run_here(cluster, receivers.store, urls={new.identity: url})
+    outcome = change(cluster, lambda _current: put(new))
+    outcome.require_success(f"cannot add {new}")
+    verb = "has its new URL" if outcome.before.find(new) else "is added"
+    return Done(f"{new} {verb}; try it with 'ctdbctl alert test {receiver}'", warning=outcome.warning)
+
+
+@command("Alerts", Role.ADMINISTER)
+def test(cluster: Cluster, *, receiver: str) -> Done:
+    """Send a test message from each node, because any of them may have to send an alert."""
+    asked = Receiver(receiver)
+    if asked.identity not in run_here(cluster, receivers.list_):
+        raise _not_found(asked)
+    sent, errors = run_on_nodes(
+        cluster.connection, connected(cluster.nodes()), receivers.test, name=asked.identity
+    )
+    if errors:
+        reasons = "; ".join(f"node {pnn}: {text}" for pnn, text in sorted(errors.items()))
+        raise ClientError(f"cannot send to {asked}: {reasons}")
+    return Done(f"{asked} has accepted {len(sent)} message{'s, one from each node' * (len(sent) > 1)}")
+
+
+@command("Alerts", Role.ADMINISTER, confirm="'{receiver}' will get no more alerts")
+def remove(cluster: Cluster, *, receiver: str) -> Done:
+    """Remove a receiver and its URL."""
+    old = Receiver(receiver)
+
+    def edit(current: Current) -> Changes:
+        if not current.document.find(old):
+            raise _not_found(old)
+        return drop(old)
+
+    outcome = change(cluster, edit)
+    run_here(cluster, receivers.store, urls={old.identity: ""})
+    return Done(f"{old} is removed", warning=outcome.warning)
+
+
+def require_usable(cluster: Cluster, receiver: Receiver, url: str) -> None:
+    """Raise ClientError unless all active nodes could send to the URL. No error repeats it."""
+    if len(url) > _URL_MAX or not re.fullmatch(r"\w{2,32}://.*", url, re.ASCII) or not url.isprintable():
+        raise InvalidArgument(
+            f"cannot use the URL of {receiver}: give one line as SCHEME://..., of up to {_URL_MAX} characters"
+        )
+    _, errors = run_on_nodes(cluster.connection, active(cluster.nodes()), receivers.check, url=url)
+    for pnn, error in errors.items():
+        raise ClientError(f"cannot use the URL of {receiver}: node {pnn}: {error}")
+
+
+def _not_found(receiver: Receiver) -> NotFound:
+    return NotFound(f"cannot find {receiver}; see 'ctdbctl alert list'")
