@@ -1474,7 +1474,7 @@ USERS_DIFFER: Final = _code(
     "the SMB user {user!r} has {here} here, but {there} on node {peer}",
     "At some addresses this user is refused, or has other rights. A node that lacks the account gets no "
     "first address while a healthy node has it.",
-    "give the account the same uid and groups on all nodes, or disable the user with 'smbpasswd -d'",
+    "run 'ctdbctl user adopt' on a node that has the right account, or disable the user with 'smbpasswd -d'",
     subject="user",
 )
 DOMAIN_USERS_DIFFER: Final = _code(

@@ -8,13 +8,17 @@ import shutil
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from ctypes.util import find_library
+from itertools import islice
 from pathlib import Path
 from typing import Final, TypedDict
 
 from ctdbpy.errors import CtdbpyError
 from ctdbpy.services.nas import declarations
 from ctdbpy.services.nas.document import Document
-from ctdbpy.services.nas.entries import SAMBA, WINBIND
+from ctdbpy.services.nas.entries import SAMBA, WINBIND, Fields
+from ctdbpy.services.nas.commit import decode_changes
+from ctdbpy.services.accounts import host
+from ctdbpy.services.accounts.model import Group, User
 from ctdbpy.services.runtime import event_scripts
 from ctdbpy.services.smb import accounts, file_ids, setup
 from ctdbpy.services.smb.smb_conf import MODULES, SambaConfiguration, build_option, split_list
@@ -27,7 +31,8 @@ class Offer(TypedDict):
     """What this node serves.
 
     directories: one for each file system, which has the marker of `token`. file_ids: mount point, algorithm
-    and value. users: see `accounts.describe_local`. modules: those of Samba's VFS.
+    and value. users: see `accounts.describe_local`. modules: those of Samba's VFS. accounts: the cluster's
+    own users and groups, which the host makes when it starts.
     """
 
     token: int
@@ -36,6 +41,7 @@ class Offer(TypedDict):
     users: dict[str, str]
     modules: list[str]
     has_nss_winbind: bool
+    accounts: dict[str, Fields | None]
 
 
 @contextmanager
@@ -63,7 +69,10 @@ def offered(document: Document, warnings: list[str], *, with_directories: bool) 
             for mount, each in file_ids.in_use(configuration)
             if with_directories
         ],
-        users=accounts.describe_local(accounts.samba_users(configuration)),
+        users=accounts.describe_local(
+            [name for name in accounts.samba_users(configuration) if not document.find(User(name))]
+        ),
+        accounts={key: document.entries[key].wanted for key in (*document.keys(Group), *document.keys(User))},
         modules=sorted(used & _installed_modules()),
         has_nss_winbind=event_scripts.is_enabled(WINBIND) and bool(find_library("nss_winbind")),
     )
@@ -99,6 +108,9 @@ def find_problems(offer: Offer) -> Iterator[str]:
     ]
     for name in wrong[:_LISTED_MAX]:
         yield f"the SMB user {name!r} has {own_users[name]} there, and needs {offer['users'][name]}"
+    managed = [e for e in decode_changes(offer["accounts"]).values() if isinstance(e, User | Group)]
+    for account, why in islice(host.find_obstacles(managed), _LISTED_MAX) if managed else ():
+        yield f"it cannot get {account} with the id {account.id}: {why}; change or remove that"
     if missing := sorted(set(offer["modules"]) - _installed_modules()):
         yield f"install Samba's VFS modules there: {', '.join(missing)}"
     if offer["has_nss_winbind"] and not find_library("nss_winbind"):

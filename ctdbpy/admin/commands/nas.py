@@ -17,6 +17,7 @@ from ctdbpy.admin.nas.change import Current, EntryRefused, Outcome
 from ctdbpy.admin.nas.file import Domain, NasFile, format_file, format_value, parse
 from ctdbpy.client.nodes import Cluster, active
 from ctdbpy.errors import ClientError, InvalidArgument
+from ctdbpy.services.accounts.model import Account, Group, NextId, User
 from ctdbpy.services.alerts import receivers
 from ctdbpy.services.domain import steps
 from ctdbpy.services.nas import declarations, entries, inspection, store
@@ -254,7 +255,7 @@ def _differences(
                 yield key, replace(present, is_on=False)
             case LocalOpenIds(is_on=True) if prune:
                 yield key, LocalOpenIds(is_on=False)
-            case Share() | Export() | Target() | Receiver() if prune:
+            case Share() | Export() | Target() | Account() | Receiver() if prune:
                 yield key, None
             case _:
                 pass
@@ -273,7 +274,7 @@ def _refuse_if_incomplete(file: NasFile, document: Document, changes: change.Cha
                 raise EntryError(key, f"{old} would lose its option {min(lost)!r}; {advice}")
         if isinstance(new, Target) and isinstance(old, Target) and old.user and not new.user:
             raise EntryError(key, f"{old} would need no password; {advice}")
-        if isinstance(old, Share | Export | Target | Receiver) and old.KIND not in kinds:
+        if isinstance(old, Share | Export | Target | Account | Receiver) and old.KIND not in kinds:
             raise EntryError(key, f"it has no {old.KIND}s, so all would be removed; {advice}")
     if changes and not kinds and not file.domain:
         raise EntryError("", f"it has no entries, so all services would stop; {advice}")
@@ -287,6 +288,10 @@ def _with_derived(value: Value, old: Value | None) -> Value:
         value = replace(value, name=old.name, fileid=old.fileid, admins=old.admins, acls=acls)
         value = replace(value, primary_group=old.primary_group)
         return inherit_options(value, old) if value.options is None else value
+    if isinstance(value, User | Group) and isinstance(old, Account):
+        return replace(value, name=old.name, id=value.id or old.id, adopted=old.adopted)
+    if isinstance(value, NextId) and isinstance(old, NextId):
+        return NextId(max(value.id, old.id))
     if isinstance(value, Export) and isinstance(old, Export):
         is_privileged = old.privileged_port if value.privileged_port is None else value.privileged_port
         return replace(value, id=value.id or old.id, fsal=old.fsal, privileged_port=is_privileged)
@@ -309,6 +314,8 @@ def _report(file: NasFile, outcome: Outcome, further: list[str], *, is_dry_run: 
     changes, diff = list(further), []
     for key, new in sorted(outcome.changes.items()):
         old = outcome.before.value(key)
+        if isinstance(new, NextId) and len(outcome.changes) > 1:
+            continue
         if isinstance(new, entries.Switch):
             verb = "enable" if new.is_on else "disable"
         else:

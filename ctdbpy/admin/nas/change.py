@@ -17,10 +17,11 @@ from ctdbpy.client.names import format_pnns
 from ctdbpy.client.nodes import Cluster, active
 from ctdbpy.client.quorum import profiles_of
 from ctdbpy.errors import ClientError
+from ctdbpy.services.accounts.model import Account
 from ctdbpy.services.nas import commit, entries, inspection, store, survey
 from ctdbpy.services.nas.commit import Refusal
 from ctdbpy.services.nas.document import Document, EntryError
-from ctdbpy.services.nas.entries import SambaSetup, Service, Value
+from ctdbpy.services.nas.entries import Receiver, SambaSetup, Service, Value
 from ctdbpy.services.runtime.actions import Action
 from ctdbpy.services.runtime.node_actions import run_on_nodes
 from ctdbpy.wire.profiles import PLANNED_CHANGES
@@ -147,6 +148,7 @@ def change(
                 cluster, with_shares=with_shares, keep=keep, keep_further=keep_further, is_dry_run=is_dry_run
             )
             document, changes = current.document, edit(current)
+            _require_root_for_adoption(cluster, document, changes)
             involved = {*basis, *(key for key, value in changes.items() if value)}
             if busy := [
                 each for key, each in document.entries.items() if key in involved and not each.is_settled
@@ -203,12 +205,19 @@ def run_here(cluster: Cluster, action: Action[_P, _R], /, *args: _P.args, **kwar
     return results[cluster.connection.pnn]
 
 
+def _require_root_for_adoption(cluster: Cluster, document: Document, changes: Changes) -> None:
+    """An administrator of the API would get the files of a host's account."""
+    for key, value in changes.items() if cluster.requester else ():
+        if isinstance(value, Account) and value.adopted and not document.value(key):
+            raise EntryError(key, f"cannot adopt {value} through the API: only root on a node may")
+
+
 def _plan(
     cluster: Cluster, outcome: Outcome, changes: Changes, scripts: Collection[str], *, is_strict: bool
 ) -> survey.Planned:
     """Have the change planned, and fill in the outcome."""
     outcome.changes = dict(changes)
-    if not scripts and not any(each and each.script != entries.NODE for each in changes.values()):
+    if not scripts and all(each is None or isinstance(each, Receiver) for each in changes.values()):
         return survey.Planned(used_ids=[], steps={})
     cluster.progress("all nodes have checked the change")
     result = run_here(

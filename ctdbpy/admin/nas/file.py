@@ -17,6 +17,7 @@ from ctdbpy.config.parsing.values import InvalidValue
 from ctdbpy.config.yaml.parser import Mapping, Scalar, Sequence, Tree, describe_value, parse_yaml
 from ctdbpy.config.yaml.writer import quoted
 from ctdbpy.errors import ConfigError, InvalidArgument
+from ctdbpy.services.accounts.model import Group, NextId, User
 from ctdbpy.services.nas import entries
 from ctdbpy.services.nas.document import BYTES_MAX, Document
 from ctdbpy.services.nas.entries import (
@@ -36,6 +37,8 @@ from ctdbpy.services.storage.shared_directory import normalize
 
 _HEADING: Final = "# The shares, exports, LUNs and services of the cluster. 'ctdbctl apply FILE' makes it so."
 _LISTS: Final[dict[str, type[Value]]] = {
+    "groups": Group,
+    "users": User,
     "shares": Share,
     "exports": Export,
     "targets": Target,
@@ -43,7 +46,7 @@ _LISTS: Final[dict[str, type[Value]]] = {
 }
 #: The parser needs about 0.5 kB for each value. 3,000 shares with all their fields stay below this.
 _VALUES_MAX: Final = 200_000
-_TOP: Final = ("domain", "services", "local open ids", "continuous shares", *_LISTS)
+_TOP: Final = ("domain", "services", "local open ids", "continuous shares", "next id", *_LISTS)
 #: Names that an entry can have beside its fields.
 _EXTRAS: Final = {"shares": ["continuous"], "alerts": ["url"]}
 
@@ -108,6 +111,7 @@ def format_file(document: Document, domain: Domain | None) -> str:
     ):
         lines += [f"{name}: [{', '.join(map(quoted, items))}]"] if items else []
     lines += ["local open ids: yes"] * document.is_on(LocalOpenIds())
+    lines += [f"next id: {each.id}" for each in document.values(NextId)]
     for name, kind in _LISTS.items():
         values: list[Any] = document.values(kind)
         lines += [f"{name}:"] if values else []
@@ -168,6 +172,8 @@ def _read(file: NasFile, tree: Tree) -> None:
         _add(file, Service(_text(item, "a service").removesuffix(".script")), item)
     if flag := top.get("local open ids"):
         _add(file, LocalOpenIds(_convert(bool, "local open ids", flag)), flag)
+    if number := top.get("next id"):
+        _add(file, NextId(_convert(int, "next id", number)), number)
     for item in _items(top.get("continuous shares")):
         _add(file, Continuous(_text(item, "a share")), item)
     for name, kind in _LISTS.items():
@@ -202,6 +208,8 @@ def _normalized(value: Value) -> Value:
                 comment=value.comment.strip(" "),
                 snapshots=snapshot_schedule.normalize(value.snapshots),
             )
+        case User():
+            return replace(value, groups=sorted(set(value.groups)))
         case Export():
             return replace(value, path=normalize(value.path), clients=normalize_clients(value.clients))
         case Target():

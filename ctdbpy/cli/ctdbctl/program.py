@@ -42,6 +42,8 @@ _COMMANDS: Final = {
     "share": ("share", "SMB shares."),
     "export": ("export", "NFS exports."),
     "lun": ("lun", "iSCSI disks."),
+    "user": ("user", "Local users and their SMB passwords."),
+    "group": ("user", "Local groups."),
     "alert": ("alert", "Send warnings and errors by mail, webhook or chat."),
     "apply": ("nas", "Make shares, exports and LUNs as a file says."),
     "dump": ("nas", "Print shares, exports and LUNs as such a file."),
@@ -67,7 +69,19 @@ _COMMANDS: Final = {
 }
 _SECTIONS: Final = {
     "See what is going on": ("status", "why", "explain", "risk", "clients", "files", "events", "top", "page"),
-    "Run the file service": ("share", "export", "lun", "domain", "apply", "dump", "close", "node", "ip"),
+    "Run the file service": (
+        "share",
+        "export",
+        "lun",
+        "user",
+        "group",
+        "domain",
+        "apply",
+        "dump",
+        "close",
+        "node",
+        "ip",
+    ),
     "Set up and maintain": (
         "cluster",
         "arbiter",

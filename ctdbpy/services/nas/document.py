@@ -20,6 +20,8 @@ from pathlib import PurePosixPath
 from typing import Any, Final, Self
 
 from ctdbpy.errors import CheckError, InvalidArgument
+from ctdbpy.services.accounts import model
+from ctdbpy.services.accounts.model import Account, Group, User
 from ctdbpy.services.nas import entries
 from ctdbpy.services.nas.entries import (
     Continuous,
@@ -151,11 +153,14 @@ class Document:
     # -- reading ---------------------------------------------------------------------------------
 
     def prepared(self) -> Self:
-        """What the servers are to have: the document without the changes whose steps are not done yet."""
+        """What the servers are to have: the document without the changes whose steps are not done yet.
+
+        Users and groups do not wait, because the steps may need them.
+        """
         proposed = {key: each for key, each in self.entries.items() if each.phase == Phase.PROPOSED}
         waiting, found = {each.revision for each in proposed.values() if each.steps}, dict(self.entries)
         for key, each in proposed.items():
-            if each.revision in waiting:
+            if each.revision in waiting and entries.script_of(key) != entries.NODE:
                 found[key] = Entry(each.revision, each.good)
                 if each.good is None:
                     del found[key]
@@ -225,6 +230,7 @@ class Document:
         counts = self._count()
         taken = {*used_ids, *(each.id for each in self.values(Export) if entries.key_of(each) not in changes)}
         asked = {each.id for each in changes.values() if isinstance(each, Export)}
+        removed = {key: self.value(key) for key, value in changes.items() if value is None}
         self.revision += 1
         for key, value in changes.items():
             if isinstance(old := self.value(key), Target):
@@ -248,7 +254,7 @@ class Document:
                 raise InvalidArgument(
                     f"cannot have {count} entries '{kind}': the most is {entries.LIMITS[kind]}"
                 )
-        for key, text in self._conflicts():
+        for key, text in (*self._conflicts(), *self._account_conflicts(removed)):
             if key in changes:
                 raise EntryError(key, text)
         if any(changes.values()) and len(json.dumps(self.to_data())) > BYTES_MAX:
@@ -361,6 +367,15 @@ class Document:
         taken.add(number)
         self.next_export_id = max(self.next_export_id, number + 1)
         return replace(export, id=number)
+
+    def _account_conflicts(self, removed: Mapping[str, Value | None]) -> Iterator[tuple[str, str]]:
+        for account, text in model.conflicts(self.values(User), self.values(Group)):
+            yield entries.key_of(account), text
+        # A later account with the same name would inherit the access.
+        names = {each.list_entry.lower(): key for key, each in removed.items() if isinstance(each, Account)}
+        for share in self.values(Share) if names else ():
+            for key in filter(None, (names.get(each.lower()) for each in share.valid_users)):
+                yield key, f"cannot remove {removed[key]}: {share} names it"
 
     def _conflicts(self) -> Iterator[tuple[str, str]]:
         """Entries that exclude each other: both keys, each with the reason."""

@@ -13,6 +13,7 @@ from dataclasses import MISSING, dataclass, field, fields
 from typing import Any, ClassVar, Final, NoReturn, TypeVar, get_args
 
 from ctdbpy.errors import InvalidArgument
+from ctdbpy.services.accounts.model import Group, NextId, User
 from ctdbpy.services.nfs.export_table import IDS, check_fsal, normalize_clients
 from ctdbpy.services.storage import locations, snapshot_schedule
 from ctdbpy.services.storage.locations import CEPH, CEPH_NEW, DIRECT_MODULES, DirectLocation
@@ -482,7 +483,7 @@ class Receiver:
 
 #: The kinds that are on or off.
 Switch = Continuous | Service | SambaSetup | LocalOpenIds
-Value = Share | Export | Target | Receiver | Switch
+Value = Share | Export | Target | User | Group | NextId | Receiver | Switch
 V = TypeVar("V", bound=Value)
 
 KINDS: Final[dict[str, type[Value]]] = {each.KIND: each for each in get_args(Value)}
@@ -492,6 +493,8 @@ LIMITS: Final = {
     Continuous.KIND: 200,
     Export.KIND: 1000,
     Target.KIND: 250,
+    User.KIND: 5000,
+    Group.KIND: 5000,
     Receiver.KIND: 10,
 }
 

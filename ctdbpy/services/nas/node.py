@@ -191,7 +191,7 @@ def _apply_and_report(
 
 def _steps() -> list[tuple[str, Callable[[Run], None]]]:
     """The steps of a run, each with the script whose entries depend on it; "" for all."""
-    from ctdbpy.services.nas import alerts, declarations, exports, samba, services, targets
+    from ctdbpy.services.nas import accounts, alerts, declarations, exports, samba, services, targets
     from ctdbpy.services.nas.entries import ISCSI, NFS, NODE, SAMBA
 
     def with_options(script: str, step: Callable[[Run], None]) -> tuple[str, Callable[[Run], None]]:
@@ -205,6 +205,7 @@ def _steps() -> list[tuple[str, Callable[[Run], None]]]:
     return [
         ("", declarations.write_file),
         (NFS, exports.write_file),
+        (NODE, accounts.follow),
         with_options(SAMBA, samba.configure),
         with_options(ISCSI, targets.write_file),
         with_options("", services.follow),
@@ -222,7 +223,8 @@ def _cluster_inputs(connection: Connection) -> list[int | None]:
 
 def _node_inputs(event: ScriptEvent) -> list[object]:
     samba = zlib.crc32(ConfigurationCache(event.state_dir("samba")).text().encode())
-    return [samba, _enabled_scripts(event), event.option("CTDB_SKIP_SERVICES")]
+    accounts = [Path("/etc", name).stat().st_ctime_ns for name in ("passwd", "group")]
+    return [samba, _enabled_scripts(event), event.option("CTDB_SKIP_SERVICES"), accounts]
 
 
 def _enabled_scripts(event: ScriptEvent) -> list[str]:

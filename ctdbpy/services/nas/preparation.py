@@ -8,8 +8,9 @@ from contextlib import contextmanager
 
 from ctdbpy.client.nodes import Cluster, active
 from ctdbpy.errors import CtdbpyError, ServiceError
-from ctdbpy.services.nas import lun_files, share_storage, store
+from ctdbpy.services.nas import accounts, lun_files, share_storage, store
 from ctdbpy.services.nas.entries import Share, Target, Value
+from ctdbpy.services.nas.run import Run
 from ctdbpy.services.nas.steps import Operation, Step
 from ctdbpy.services.nfs.servers import ganesha_acls
 from ctdbpy.services.runtime.event import ScriptEvent
@@ -29,6 +30,7 @@ def run(event: ScriptEvent, *, has_started: bool) -> None:
         return
     with store.connect(event) as connection:
         pnn, nodes = connection.pnn, active(Cluster(connection).nodes())
+    accounts.follow(Run(event, document))
     stands_in = has_started and pnn == min(nodes, default=None)
     tried: dict[str, int] = {}
     errors: dict[str, str] = {}

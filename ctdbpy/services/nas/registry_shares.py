@@ -23,6 +23,7 @@ from ctdbpy.services.smb.smb_conf import (
     SEARCH_ASKS,
     is_remote_module,
     split_list,
+    join_list,
 )
 from ctdbpy.services.storage import snapshots
 from ctdbpy.services.storage.locations import CEPH_NEW
@@ -104,7 +105,7 @@ class RegistryShares:
             **self._client_parameters(share),
             **{name: None if text == DEFAULT else text for name, text in options.items()},
             **self._derived(share, options),
-            **({_USERS: _join(share.valid_users)} if share.valid_users else {}),
+            **({_USERS: join_list(share.valid_users)} if share.valid_users else {}),
         }
         return {name: text for name, text in found.items() if text is not None}
 
@@ -385,10 +386,10 @@ def _purpose_parameters(share: Share) -> dict[str, str]:
     """Source: smb.conf(5), vfs_fruit(8), vfs_full_audit(8) and vfs_shadow_copy2(8)."""
     found = {}
     if share.read:
-        found["read list"] = _join(share.read)
+        found["read list"] = join_list(share.read)
     if share.read and not share.read_only and (writers := [*share.write, *filter(None, [share.admins])]):
         # For users who are readers, too. It would override `read only`.
-        found["write list"] = _join(writers)
+        found["write list"] = join_list(writers)
     if share.homes:
         # This runs as the user, who gets no directory that another one has prepared.
         # smbd escapes what a shell would interpret, except between single quotes.
@@ -422,7 +423,3 @@ def _purpose_parameters(share: Share) -> dict[str, str]:
             "shadow:fixinodes": "yes",
         }
     return found
-
-
-def _join(names: list[str]) -> str:
-    return " ".join(f'"{each}"' for each in names)

@@ -12,7 +12,7 @@ from ctdbpy.client.quorum import profiles_of
 from ctdbpy.client.transactions import ClusterMutex
 from ctdbpy.conditions import codes
 from ctdbpy.errors import CheckError, ServiceError
-from ctdbpy.services.nas import entries, services, store
+from ctdbpy.services.nas import entries, services, share_lists, store
 from ctdbpy.services.nas.document import Document
 from ctdbpy.services.nas.entries import SAMBA, Continuous, SambaSetup, Share
 from ctdbpy.services.nas.needs import Needs
@@ -102,7 +102,13 @@ def reload(run: Run) -> None:
     ]
     served = set(map(entries.canonical, configuration.sections))
     if due or gone or derived != state.read(derived_file):
-        smbd.reload_shares(run.event, removed=[each.name for each in gone if each.identity not in served])
+        smbd.reload_shares(
+            run.event,
+            removed=[each.name for each in gone if each.identity not in served],
+            restricted=[
+                e.name for e in due if (old := run.last_applied(e)) and share_lists.may_take_access(old, e)
+            ],
+        )
         state.write(derived_file, derived)
     for value in gone:
         run.record(value)

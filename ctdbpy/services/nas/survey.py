@@ -22,7 +22,8 @@ from typing import TypedDict
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.nodes import Cluster, absent, active
 from ctdbpy.errors import CtdbpyError, ServiceError
-from ctdbpy.services.nas import entries, inspection, lun_files, share_storage, store
+from ctdbpy.services.accounts.model import Account
+from ctdbpy.services.nas import entries, inspection, lun_files, new_accounts, share_storage, store
 from ctdbpy.services.nas.commit import Refusal, decode_changes, to_refusal
 from ctdbpy.services.nas.document import Document
 from ctdbpy.services.nas.entries import (
@@ -80,6 +81,7 @@ def plan(
         document, values = store.read(event), decode_changes(changes)
         with Sessions() as sessions:
             with store.connect(event) as connection:
+                values |= new_accounts.plan(event, connection, document, values)
                 facts = _ask_nodes(connection, document, values, scripts, sessions, is_strict=is_strict)
             _inspect_here(facts, document, values, sessions)
         found = plan_change(document, facts, values, scripts)
@@ -117,6 +119,11 @@ def _ask_nodes(
         if isinstance(each, Share)
     ]
     new_shares = {new.identity for _, new, old in shares if not old.name}
+    # The hosts get these accounts only with the change.
+    coming = {each.list_entry: str(each.id) for each in changes.values() if isinstance(each, Account)}
+    for each in directories:
+        each["owner"] = coming.get(each["owner"], each["owner"])
+        each["group"] = coming.get(f"@{each['group']}", each["group"])
     with ExitStack() as markers:
         defaults = inspection.global_parameters(directories)
         for each in directories:
@@ -132,7 +139,11 @@ def _ask_nodes(
             servers=sorted({*scripts, *(each.script for each in changes.values() if each)}),
             directories=directories,
             token=token,
-            names={key: sorted(names) for key, new, old in shares if (names := {*new.allow} - {*old.allow})},
+            names={
+                key: sorted(names)
+                for key, new, old in shares
+                if (names := {*new.allow} - {*old.allow, *coming})
+            },
             others={
                 key: entries.encode(each)
                 for key, each in changes.items()
@@ -142,7 +153,9 @@ def _ask_nodes(
             identified=_with_other_file_ids(document, changes),
             options={key: found for key, new, old in shares if (found := new.new_options(old))},
             grantees={
-                key: sorted(names) for key, new, old in shares if (names := new.grantees - old.grantees)
+                key: sorted(names)
+                for key, new, old in shares
+                if (names := new.grantees - {*old.grantees, *coming})
             },
         )
     # A node that was lost while it was asked counts like one that was off before.

@@ -293,6 +293,11 @@ def split_list(text: str) -> list[str]:
     return [each.replace('"', "") for each in re.findall(r'(?:"[^"]*"|[^ \t,"])+', text)]
 
 
+def join_list(items: Iterable[str]) -> str:
+    """The reverse of `split_list`."""
+    return " ".join(f'"{each}"' for each in items)
+
+
 def programs_of(parameters: Iterable[tuple[str, str]]) -> list[str]:
     """The programs that Samba runs for clients by these parameters, if they are given by full paths."""
     found = (

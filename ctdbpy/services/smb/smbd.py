@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 import socket
 import time
 from contextlib import suppress
@@ -93,10 +94,17 @@ def reconfigure(
             run(replace(event, name="startup" if restarts else "reload"))
 
 
-def reload_shares(event: ScriptEvent, *, removed: list[str]) -> None:
-    """Have smbd read its shares, and disconnect the clients of removed ones. Raises ServiceError."""
+def reload_shares(event: ScriptEvent, *, removed: list[str], restricted: Sequence[str] = ()) -> None:
+    """Have smbd read its shares, and disconnect the clients of removed ones. Raises ServiceError.
+
+    restricted: from these shares, smbd disconnects only the clients whose access has changed.
+    """
     if is_running(event):
-        for message in (["reload-config"], *(["close-share", name] for name in removed)):
+        for message in (
+            ["reload-config"],
+            *(["close-share", name] for name in removed),
+            *(["close-denied-share", name] for name in restricted),
+        ):
             commands.run(["smbcontrol", "--", "smbd", *message], timeout_s=_CONTROL_TIMEOUT_S)
 
 

@@ -1,0 +1,259 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Local users and groups: list, add, change and remove them on all nodes."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from dataclasses import dataclass, replace
+from typing import TypeVar
+
+from ctdbpy.admin.commands.answers import Answer, Done
+from ctdbpy.admin.commands.definition import Role, command
+from ctdbpy.admin.commands.serving import find_serving_node
+from ctdbpy.admin.nas.change import Changes, Current, change, drop, put, read, require_ready, run_here
+from ctdbpy.client.nodes import Cluster
+from ctdbpy.errors import ClientError, InvalidArgument, NotFound
+from ctdbpy.services.accounts import passwords
+from ctdbpy.services.accounts.model import USERS, Group, User
+from ctdbpy.services.nas import accounts, share_lists
+from ctdbpy.services.nas.document import Document
+from ctdbpy.services.nas.entries import SAMBA, SambaSetup, Share, Value, key_of
+from ctdbpy.services.runtime.node_actions import run_on_node
+
+_A = TypeVar("_A", User, Group)
+
+
+@dataclass(frozen=True, slots=True)
+class LocalUser(Answer):
+    """A user who is not one of a domain.
+
+    Attributes:
+        groups: The primary group comes first.
+        can_log_in: The user has an SMB password, and is not disabled.
+        is_managed: False for an SMB user whose accounts were made by hand. Only the name is known then.
+    """
+
+    user: str
+    id: int | None
+    description: str
+    groups: tuple[str, ...]
+    can_log_in: bool
+    is_managed: bool
+
+
+@dataclass(frozen=True, slots=True)
+class LocalUsers(Answer):
+    """The users, sorted by name."""
+
+    users: tuple[LocalUser, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class LocalGroup(Answer):
+    """A group of the cluster, and those of the cluster's users who are in it."""
+
+    group: str
+    id: int
+    members: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class LocalGroups(Answer):
+    """The groups, sorted by name."""
+
+    groups: tuple[LocalGroup, ...]
+
+
+@command("Users", Role.VIEW)
+def list_(cluster: Cluster) -> LocalUsers:
+    """Show the local users."""
+    document, logins = _read_accounts(cluster)
+    rows = [
+        LocalUser(e.name, e.id, e.description, (e.group, *e.groups), logins.pop(e.identity, False), True)
+        for e in document.values(User)
+    ]
+    rows += [LocalUser(name, None, "", (), is_enabled, False) for name, is_enabled in logins.items()]
+    return LocalUsers(tuple(sorted(rows, key=lambda each: each.user.lower())))
+
+
+@command("Users", Role.ADMINISTER, secrets=("password",))
+def add(
+    cluster: Cluster,
+    *,
+    user: str,
+    password: str | None = None,
+    group: tuple[str, ...] = (),
+    description: str = "",
+    id: int = 0,
+) -> Done:
+    """Add a user on all nodes. The account has no shell, and the primary group 'users'.
+
+    Args:
+        password: The SMB password. Without one, the user cannot log in.
+        group: A further group of the user.
+        description: The full name, for example.
+        id: The uid, if files or NFS clients have one already. Default: one that was never used.
+    """
+    new = User(user, id, description=description.strip())
+    new.check()
+    if password is not None:
+        passwords.require_valid(password)
+
+    def edit(current: Current) -> Changes:
+        _require_new(current.document, new)
+        return put(replace(new, groups=sorted(_group_names(current.document, group) - {USERS})))
+
+    outcome = change(cluster, edit, scripts=[SAMBA] * (password is not None))
+    outcome.require_success(f"cannot add {new}")
+    if password is not None:
+        try:
+            run_here(cluster, accounts.set_password, name=user, password=password)
+        except ClientError as error:
+            raise ClientError(
+                f"{new} is added, but has no password; see 'ctdbctl user password': {error}"
+            ) from None
+    return Done(outcome.describe(_added(outcome.changes[key_of(new)])), warning=outcome.warning)
+
+
+@command("Users", Role.ADMINISTER)
+def set_(
+    cluster: Cluster,
+    *,
+    user: str,
+    add_group: tuple[str, ...] = (),
+    remove_group: tuple[str, ...] = (),
+    description: str | None = None,
+) -> Done:
+    """Change a user on all nodes.
+
+    Args:
+        add_group: A group to join. It counts from the user's next login.
+        remove_group: A group to leave. That ends the user's SMB connections.
+        description: The full name, for example.
+    """
+    if not (add_group or remove_group) and description is None:
+        raise InvalidArgument(f"cannot change {User(user)}: no setting is given")
+
+    def edit(current: Current) -> Changes:
+        old = _find(current.document, User(user))
+        joined, left = (_group_names(current.document, each) for each in (add_group, remove_group))
+        if old.group in left:
+            raise InvalidArgument(f"cannot take {old} out of {old.group!r}: it is the primary group")
+        text = old.description if description is None else description.strip()
+        return put(replace(old, groups=sorted({*old.groups, *joined} - left), description=text))
+
+    outcome = change(cluster, edit)
+    outcome.require_success(f"cannot change {User(user)}")
+    note = "; new groups count from the next login" * bool(add_group)
+    return Done(f"{User(user)} is changed{note}", warning=outcome.warning)
+
+
+@command("Users", Role.ADMINISTER, secrets=("password",))
+def set_password(cluster: Cluster, *, user: str, password: str) -> Done:
+    """Set a user's SMB password for all nodes. Sessions that exist go on."""
+    passwords.require_valid(password)
+    require_ready(cluster)
+    found = _find(document := read(cluster).document, User(user))
+    if not document.is_on(SambaSetup()):
+        change(cluster, lambda _current: {}, scripts=[SAMBA]).require_success("cannot set up Samba")
+    run_here(cluster, accounts.set_password, name=user, password=password)
+    return Done(f"{found} has the new password")
+
+
+@command("Users", Role.ADMINISTER, confirm="'{user}' will be disconnected, and loses all access; files stay")
+def remove(cluster: Cluster, *, user: str) -> Done:
+    """Remove a user from all nodes and from the lists of shares, and end the user's SMB connections."""
+    return _remove(cluster, User(user))
+
+
+@command("Groups", Role.VIEW, method="List")
+def list_groups(cluster: Cluster) -> LocalGroups:
+    """Show the local groups and their members."""
+    document, members = _read_accounts(cluster)[0], defaultdict(list)
+    for user in document.values(User):
+        for name in user.all_groups:
+            members[name].append(user.name)
+    return LocalGroups(
+        tuple(LocalGroup(e.name, e.id, tuple(members[e.name])) for e in document.values(Group))
+    )
+
+
+@command("Groups", Role.ADMINISTER, method="Add")
+def add_group(cluster: Cluster, *, group: str, id: int = 0) -> Done:
+    """Add a group on all nodes. 'ctdbctl user set' gives it members.
+
+    Args:
+        id: The gid, if files or NFS clients have one already. Default: one that was never used.
+    """
+    new = Group(group.removeprefix("@"), id)
+
+    def edit(current: Current) -> Changes:
+        _require_new(current.document, new)
+        return put(new)
+
+    outcome = change(cluster, edit)
+    outcome.require_success(f"cannot add {new}")
+    return Done(_added(outcome.changes[key_of(new)]), warning=outcome.warning)
+
+
+@command(
+    "Groups",
+    Role.ADMINISTER,
+    method="Remove",
+    confirm="the members of '{group}' will be disconnected, and lose its access; files stay",
+)
+def remove_group(cluster: Cluster, *, group: str) -> Done:
+    """Remove a group from all nodes and from the lists of shares, and end its members' SMB connections."""
+    return _remove(cluster, Group(group.removeprefix("@")))
+
+
+def _remove(cluster: Cluster, asked: _A) -> Done:
+    def naming(document: Document) -> list[Share]:
+        return [each for each in document.values(Share) if share_lists.names(each, asked.list_entry)]
+
+    def edit(current: Current) -> Changes:
+        document = current.document
+        old = _find(document, asked)
+        members = [e for e in document.values(User) if isinstance(old, Group) and old.name in e.groups]
+        return (
+            drop(old)
+            | put(*(replace(each, groups=sorted({*each.groups} - {old.name})) for each in members))
+            | put(*(share_lists.without(each, old.list_entry) for each in naming(document)))
+        )
+
+    require_ready(cluster)
+    keys = list(map(key_of, naming(read(cluster).document)))
+    outcome = change(cluster, edit, with_shares=bool(keys), keep=keys)
+    old = _find(outcome.before, asked)
+    outcome.require_success(f"{old} is removed, but not from all lists")
+    note = "; hosts that had the account before its adoption keep it" * old.adopted
+    return Done(f"{old} is removed; its files keep the id {old.id}{note}", warning=outcome.warning)
+
+
+def _read_accounts(cluster: Cluster) -> tuple[Document, dict[str, bool]]:
+    pnn, outage = find_serving_node(cluster.connection)
+    if outage:
+        raise ClientError(f"cannot list users and groups: {outage}")
+    data, logins = run_on_node(cluster.connection, pnn, accounts.list_)
+    return Document.from_data(data), logins
+
+
+def _find(document: Document, asked: _A) -> _A:
+    if found := document.find(asked):
+        return found
+    raise NotFound(f"cannot find {asked} among those of ctdbctl; see 'ctdbctl {asked.KIND} list'")
+
+
+def _group_names(document: Document, names: tuple[str, ...]) -> set[str]:
+    asked = (each.removeprefix("@") for each in names)
+    return {name if name == USERS else _find(document, Group(name)).name for name in asked}
+
+
+def _require_new(document: Document, account: _A) -> None:
+    if document.find(account):
+        raise InvalidArgument(f"cannot add {account}: it exists")
+
+
+def _added(account: Value | None) -> str:
+    assert isinstance(account, User | Group)
+    return f"{account} is added, with the id {account.id}"
