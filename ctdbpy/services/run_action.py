@@ -29,6 +29,7 @@ SUBJECTS: Final = {
     "directory": "ctdbpy.services.storage.shared_directory",
     "domain": "ctdbpy.services.domain.steps",
     "exports": "ctdbpy.services.nas.exports",
+    "grants": "ctdbpy.services.nas.grants",
     "host": "ctdbpy.services.system.host",
     "nas": "ctdbpy.services.nas.commit",
     "document": "ctdbpy.services.nas.store",

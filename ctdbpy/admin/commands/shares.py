@@ -14,6 +14,8 @@ from ctdbpy.admin.commands.definition import Role, command
 from ctdbpy.admin.commands.serving import find_serving_node, stale_warnings
 from ctdbpy.admin.nas.change import Changes, Current, change, drop, put, require_ready, run_here
 from ctdbpy.admin.nas.change import read as read_current
+from ctdbpy.admin.nas import grants
+from ctdbpy.services.storage.acls import Access
 from ctdbpy.admin.nas.usage import Usage, measure
 from ctdbpy.client.nodes import Cluster, active
 from ctdbpy.config.parsing.quantities import parse_quantity
@@ -54,14 +56,15 @@ class SmbShare(Answer):
         is_full: It is writable, and its file system is full.
         is_checked: The health checks look at its directory. They cannot for `[homes]`, for example.
         modules: All its VFS modules, in their order.
-        read: The users and @groups who may only read. This and the following are set only for managed shares.
+        read: The users and @groups who may only read.
         write: The users and @groups who may write.
-        has_acls: It keeps Windows ACLs and streams.
+        has_acls: It keeps Windows ACLs and streams. This and the next three are set only for managed shares.
         purposes: Some of `homes`, `macos`, `time machine` and `audit`.
         quota_bytes: The limit of its size.
         snapshots: The schedule of its snapshots.
         client: The VFS module with which smbd reaches it without a mount, such as `ceph`. The path is then
             one inside the file system.
+        network_path: What a user of Windows types to open it.
     """
 
     share: str
@@ -85,6 +88,7 @@ class SmbShare(Answer):
     quota_bytes: int | None = None
     snapshots: str = ""
     client: str = ""
+    network_path: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -147,13 +151,14 @@ def list_(cluster: Cluster) -> SmbShares:
                 is_checked=each.get("is_checked", True),
                 modules=tuple(each.get("modules", ())),
                 problem=usage.problem(is_read_only=each["is_read_only"]) or each["problem"],
-                read=tuple(wanted.read),
-                write=tuple(wanted.write),
+                read=tuple(wanted.read or each.get("read_list", ())),
+                write=tuple(wanted.write if wanted.grantees else each.get("write_list", ())),
                 has_acls=bool(wanted.acls),
                 purposes=tuple(name.replace("_", " ") for name in purposes if getattr(wanted, name)),
                 quota_bytes=wanted.quota or None,
                 snapshots=wanted.snapshots,
                 client=each.get("client", ""),
+                network_path=rf"\\{each['server']}\{each['share']}" if "server" in each else "",
             )
         )
     return SmbShares(tuple(rows), stale_warnings(outage))
@@ -184,6 +189,8 @@ def add(
     option: tuple[str, ...] = (),
     ceph_user: str = "",
     ceph_fs: str = "",
+    guest: bool = False,
+    hosts_allow: tuple[str, ...] = (),
 ) -> Done:
     """Share a directory by SMB on all nodes.
 
@@ -213,8 +220,10 @@ def add(
         option: A further parameter of Samba, as 'hosts allow=192.0.2.0/24'.
         ceph_user: With --module ceph, the Ceph user of smbd. Default: that of [global], or 'admin'.
         ceph_fs: With --module ceph, the file system. Default: that of [global], or Ceph's default one.
+        guest: Clients without a password may read, and write unless it is read-only.
+        hosts_allow: An address or a network, as 192.0.2.0/24. Other clients may not connect.
     """
-    client, options = locations.direct_module(module), _parse_options(option)
+    client, options = locations.direct_module(module), _parse_options(option, hosts_allow)
     for name, text in (("user_id", ceph_user.removeprefix("client.")), ("filesystem", ceph_fs)):
         if text and not client:
             raise InvalidArgument(f"cannot add {share!r}: --ceph-user and --ceph-fs need --module ceph")
@@ -242,15 +251,18 @@ def add(
         options=options,
     )
     new.check()
+    if guest and homes:
+        raise InvalidArgument(f"cannot add {share!r}: guests have no home")
 
     def edit(current: Current) -> Changes:
-        by_hand = set(map(canonical, _sections(current, new))) - {HOMES}
-        if current.document.find(new) or new.identity in by_hand:
+        if current.document.find(new) or (new.identity != HOMES and current.is_made_by_hand(new)):
             raise InvalidArgument(f"cannot add {share!r}: a share with this name exists")
         return put(new)
 
     outcome = change(cluster, edit, scripts=[SAMBA], with_shares=True)
     outcome.require_success(f"cannot add {share!r}")
+    if guest:
+        outcome.warnings += grants.set_guest_access(cluster, new, is_on=True).warnings
     return Done(
         outcome.describe(f"{new.path!r}{' of CephFS' * bool(client)} is shared as {share!r}"),
         warning=outcome.warning,
@@ -281,8 +293,11 @@ def set_(
     snapshots: str | None = None,
     option: tuple[str, ...] = (),
     remove_option: tuple[str, ...] = (),
+    guest: bool | None = None,
+    hosts_allow: tuple[str, ...] = (),
+    path: str | None = None,
 ) -> Done:
-    """Change a share on all nodes. Connected clients keep their access until they reconnect.
+    """Change a share on all nodes. A client whose access changes by its lists is disconnected.
 
     What was changed by hand in this share becomes a part of the desired state.
 
@@ -306,6 +321,9 @@ def set_(
         snapshots: How many snapshots to keep, as 'hourly=24,daily=7', or 'off'. A lower count deletes some.
         option: A further parameter of Samba, as 'hosts allow=192.0.2.0/24'. The other options stay.
         remove_option: The name of an option to remove.
+        guest: Clients without a password may read, and write unless it is read-only.
+        hosts_allow: An address or a network that may connect, or ALL. Replaces the list.
+        path: Another directory. Copy the files there first. All clients are disconnected.
     """
 
     def names(items: tuple[str, ...], is_emptied: bool, options: str) -> list[str] | None:
@@ -316,6 +334,7 @@ def set_(
     settings: dict[str, Any] = {
         "comment": comment and comment.strip(" "),
         "read_only": read_only,
+        "path": None if path is None else normalize(path, is_on_host=False),
         "browseable": browseable,
         "allow": names(allow, allow_all, "--allow or --allow-all"),
         "modules": names(module, no_modules, "--module or --no-modules"),
@@ -330,15 +349,15 @@ def set_(
     }
     settings = {name: value for name, value in settings.items() if value is not None}
     key = key_of(Share(share, ""))
-    added, removed = _parse_options(option), set(map(option_name, remove_option))
+    added, removed = _parse_options(option, hosts_allow), set(map(option_name, remove_option))
     if (
-        not (settings or added or removed)
+        not (settings or added or removed or guest is not None)
         and key not in read_current(cluster, with_shares=True).changed_by_hand
     ):
         raise InvalidArgument(f"cannot change {share!r}: no setting is given")
 
     def edit(current: Current) -> Changes:
-        old = _find_managed(current, share)
+        old = current.managed_share(share)
         if unknown := removed.difference(old.options or ()):
             raise NotFound(f"cannot find the option {min(unknown)!r} of {old}; see 'ctdbctl dump'")
         new = inherit_options(replace(old, **settings), old, sets_readers=bool(read))
@@ -353,14 +372,46 @@ def set_(
         )
 
     outcome = change(cluster, edit, with_shares=True, keep=[key])
-    old = _find_managed(Current(outcome.before), share)
+    old = Current(outcome.before).managed_share(share)
     outcome.require_success(f"cannot change {old.name!r}, it keeps its settings")
     if old.snapshots and settings.get("snapshots") == "":
         outcome.notes.append(f"its snapshots stay in '{old.path}/{snapshot_files.DIRECTORY}'")
     new = replace(old, **settings)
+    if guest is not None:
+        outcome.warnings += grants.set_guest_access(cluster, new, is_on=guest).warnings
+    if new.valid_users and (gone := [each for each in old.valid_users if each not in new.valid_users]):
+        outcome.notes.append(f"no longer in its lists: {', '.join(gone)}")
     if (old.read or old.write) and not new.valid_users:
         outcome.notes.append("all users may connect now, and the permissions of its files decide")
     return Done(outcome.describe(f"{old.name!r} is changed for new connections"), warning=outcome.warning)
+
+
+@command("Shares", Role.ADMINISTER)
+def grant(cluster: Cluster, *, share: str, account: str, read_only: bool = False) -> Done:
+    """Let a user or a group write to a share and to the files that it has. All others keep their access.
+
+    After an interruption, repeat the command.
+
+    Args:
+        account: A user, or a group as @GROUP.
+        read_only: Only let them read.
+    """
+    outcome = grants.set_access(cluster, share, account, Access.READ if read_only else Access.MODIFY)
+    text = f"'{account}' may {'read' if read_only else 'write to'} {share!r}"
+    return Done(outcome.describe(text), warning=outcome.warning)
+
+
+@command("Shares", Role.ADMINISTER)
+def revoke(cluster: Cluster, *, share: str, account: str) -> Done:
+    """Take a user or a group out of a share's lists, and out of the permissions of its files.
+
+    Clients that lose their access are disconnected. After an interruption, repeat the command.
+
+    Args:
+        account: A user, or a group as @GROUP.
+    """
+    outcome = grants.set_access(cluster, share, account, None)
+    return Done(outcome.describe(f"'{account}' is taken out of {share!r}"), warning=outcome.warning)
 
 
 @command("Shares", Role.ADMINISTER, confirm="the clients of '{share}' will be disconnected; its files stay")
@@ -369,10 +420,10 @@ def remove(cluster: Cluster, *, share: str) -> Done:
 
     def edit(current: Current) -> Changes:
         continuous = current.document.find(Continuous(share))
-        return drop(_find_managed(current, share), *filter(None, [continuous]))
+        return drop(current.managed_share(share), *filter(None, [continuous]))
 
     outcome = change(cluster, edit, with_shares=True)
-    old = _find_managed(Current(outcome.before), share)
+    old = Current(outcome.before).managed_share(share)
     kept = " and ".join(["files", *["snapshots"] * bool(old.snapshots), *["quota"] * bool(old.quota)])
     return Done(f"{old.name!r} is removed; its {kept} stay in {old.path!r}", warning=outcome.warning)
 
@@ -380,7 +431,7 @@ def remove(cluster: Cluster, *, share: str) -> Done:
 @command("Shares", Role.OPERATE)
 def snapshot(cluster: Cluster, *, share: str) -> Done:
     """Take a snapshot of a share now, beside those of its schedule."""
-    name = _find_managed(read_current(cluster, with_shares=True), share).name
+    name = read_current(cluster, with_shares=True).managed_share(share).name
     return Done(f"{name!r} has a snapshot of {run_here(cluster, previous_versions.take, share=name)}")
 
 
@@ -524,7 +575,10 @@ def _last_usage(entry: share_list.ShareEntry) -> Usage:
     return Usage(size_bytes, free_bytes, error, is_full=bool(size_bytes) and not free_bytes)
 
 
-def _parse_options(texts: tuple[str, ...]) -> dict[str, str]:
+def _parse_options(texts: tuple[str, ...], hosts_allow: tuple[str, ...]) -> dict[str, str]:
+    if not all(each.strip(" ,") for each in hosts_allow):
+        raise InvalidArgument("cannot use an empty --hosts-allow, which would admit all clients; give ALL")
+    texts += (f"hosts allow={' '.join(hosts_allow)}",) * bool(hosts_allow)
     if wrong := [each for each in texts if "=" not in each]:
         raise InvalidArgument(f"cannot use the option {wrong[0]!r}: give NAME=VALUE")
     return {option_name(name): value.strip(" ") for name, _, value in (each.partition("=") for each in texts)}
@@ -535,16 +589,3 @@ def _parse_quota(text: str) -> int:
         return 0 if text.lower() in ("", "off") else parse_quantity(text, "bytes", multiple_of=1)
     except InvalidValue as error:
         raise InvalidArgument(f"cannot use the quota {text!r}: {error}") from None
-
-
-def _sections(current: Current, share: Share) -> Collection[str]:
-    """Samba's sections. That of a share that is being removed is not in the way of a new one."""
-    return () if key_of(share) in current.document.entries else current.sections
-
-
-def _find_managed(current: Current, name: str) -> Share:
-    if share := current.document.find(Share(name, "")):
-        return share
-    if canonical(name) in map(canonical, _sections(current, Share(name, ""))):
-        raise ClientError(f"cannot change {name!r}: it was made by hand; use smb.conf or 'net conf'")
-    raise NotFound(f"cannot find the share {name!r}; see 'ctdbctl share list'")

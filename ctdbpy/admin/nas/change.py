@@ -16,12 +16,12 @@ from typing import Final, ParamSpec, TypeVar
 from ctdbpy.client.names import format_pnns
 from ctdbpy.client.nodes import Cluster, active
 from ctdbpy.client.quorum import profiles_of
-from ctdbpy.errors import ClientError
+from ctdbpy.errors import ClientError, NotFound
 from ctdbpy.services.accounts.model import Account
 from ctdbpy.services.nas import commit, entries, inspection, store, survey
 from ctdbpy.services.nas.commit import Refusal
 from ctdbpy.services.nas.document import Document, EntryError
-from ctdbpy.services.nas.entries import Receiver, SambaSetup, Service, Value
+from ctdbpy.services.nas.entries import Receiver, SambaSetup, Service, Share, Value
 from ctdbpy.services.runtime.actions import Action
 from ctdbpy.services.runtime.node_actions import run_on_nodes
 from ctdbpy.wire.profiles import PLANNED_CHANGES
@@ -54,6 +54,19 @@ class Current:
     document: Document
     sections: Collection[str] = ()
     changed_by_hand: Collection[str] = ()
+
+    def is_made_by_hand(self, share: Share) -> bool:
+        """False for a share that is being removed, although Samba still has its section."""
+        is_entry = entries.key_of(share) in self.document.entries
+        return not is_entry and share.identity in map(entries.canonical, self.sections)
+
+    def managed_share(self, name: str) -> Share:
+        """Raises ClientError."""
+        if share := self.document.find(Share(name, "")):
+            return share
+        if self.is_made_by_hand(Share(name, "")):
+            raise ClientError(f"cannot change {name!r}: it was made by hand; see 'ctdbctl share adopt'")
+        raise NotFound(f"cannot find the share {name!r}; see 'ctdbctl share list'")
 
 
 @dataclass(slots=True)

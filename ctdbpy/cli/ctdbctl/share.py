@@ -66,10 +66,11 @@ def _format_size(size_bytes: int | None) -> str:
 
 
 def _format_list(answer: Answer) -> str:
-    rows = [
-        each | {"allow": [*each["allow"], *each["write"], *(f"{name} (reads)" for name in each["read"])]}
-        for each in answer["shares"]
-    ]
+    def names(row: Answer) -> list[str]:
+        writers = [name for name in dict.fromkeys(row["allow"] + row["write"]) if name not in row["read"]]
+        return [*writers, *(name if name in row["write"] else f"{name} (reads)" for name in row["read"])]
+
+    rows = [each | {"allow": names(each)} for each in answer["shares"]]
     return format_rows(rows, "share", "path", "allow") or "no shares; see 'ctdbctl share add'\n"
 
 
@@ -82,6 +83,8 @@ def _show_choices(session: Session, result: shares.Choices) -> None:
 derive(share, shares.list_, show=partial(show_list, _format_list))
 derive(share, shares.add)
 derive(share, shares.set_)
+derive(share, shares.grant)
+derive(share, shares.revoke)
 derive(share, shares.remove)
 derive(share, shares.snapshot)
 derive(share, shares.directories, positional=["prefix"], show=_show_choices)

@@ -115,7 +115,7 @@ def grant(directory: OpenDirectory, share: Share, uid: int, gid: int) -> None:
     status = directory.status()
     owner, group = accounts.by_id(status.st_uid, is_group=False), accounts.by_id(status.st_gid, is_group=True)
     grants += [(owner, Access.FULL)] * (status.st_uid != 0) + [(group, Access.MODIFY)] * (gid != -1)
-    digest = acls.hash_posix(entries, status.st_uid, status.st_gid, stat.S_IMODE(status.st_mode))
+    digest = acls.hash_posix(entries, entries, status.st_uid, status.st_gid, status.st_mode)
     owner_sid = share.admins if share.admins and status.st_uid == 0 else owner.sid
     directory.set_attribute(acls.WINDOWS_XATTR, acls.pack_windows(owner_sid, group.sid, grants, digest))
 

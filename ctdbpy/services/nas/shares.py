@@ -102,12 +102,13 @@ def reload(run: Run) -> None:
     ]
     served = set(map(entries.canonical, configuration.sections))
     if due or gone or derived != state.read(derived_file):
+        pairs = [(old, each) for each in due if (old := run.last_applied(each))]
+        closed = [each for each in gone if each.identity not in served]
+        closed += [new for old, new in pairs if _needs_new_connections(old, new)]
         smbd.reload_shares(
             run.event,
-            removed=[each.name for each in gone if each.identity not in served],
-            restricted=[
-                e.name for e in due if (old := run.last_applied(e)) and share_lists.may_take_access(old, e)
-            ],
+            removed=[each.name for each in closed],
+            restricted=[new.name for old, new in pairs if share_lists.may_take_access(old, new)],
         )
         state.write(derived_file, derived)
     for value in gone:
@@ -191,3 +192,11 @@ def _store_quota(run: Run, share: Share, configuration: SambaConfiguration) -> N
     else:
         with locked(run.event):  # glusterd takes one command at a time.
             quotas.store(share.path, share.quota)
+
+
+def _needs_new_connections(old: Share, new: Share) -> bool:
+    """A connection keeps its directory, and smbd does not check again whether guests may stay."""
+    had_guests, has_guests = (
+        (each.options or {}).get("guest ok", "").lower() == "yes" for each in (old, new)
+    )
+    return old.path != new.path or (had_guests and not has_guests)

@@ -4,10 +4,12 @@
 from __future__ import annotations
 
 import shutil
+import socket
 from typing import NotRequired, TypedDict
 
 from ctdbpy.config.schema.storage import CEPHFS
 from ctdbpy.errors import ServiceError
+from ctdbpy.services.runtime import addresses, state
 from ctdbpy.services.runtime.actions import action
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.smb import direct_shares, smbd
@@ -37,6 +39,10 @@ class ShareEntry(TypedDict):
     #: The VFS module with which smbd reaches it without a mount, and what the last health check has found.
     client: NotRequired[str]
     finding: NotRequired[direct_shares.Finding]
+    read_list: NotRequired[list[str]]
+    write_list: NotRequired[list[str]]
+    #: The name or address by which clients know the cluster.
+    server: NotRequired[str]
 
 
 @action("shares.list", script=SCRIPT, needs_trust=False)
@@ -48,8 +54,10 @@ def list_(event: ScriptEvent, *, cached: bool = False) -> list[ShareEntry]:
     configuration = known or read_configuration()
     problem = "" if smbd.is_running(event) else "smbd does not run"
     findings = direct_shares.last_findings(event)
+    member = state.read_dict(state.persistent_path(event, state.DOMAIN_FILE)).get("member")
+    server = member or next((e for e in addresses.public(event) if ":" not in e), socket.gethostname())
     return [
-        _describe(configuration, name, problem, findings.get(name))
+        {**_describe(configuration, name, problem, findings.get(name)), "server": server}
         for name in configuration.sections
         if name not in ("global", "print$") and configuration.value(name, "printable") != "yes"
     ]
@@ -77,6 +85,8 @@ def _describe(
         path=path,
         comment=configuration.text(name, "comment"),
         allow=split_list(configuration.text(name, "valid users")),
+        read_list=split_list(configuration.text(name, "read list")),
+        write_list=split_list(configuration.text(name, "write list")),
         is_read_only=configuration.value(name, "read only") == "yes",
         is_browseable=configuration.value(name, "browseable") == "yes",
         is_continuous=configuration.value(name, "continuous availability") == "yes",

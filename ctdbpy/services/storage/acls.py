@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The permissions of a share's root, as a POSIX ACL and as the Windows ACL of Samba's module acl_xattr.
+"""The permissions of a file, as a POSIX ACL and as the Windows ACL of Samba's module acl_xattr.
 
 The kernel enforces the POSIX ACL, and smbd the Windows ACL. Samba's own tools can set the latter only through
 a login. It carries a hash of the POSIX ACL, the owner and the mode: after a `chmod` or `chown`, smbd ignores
@@ -79,15 +79,54 @@ def pack_posix(entries: Iterable[PosixEntry]) -> bytes:
     return struct.pack("<I", 2) + b"".join(packed)
 
 
-def hash_posix(entries: Sequence[PosixEntry], uid: int, gid: int, mode: int) -> bytes:
-    """Samba's hash of a directory that has these entries as its access ACL and its default ACL."""
+def unpack_posix(value: bytes) -> list[PosixEntry]:
+    """The reverse of `pack_posix`. Empty for an empty value."""
+    found = struct.iter_unpack("<HHI", value[4:])
+    return [(tag, bits, number if tag in (_USER, _GROUP) else -1) for tag, bits, number in found]
+
+
+def with_entry(entries: Sequence[PosixEntry], account: Account, bits: int | None) -> list[PosixEntry]:
+    """An ACL in which one account has these bits, or no entry. All others keep their effective rights."""
+    table = {(tag, number): own for tag, own, number in entries}
+    key = _GROUP if account.is_group else _USER, account.id
+    if table.pop(key, None) is None and bits is None:
+        return list(entries)
+    mask = table.pop((_MASK, -1), table[_GROUP_OBJ, -1])
+    if bits is None and len(table) == 3:
+        table[_GROUP_OBJ, -1] &= mask
+    else:
+        # A wider mask must not uncover what the old one has hidden.
+        uncovered = (bits or 0) & ~mask
+        table |= {each: own & ~uncovered for each, own in table.items() if each[0] not in (_USER_OBJ, _OTHER)}
+        table |= {(_MASK, -1): mask | uncovered} | ({} if bits is None else {key: bits})
+    return [(tag, own, number) for (tag, number), own in sorted(table.items())]
+
+
+def base_entries(entries: Iterable[PosixEntry]) -> list[PosixEntry]:
+    """The effective rights of the owner, the group and the others."""
+    bits = {tag: own for tag, own, _ in entries}
+    return posix_entries(
+        bits[_USER_OBJ] << 6 | (bits[_GROUP_OBJ] & bits.get(_MASK, 7)) << 3 | bits[_OTHER], ()
+    )
+
+
+def mode_with(mode: int, entries: Iterable[PosixEntry]) -> int:
+    """The mode of a file after it has got this access ACL."""
+    bits = {tag: own for tag, own, _ in entries}
+    return mode & ~0o777 | bits[_USER_OBJ] << 6 | bits.get(_MASK, bits[_GROUP_OBJ]) << 3 | bits[_OTHER]
+
+
+def hash_posix(
+    access: Sequence[PosixEntry], default: Sequence[PosixEntry], uid: int, gid: int, mode: int
+) -> bytes:
+    """Samba's hash of a file's permissions. mode: with its type. default: counts only for a directory."""
     data = bytearray()
 
     def push(layout: str, *values: int, align: int) -> None:
         data.extend(bytes(-len(data) % align) + struct.pack(layout, *values))
 
-    push("<IIQQI", *_POINTERS, uid, gid, stat.S_IFDIR | mode, align=8)
-    for _ in _POINTERS:
+    push("<IIQQI", _POINTERS[0], _POINTERS[1] * stat.S_ISDIR(mode), uid, gid, mode, align=8)
+    for entries in (access, default) if stat.S_ISDIR(mode) else (access,):
         push("<I", len(entries), align=4)
         push("<II", len(entries), 0, align=8)
         for tag, bits, number in entries:
@@ -105,12 +144,12 @@ def pack_windows(owner: str, group: str, grants: Iterable[tuple[Account, Access]
     owner, group: SIDs. digest: the result of `hash_posix`.
     """
     highest = {account.sid: access for account, access in sorted(grants, key=lambda each: each[1])}
-    aces = [_pack_ace(sid, access, _INHERIT) for sid, access in reversed(highest.items())]
-    aces.append(_pack_ace(_CREATOR_OWNER, Access.FULL, _INHERIT_ONLY))
+    aces = [pack_ace(sid, access, _INHERIT) for sid, access in reversed(highest.items())]
+    aces.append(pack_ace(_CREATOR_OWNER, Access.FULL, _INHERIT_ONLY))
     dacl = struct.pack("<HHI", 2, 8 + sum(map(len, aces)), len(aces)) + b"".join(aces)
     # Version 4, with SHA-256. Its other hash is for file systems without POSIX ACLs, and stays empty.
     head = struct.pack("<HHIIH64s10sQ64s", 4, 4, *_POINTERS, 1, b"", b"posix_acl", 0, digest)
-    sids = [_pack_sid(owner), _pack_sid(group)]
+    sids = [pack_sid(owner), pack_sid(group)]
     # Samba counts the offsets from the start of the whole value.
     at = len(head) + 20
     descriptor = struct.pack("<HHIIII", 1, _CONTROL, at, at + len(sids[0]), 0, at + sum(map(len, sids)))
@@ -122,11 +161,12 @@ def is_set_by_samba(value: bytes) -> bool:
     return any(value[struct.calcsize("<HHIIH") :][:64])
 
 
-def _pack_ace(sid: str, access: Access, flags: int) -> bytes:
-    trustee = _pack_sid(sid)
+def pack_ace(sid: str, access: Access, flags: int) -> bytes:
+    """An entry that allows."""
+    trustee = pack_sid(sid)
     return struct.pack("<BBHI", 0, flags, 8 + len(trustee), access) + trustee
 
 
-def _pack_sid(sid: str) -> bytes:
+def pack_sid(sid: str) -> bytes:
     revision, authority, *parts = map(int, sid.split("-")[1:])
     return bytes([revision, len(parts)]) + authority.to_bytes(6) + struct.pack(f"<{len(parts)}I", *parts)

@@ -40,7 +40,6 @@ _STATX_BASIC_STATS: Final = 0x7FF
 _ATTRIBUTE_BYTES_MAX: Final = 1 << 16
 #: Where `struct dirent` has its type and its name.
 _TYPE_OFFSET, _NAME_OFFSET = 18, 19
-_TYPE_DIRECTORY: Final = b"\4"
 
 
 class _Statx(ctypes.Structure):
@@ -150,14 +149,14 @@ class Session:
         self.call("statfs", path, byref(found))
         return found.blocks * found.fragment_size, found.available_blocks * found.fragment_size
 
-    def entries(self, path: str) -> Iterator[tuple[str, bool]]:
-        """The names in a directory, each with whether it is a directory. Close it before the session."""
+    def entries(self, path: str) -> Iterator[tuple[str, int]]:
+        """The names in a directory, each with its type as in a mode. Close it before the session."""
         listing, read = c_void_p(), self._library.ceph_readdir
         self.call("opendir", path, byref(listing))
         try:
             while entry := read(self._mount, listing):
                 if (name := os.fsdecode(ctypes.string_at(entry + _NAME_OFFSET))) not in (".", ".."):
-                    yield name, ctypes.string_at(entry + _TYPE_OFFSET, 1) == _TYPE_DIRECTORY
+                    yield name, ctypes.string_at(entry + _TYPE_OFFSET, 1)[0] << 12
         finally:
             if self._mount.value:
                 self.call("closedir", listing)
@@ -168,9 +167,9 @@ class Session:
         directories = deque([top])
         while directories:
             with suppress(OSError):
-                for name, is_directory in self.entries(parent := directories.popleft()):
+                for name, kind in self.entries(parent := directories.popleft()):
                     yield (path := os.path.join(parent, name))
-                    if is_directory:
+                    if kind == stat.S_IFDIR:
                         directories.append(path)
 
 
@@ -183,7 +182,7 @@ class CephDirectory:
     def status(self) -> Status:
         found = _Statx()
         self._session.call("fstatx", self._file, byref(found), _STATX_BASIC_STATS, 0)
-        return Status(found.uid, found.gid, found.mode, found.inode)
+        return Status(found.uid, found.gid, found.mode, found.inode, found.links)
 
     def has_files(self) -> bool:
         return any(not name.startswith(MARKER_PREFIX) for name, _ in self._session.entries(self._path))
@@ -205,6 +204,19 @@ class CephDirectory:
 
     def remove_attribute(self, name: str) -> None:
         self._session.call("fremovexattr", self._file, name)
+
+    def names(self) -> list[str]:
+        return [
+            name for name, kind in self._session.entries(self._path) if kind in (stat.S_IFDIR, stat.S_IFREG)
+        ]
+
+    @contextmanager
+    def child(self, name: str) -> Iterator[CephDirectory]:
+        file = self._session.call("openat", self._file, name, os.O_NOFOLLOW, 0)
+        try:
+            yield CephDirectory(self._session, file, f"{self._path}/{name}")
+        finally:
+            self._session.call("close", file)
 
 
 _HINTS: Final = {

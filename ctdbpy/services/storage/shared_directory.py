@@ -14,7 +14,7 @@ import re
 import unicodedata
 from collections import deque
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 from functools import cache
 from pathlib import Path
 from typing import Final, NamedTuple, Protocol, TypedDict
@@ -54,6 +54,8 @@ class Status(NamedTuple):
     st_gid: int
     st_mode: int
     st_ino: int
+    st_nlink: int = 1
+    st_dev: int = 0
 
 
 class OpenDirectory(Protocol):
@@ -76,6 +78,12 @@ class OpenDirectory(Protocol):
 
     def remove_attribute(self, name: str) -> None: ...
 
+    def names(self) -> list[str]:
+        """Those of its directories and plain files."""
+
+    def child(self, name: str) -> AbstractContextManager[OpenDirectory]:
+        """Open one of `names`, but no symbolic link. A plain file has only its status and attributes."""
+
 
 class MountedDirectory:
     """The `OpenDirectory` of a descriptor. A path will do for reading."""
@@ -85,7 +93,7 @@ class MountedDirectory:
 
     def status(self) -> Status:
         found = os.stat(self._target)
-        return Status(found.st_uid, found.st_gid, found.st_mode, found.st_ino)
+        return Status(found.st_uid, found.st_gid, found.st_mode, found.st_ino, found.st_nlink, found.st_dev)
 
     def has_files(self) -> bool:
         return has_files(self._target)
@@ -104,6 +112,21 @@ class MountedDirectory:
 
     def remove_attribute(self, name: str) -> None:
         os.removexattr(self._target, name)
+
+    def names(self) -> list[str]:
+        with os.scandir(self._target) as found:
+            return [
+                e.name for e in found if e.is_dir(follow_symlinks=False) or e.is_file(follow_symlinks=False)
+            ]
+
+    @contextmanager
+    def child(self, name: str) -> Iterator[OpenDirectory]:
+        assert isinstance(self._target, int), "a path could lead through a link"
+        file = os.open(name, os.O_NOFOLLOW | os.O_NONBLOCK | os.O_NOCTTY, dir_fd=self._target)
+        try:
+            yield MountedDirectory(file)
+        finally:
+            os.close(file)
 
 
 def normalize(path: str, *, is_on_host: bool = True) -> str:

@@ -149,10 +149,15 @@ def _keep_permissions(plan: Plan, share: Share, new_names: Collection[str]) -> N
     if share.admins and is_plain and not directory.is_read_only:
         plan.add_step(share, Operation.ADMIT_ADMINS, share.path)
         note += ", and Domain Admins can change them"
-    if names := ", ".join(f"'{each}'" for each in sorted(new_names)):
-        how = "in Explorer" if share.acls else "with setfacl, unless they have it"
-        plan.warn(f"{share} is in use, so grant {names} access to its files {how}")
+    if new_names:
+        plan.warn(needs_grant(share, new_names))
     plan.directory_notes.append(note)
+
+
+def needs_grant(share: Share, new_names: Collection[str]) -> str:
+    """The warning that these names are in a share's lists, but perhaps not in the ACLs of its files."""
+    names = ", ".join(f"'{each}'" for each in sorted(new_names))
+    return f"{share} is in use, so grant {names} access to its files with 'ctdbctl share grant'"
 
 
 def _warn_of_existing_files(plan: Plan, share: Share, old: Share | None) -> None:

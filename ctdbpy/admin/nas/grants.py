@@ -1,0 +1,82 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Gives a user or a group access to a share, or takes it: first in the share's lists, then in its files."""
+
+from __future__ import annotations
+
+from collections import Counter
+from dataclasses import replace
+
+from ctdbpy.admin.nas.change import Changes, Current, Outcome, change, put, require_ready, run_here
+from ctdbpy.client.nodes import Cluster
+from ctdbpy.errors import ClientError, InvalidArgument
+from ctdbpy.services.nas import grants, share_lists
+from ctdbpy.services.nas.entries import Share, key_of
+from ctdbpy.services.nas.planning.shares import needs_grant
+from ctdbpy.services.storage.acls import Access
+from ctdbpy.services.storage.tree_permissions import Result
+
+
+def set_access(
+    cluster: Cluster, share: str, name: str, access: Access | None, options: dict[str, str] | None = None
+) -> Outcome:
+    """access: None revokes it. options: are set together with the lists. Raises ClientError."""
+    require_ready(cluster)
+    # A name that was deleted from its domain can still be taken out of the lists.
+    why_unknown = run_here(cluster, grants.check, name=name)
+
+    def edit(current: Current) -> Changes:
+        old = current.managed_share(share)
+        if old.homes:
+            raise InvalidArgument(f"cannot change the permissions of {old}: each home belongs to its user")
+        if why_unknown and (access or not share_lists.names(old, name)):
+            raise InvalidArgument(why_unknown)
+        if access:
+            new = share_lists.with_grant(old, name, may_write=access != Access.READ)
+        else:
+            new = share_lists.without(old, name)
+        return put(replace(new, options=(new.options or {}) | options) if options else new)
+
+    outcome = change(cluster, edit, with_shares=True, keep=[key_of(Share(share, ""))])
+    old = Current(outcome.before).managed_share(share)
+    outcome.require_success(f"cannot change {old}")
+    outcome.directory_notes = []
+    outcome.warnings = [each for each in outcome.warnings if each != needs_grant(old, [name])]
+    if not why_unknown:
+        _pass_down(cluster, old, name, access, outcome)
+    if not (access or options or share_lists.names(old, name)):
+        how = "may admit it through a group" if old.valid_users else "admits all users"
+        outcome.warnings.append(f"{old} did not name '{name}', and {how}")
+    return outcome
+
+
+def set_guest_access(cluster: Cluster, share: Share, *, is_on: bool) -> Outcome:
+    """Guests may write unless the share is read-only. Raises ClientError."""
+    name, is_mapped = run_here(cluster, grants.guest)
+    access = (Access.READ if share.read_only else Access.MODIFY) if is_on else None
+    outcome = set_access(cluster, share.name, name, access, {"guest ok": "yes" if is_on else "no"})
+    if is_on and not is_mapped:
+        outcome.warnings.append(
+            "Windows sends a name even as a guest, so set 'map to guest = bad user' in [global]"
+        )
+    return outcome
+
+
+def _pass_down(cluster: Cluster, share: Share, name: str, access: Access | None, outcome: Outcome) -> None:
+    counts: Counter[str] = Counter()
+    examples: dict[str, str] = {}
+    unfinished, after = f"the lists of {share} are changed, but not all its files", None
+    try:
+        while after is not None or not counts:
+            cluster.progress(f"all files have their permissions ({counts.total():,} so far)")
+            batch = run_here(
+                cluster, grants.pass_down, share=share.name, name=name, access=access, after=after
+            )
+            counts.update(batch["counts"])
+            examples, after = batch["examples"] | examples, batch["after"]
+    except (ClientError, KeyboardInterrupt) as error:
+        raise ClientError(f"{unfinished}; repeat this command: {str(error) or 'interrupted'}") from None
+    if count := counts[Result.FAILED]:
+        raise ClientError(f"{unfinished}: {count:,} failed, first {examples[Result.FAILED]}")
+    if count := counts[Result.KEPT]:
+        outcome.warnings.append(f"left alone: {count:,}, first {examples[Result.KEPT]}")
+    outcome.notes.append(f"changed {counts[Result.CHANGED]:,} of {counts.total():,} files and directories")

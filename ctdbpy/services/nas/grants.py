@@ -1,0 +1,98 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The node actions with which `share grant` and `revoke` change the permissions of a share's files."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import PurePosixPath
+from typing import Final, TypedDict
+
+from ctdbpy.errors import NotFound, ServiceError
+from ctdbpy.services.nas import share_lists, store
+from ctdbpy.services.nas.entries import SAMBA, Share
+from ctdbpy.services.runtime.actions import action
+from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.services.smb import accounts, setup
+from ctdbpy.services.storage import direct_directory, shared_directory
+from ctdbpy.services.storage.acls import Access
+from ctdbpy.services.storage.cephfs_sessions import Sessions
+from ctdbpy.services.storage.shared_directory import MountedDirectory, OpenDirectory
+from ctdbpy.services.storage.tree_permissions import TreeChange
+
+#: After this time `pass_down` returns, and the command calls it again.
+_BATCH_S: Final = 5.0
+
+
+class Batch(TypedDict):
+    """counts, examples: by `tree_permissions.Result`. after: where to go on; None at the end."""
+
+    counts: dict[str, int]
+    examples: dict[str, str]
+    after: list[str] | None
+
+
+@action("grants.check", script=SAMBA)
+def check(_event: ScriptEvent, *, name: str) -> str:
+    """Why files cannot have permissions for this user or @group, or ""."""
+    try:
+        accounts.find(name)
+    except ServiceError as error:
+        return str(error)
+    return ""
+
+
+@action("grants.guest", script=SAMBA)
+def guest(_event: ScriptEvent) -> tuple[str, bool]:
+    """The account of guests, and whether a login with an unknown name gets it."""
+    parameters = setup.read_configuration().sections["global"]
+    return parameters["guest account"], parameters["map to guest"].lower() != "never"
+
+
+@action("grants.pass_down", script=SAMBA)
+def pass_down(
+    event: ScriptEvent, *, share: str, name: str, access: int | None, after: list[str] | None
+) -> Batch:
+    """Change the next files. access: an `Access`, or None to revoke it."""
+    document, account = store.read(event), accounts.find(name)
+    if (own := document.find(Share(share, ""))) is None:
+        raise NotFound(f"cannot find the share {share!r}")
+    # A user and a group with one number are the same account only if they have one SID.
+    twin = accounts.by_id(account.id, is_group=not account.is_group)
+    top = PurePosixPath(own.path)
+    others = [
+        PurePosixPath(each.path)
+        for each in document.values(Share)
+        if each != own and bool(each.client) == bool(own.client) and share_lists.names(each, name)
+    ]
+    spared = [
+        each.parts[len(top.parts) :] for each in others if shared_directory.overlaps(str(each), own.path)
+    ]
+    change = TreeChange(
+        account,
+        Access(access) if access else None,
+        [twin] * (twin.sid == account.sid),
+        () if access else spared,
+    )
+    batch = Batch(counts={}, examples={}, after=None)
+    with _opened(own) as directory:
+        deadline_s = time.monotonic() + _BATCH_S
+        for place, result, reason in change.walk(directory, None if after is None else tuple(after)):
+            batch["counts"][result] = batch["counts"].get(result, 0) + 1
+            if reason:
+                batch["examples"].setdefault(result, f"{str(top.joinpath(*place))!r}: {reason}")
+            if time.monotonic() > deadline_s:
+                batch["after"] = list(place)
+                break
+    return batch
+
+
+@contextmanager
+def _opened(share: Share) -> Iterator[OpenDirectory]:
+    if share.client and (location := share.location(setup.read_configuration().sections["global"])):
+        with Sessions() as sessions, direct_directory.opened(sessions, location, creates=False) as found:
+            yield found
+    else:
+        with shared_directory.opened(share.path, creates=False) as file:
+            yield MountedDirectory(file)

@@ -1,0 +1,135 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Passes one account's access down a directory tree, in the POSIX ACLs and the Windows ACLs.
+
+Users go on renaming files meanwhile, so each file is opened relative to its directory, and never through a
+link. The change of a file is idempotent, also after a crash between its attributes.
+"""
+
+from __future__ import annotations
+
+import errno
+import stat
+from collections.abc import Collection, Iterator, Sequence
+from dataclasses import dataclass
+from enum import StrEnum
+from typing import Final
+
+from ctdbpy.services.storage import acls
+from ctdbpy.services.storage.acls import ACCESS_XATTR, DEFAULT_XATTR, WINDOWS_XATTR, Access, Account
+from ctdbpy.services.storage.shared_directory import OpenDirectory, Status
+from ctdbpy.services.storage.windows_acl import WindowsAcl
+
+#: Each level keeps a descriptor open.
+_DEPTH_MAX: Final = 256
+
+#: The names from the top to a file.
+Place = tuple[str, ...]
+
+
+class Result(StrEnum):
+    """KEPT and FAILED come with a reason. Nothing below such a directory is changed."""
+
+    CHANGED = "changed"
+    UNCHANGED = "unchanged"
+    KEPT = "kept"
+    FAILED = "failed"
+
+
+@dataclass(frozen=True, slots=True)
+class TreeChange:
+    """access: None revokes it. spared: directories to leave alone.
+
+    aliases: further POSIX entries to revoke. With winbind, Samba makes one as a user and one as a group.
+    """
+
+    account: Account
+    access: Access | None
+    aliases: Sequence[Account] = ()
+    spared: Collection[Place] = ()
+
+    def walk(self, top: OpenDirectory, after: Place | None = None) -> Iterator[tuple[Place, Result, str]]:
+        """Change the files in the order of their places, and yield each. after: where to go on."""
+        for each in self._visit(top, (), after or (), top.status().st_dev):
+            if after is None or each[0] > after:
+                yield each
+
+    def _visit(
+        self, file: OpenDirectory, place: Place, after: Place, device: int
+    ) -> Iterator[tuple[Place, Result, str]]:
+        status = file.status()
+        if status.st_dev != device:
+            result, reason = Result.KEPT, "it is another file system"
+        else:
+            result, reason = self._change(file, status, place)
+        yield place, result, reason
+        if reason or not stat.S_ISDIR(status.st_mode):
+            return
+        for below in ((*place, name) for name in sorted(file.names())):
+            if below >= after[: len(below)]:
+                try:
+                    with file.child(below[-1]) as child:
+                        yield from self._visit(child, below, after, device)
+                except OSError as error:
+                    if error.errno not in (errno.ENOENT, errno.ELOOP):  # It was replaced meanwhile.
+                        yield below, Result.FAILED, str(error.strerror)
+
+    def _change(self, file: OpenDirectory, status: Status, place: Place) -> tuple[Result, str]:
+        if place in self.spared:
+            return Result.KEPT, "another share grants it there"
+        if len(place) > _DEPTH_MAX:
+            return Result.FAILED, f"it is more than {_DEPTH_MAX} levels deep"
+        if self.access and not stat.S_ISDIR(status.st_mode) and status.st_nlink > 1:
+            return Result.KEPT, "it has a hard link, which may lie outside the share"
+        # The Windows ACL is written first, with the hash of what follows. So a repeat finds it valid.
+        names = (WINDOWS_XATTR, ACCESS_XATTR, *[DEFAULT_XATTR] * stat.S_ISDIR(status.st_mode))
+        old = {name: file.attribute(name) for name in names}
+        old[ACCESS_XATTR] = old[ACCESS_XATTR] or acls.pack_posix(acls.posix_entries(status.st_mode, ()))
+        try:
+            new = self._attributes(old, status, is_top=not place)
+        except _Kept as kept:
+            return Result.KEPT, str(kept)
+        except ValueError as error:
+            return Result.FAILED, f"cannot change its Windows ACL: {error}"
+        changed = [name for name in names if new[name] != old[name]]
+        for name in changed:
+            file.set_attribute(name, new[name])
+        return Result.CHANGED if changed else Result.UNCHANGED, ""
+
+    def _attributes(self, old: dict[str, bytes], status: Status, *, is_top: bool) -> dict[str, bytes]:
+        """The new values. Raises _Kept and ValueError."""
+        sid, mode, is_directory = self.account.sid, status.st_mode, stat.S_ISDIR(status.st_mode)
+        access, default = (acls.unpack_posix(old.get(name, b"")) for name in (ACCESS_XATTR, DEFAULT_XATTR))
+        before = acls.hash_posix(access, default, status.st_uid, status.st_gid, mode)
+        windows = WindowsAcl(old[WINDOWS_XATTR]) if old[WINDOWS_XATTR] else None
+        if self.access is None:
+            if windows:
+                windows.revoke(sid)
+            for each in (self.account, *self.aliases):
+                access, default = acls.with_entry(access, each, None), acls.with_entry(default, each, None)
+        else:
+            if windows and windows.denies(sid):
+                raise _Kept("it has a Deny for this name")
+            if windows and windows.is_protected and not is_top:
+                raise _Kept("its inheritance is disabled")
+            if windows:
+                windows.grant(sid, self.access, is_directory=is_directory, is_top=is_top)
+            may_write = self.access != Access.READ or bool(windows and windows.lets_write(sid))
+            bits = 4 | 2 * may_write | bool(is_directory or windows or mode & stat.S_IXUSR)
+            if is_directory:
+                default = acls.with_entry(default or acls.base_entries(access), self.account, bits)
+            access = acls.with_entry(access, self.account, bits)
+        after = acls.hash_posix(access, default, status.st_uid, status.st_gid, acls.mode_with(mode, access))
+        if windows and windows.digest in (before, after):
+            windows.digest = after
+        elif windows and windows.has_hash and after != before and (windows.denies() or not windows.digest):
+            # Usually a chmod has ended such an ACL. But smbd may still accept it by its other hash.
+            raise ValueError("it may get lost; change the permissions in Explorer")
+        return {
+            WINDOWS_XATTR: windows.pack() if windows else b"",
+            ACCESS_XATTR: acls.pack_posix(access),
+            DEFAULT_XATTR: acls.pack_posix(default) if default else b"",
+        }
+
+
+class _Kept(Exception):
+    """The file keeps its permissions, for this reason."""
