@@ -25,6 +25,7 @@ from ctdbpy.admin.health.link_security import link_of, link_states
 from ctdbpy.admin.health.snapshot import collect
 from ctdbpy.admin.health.verdict import evaluate
 from ctdbpy.api.space_metrics import SpaceMetrics
+from ctdbpy.api.traffic_metrics import TrafficMetrics
 from ctdbpy.client import databases, event_socket
 from ctdbpy.client.addresses import addresses_of
 from ctdbpy.client.connection import Connection
@@ -60,6 +61,7 @@ class DaemonCollector(Collector):
         self._socket = socket
         self._events = events
         self._space = SpaceMetrics(socket)
+        self._traffic = TrafficMetrics()
         self._timeout_s = timeout_s
 
     def collect(self) -> Iterator[Metric]:
@@ -75,6 +77,7 @@ class DaemonCollector(Collector):
                 metrics += _databases(connection)
                 metrics += _addresses(connection)
                 metrics += self._space.collect(connection)
+            metrics += self._traffic.collect()
             metrics += _scripts(self._events, self._timeout_s)
         except CtdbpyError:
             # An incomplete answer would look like a change of the cluster.

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from ipaddress import ip_address
 from typing import Any, Final
 
@@ -45,6 +45,8 @@ class ConnectedClient(Answer):
         protocol: `SMB`, `NFS`, `iSCSI`, or `tcp/PORT` for another port of a public address.
         address: The address that the client has connected to.
         user: Known only for SMB, as are `shares` and `since_at`.
+        read_bytes_per_s: What the connection has carried to the client in the last second, with the headers
+            of its protocol. `write_bytes_per_s` is the other direction.
     """
 
     client: str
@@ -56,15 +58,29 @@ class ConnectedClient(Answer):
     shares: tuple[str, ...] = ()
     since_at: str | None = None
     name: str | None = None
+    read_bytes_per_s: int | None = None
+    write_bytes_per_s: int | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class NodeTraffic(Answer):
+    """The sums of the connections to one node."""
+
+    node: int
+    connections: int
+    read_bytes_per_s: int
+    write_bytes_per_s: int
+    name: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
 class ClientList(Answer):
-    """The first of `total` connections, by client. `warnings` say what is missing."""
+    """The first of `total` connections. `nodes` has the sums of all. `warnings` say what is missing."""
 
     clients: tuple[ConnectedClient, ...]
     total: int
     warnings: tuple[str, ...] = ()
+    nodes: tuple[NodeTraffic, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -147,14 +163,16 @@ def list_(
     share: str = "",
     node: int | None = None,
     limit: int = DEFAULT_LIMIT,
+    busiest: bool = False,
 ) -> ClientList:
-    """Show who is connected to which node, by SMB, NFS or iSCSI.
+    """Show who is connected to which node, by SMB, NFS or iSCSI, and how much each reads and writes.
 
     Args:
         client: Only the client with this IP address.
         user: Only this SMB user, with or without the domain.
         share: Only clients of this SMB share.
         node: Only clients of this node.
+        busiest: Sort by bytes a second, instead of by address.
         limit: Show at most this many.
     """
     _check_arguments(user, share, limit=limit)
@@ -170,7 +188,9 @@ def list_(
         and matches_name(share, each.shares)
     ]
     found.sort(key=lambda each: (int(ip_address(each.client)), each.node, each.client_port))
-    return ClientList(tuple(found[:limit]), len(found), tuple(warnings))
+    if busiest:
+        found.sort(key=lambda each: -(each.read_bytes_per_s or 0) - (each.write_bytes_per_s or 0))
+    return ClientList(tuple(found[:limit]), len(found), tuple(warnings), tuple(_sum_by_node(found)))
 
 
 @command("Clients", Role.VIEW)
@@ -365,18 +385,32 @@ def _collect_clients(connection: Connection, pnns: list[int]) -> tuple[list[Conn
             endpoint = each["client"], each["client_port"]
             socket = by_endpoint.get(endpoint)
             joined.add(id(socket))
-            address = socket["address"] if socket else None
+            known = _to_client(pnn, socket) if socket else ConnectedClient(*endpoint, "SMB", pnn, None)
             clients.append(
-                ConnectedClient(
-                    *endpoint, "SMB", pnn, address, each["user"], tuple(each["shares"]), each["since_at"]
+                replace(
+                    known,
+                    protocol="SMB",
+                    user=each["user"],
+                    shares=tuple(each["shares"]),
+                    since_at=each["since_at"],
                 )
             )
-        clients += [
-            ConnectedClient(row["client"], row["client_port"], row["protocol"], pnn, row["address"])
-            for row in sockets
-            if id(row) not in joined
-        ]
+        clients += [_to_client(pnn, row) for row in sockets if id(row) not in joined]
     return clients, warnings
+
+
+def _to_client(pnn: int, row: actions.ClientRow) -> ConnectedClient:
+    reads, writes = row.get("rates", (None, None))
+    ends = row["client"], row["client_port"], row["protocol"], pnn, row["address"]
+    return ConnectedClient(*ends, read_bytes_per_s=reads, write_bytes_per_s=writes)
+
+
+def _sum_by_node(clients: list[ConnectedClient]) -> Iterator[NodeTraffic]:
+    """A connection that several users share counts once."""
+    for pnn in sorted({each.node for each in clients}):
+        own = {(e.client, e.client_port, e.address, e.protocol): e for e in clients if e.node == pnn}.values()
+        reads, writes = sum(e.read_bytes_per_s or 0 for e in own), sum(e.write_bytes_per_s or 0 for e in own)
+        yield NodeTraffic(pnn, len(own), reads, writes)
 
 
 def _locked_records(connection: Connection) -> list[str]:

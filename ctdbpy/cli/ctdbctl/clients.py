@@ -13,7 +13,7 @@ from ctdbpy.cli.ctdbctl.framework.commands import Answer, CtlCommand, Group, yes
 from ctdbpy.cli.ctdbctl.framework.derived import derive
 from ctdbpy.cli.ctdbctl.framework.remote import supports_api
 from ctdbpy.cli.ctdbctl.framework.session import Session, print_note
-from ctdbpy.cli.ctdbctl.framework.tables import format_local_time, format_table
+from ctdbpy.cli.ctdbctl.framework.tables import format_local_time, format_table, rate_columns
 
 
 @click.command(cls=CtlCommand)
@@ -56,7 +56,10 @@ def _format_answer(session: Session, answer: Answer) -> str:
         return format_table([{column: row[column] for column in columns} for row in rows])
 
     parts = [
-        table("clients", "client", "protocol", "user", "shares", "node", "address", "since"),
+        table(
+            "clients", "client", "protocol", "user", "shares", "node", "address", "since", "read/s", "write/s"
+        ),
+        table("nodes", "node", "connections", "read/s", "write/s"),
         table("files", "user", "client", "node", "access", "denies", "locks", "since", "path"),
         "".join(f"{line}\n" for line in answer.get("because", ())),
     ]
@@ -71,7 +74,12 @@ def _format_answer(session: Session, answer: Answer) -> str:
 def _with_labels(session: Session, row: Answer) -> Answer:
     since = row.get("since_at") or row.get("opened_at")
     minute = since and format_local_time(since).rpartition(":")[0]
-    return {**row, "node": session.names.get(row["node"]) or row["node"], "since": minute}
+    return {
+        **row,
+        **rate_columns(row),
+        "node": session.names.get(row["node"]) or row["node"],
+        "since": minute,
+    }
 
 
 clients = derive(Group(), commands.list_, "clients", show=show)

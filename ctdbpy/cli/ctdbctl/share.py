@@ -15,7 +15,7 @@ from ctdbpy.cli.ctdbctl.framework.commands import Answer, group, yes_option
 from ctdbpy.cli.ctdbctl.framework.derived import derive
 from ctdbpy.cli.ctdbctl.framework.remote import supports_api
 from ctdbpy.cli.ctdbctl.framework.session import Session, print_note, terminal_width
-from ctdbpy.cli.ctdbctl.framework.tables import format_table
+from ctdbpy.cli.ctdbctl.framework.tables import format_size, format_table
 from ctdbpy.errors import ClientError
 from ctdbpy.wire.text import printable
 
@@ -48,21 +48,14 @@ def format_rows(entries: list[Answer], *columns: str) -> str:
             + (", root" if each.get("root_squash") is False else "")
             + (", any port" if each.get("privileged_port") is False else ""),
             # Some file systems report no size. They are not full.
-            "size": _format_size(each["size_bytes"] or None),
-            "free": _format_size(each["free_bytes"] if each["size_bytes"] else None),
+            "size": format_size(each["size_bytes"] or None),
+            "free": format_size(each["free_bytes"] if each["size_bytes"] else None),
             "made_by": "ctdbctl" if each["is_managed"] else "hand",
         }
         for each in entries
     ]
     problems = (printable(f"{each[columns[0]]}: {each['problem']}") for each in entries if each["problem"])
     return format_table(rows, terminal_width()) + "".join(f"{line}\n" for line in problems)
-
-
-def _format_size(size_bytes: int | None) -> str:
-    if size_bytes is None:
-        return ""
-    power = min(max((size_bytes.bit_length() - 1) // 10, 1), 6)
-    return f"{size_bytes / 1024**power:.1f} {'KMGTPE'[power - 1]}iB"
 
 
 def _format_list(answer: Answer) -> str:

@@ -48,9 +48,9 @@ _REQUEST: Final = struct.Struct("=BBBxI")
 _IDENTITY: Final = struct.Struct("!HH16s16s")
 _IDENTITY_BYTES: Final = 48
 _INODE: Final = struct.Struct("=68xI")
-#: The attribute with `struct tcp_info`, and its `tcpi_last_data_recv`.
+#: The attribute with `struct tcp_info`, and its last_data_recv, bytes_acked and bytes_received.
 _INFO: Final = 2
-_LAST_DATA_MS: Final = struct.Struct("=52xI")
+_COUNTERS: Final = struct.Struct("=52xI64xQQ")
 #: A filter program for the kernel. It compares the port and then jumps: 8 bytes if it is equal, to the end,
 #: which accepts the socket; otherwise 12 bytes, beyond the end, which rejects it.
 _BYTECODE: Final = struct.Struct("=HHBBHBBH")
@@ -65,7 +65,8 @@ class TcpSocket:
     """A socket of this host. `identity` is the kernel's name for it.
 
     client_waits: the client would hang if the socket vanished without a RST.
-    idle_s: how long ago it received data; only `all_sockets` and `established_at` tell that.
+    idle_s: how long ago it received data; only `all_sockets` and `established_at` tell that, and the
+    bytes.
     retransmits: how often it has repeated a packet that is still not acknowledged.
     """
 
@@ -80,6 +81,8 @@ class TcpSocket:
     inode: int = 0
     idle_s: float = 0.0
     retransmits: int = 0
+    sent_bytes: int = 0
+    received_bytes: int = 0
 
 
 def list_sockets(netlink: Netlink, addresses: Collection[bytes], *, port: int = 0) -> list[TcpSocket]:
@@ -176,7 +179,8 @@ def _query_sock_diag(netlink: Netlink, addresses: Collection[bytes], port: int) 
 def _parse_socket(answer: bytes) -> TcpSocket:
     identity = answer[4 : 4 + _IDENTITY_BYTES]
     port, client_port, address, client = _IDENTITY.unpack_from(identity)
-    info = dict(parse_attributes(answer, _INODE.size)).get(_INFO)
+    info = dict(parse_attributes(answer, _INODE.size)).get(_INFO, b"")
+    idle_ms, *counted = _COUNTERS.unpack_from(info.ljust(_COUNTERS.size, b"\0"))
     return TcpSocket(
         normalize_address(answer[0], address),
         port,
@@ -187,8 +191,9 @@ def _parse_socket(answer: bytes) -> TcpSocket:
         answer[0],
         identity,
         _INODE.unpack_from(answer)[0],
-        _LAST_DATA_MS.unpack_from(info)[0] / 1000 if info else 0.0,
+        idle_ms / 1000,
         answer[3],
+        *counted,
     )
 
 

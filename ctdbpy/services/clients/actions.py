@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import time
 from collections import Counter
 from contextlib import closing, suppress
 from typing import Final, NotRequired, TypedDict
@@ -13,7 +14,7 @@ from ctdbpy.errors import ServiceError
 from ctdbpy.host.ip import connections
 from ctdbpy.host.ip.announcements import format_address
 from ctdbpy.host.ip.netlink import Netlink
-from ctdbpy.services.clients import hot_files, locking
+from ctdbpy.services.clients import hot_files, locking, traffic
 from ctdbpy.services.clients.names import is_guess, matches_name, matches_path
 from ctdbpy.services.clients.smbstatus import SmbOpen, SmbStatus, join_path
 from ctdbpy.services.runtime import addresses, configured
@@ -21,19 +22,21 @@ from ctdbpy.services.runtime.actions import action
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.wire.records import db_id_of
 
-_PROTOCOLS: Final = {139: "SMB", 445: "SMB", 2049: "NFS", 3260: "iSCSI"}
+#: Rates are measured over this time.
+_SAMPLE_S: Final = 1.0
 _RANGES_MAX: Final = 5
 #: How long smbd may take to close a file. It does not answer, so smbstatus is polled.
 _CLOSE_TIMEOUT_S: Final = 5.0
 
 
 class ClientRow(TypedDict):
-    """A TCP connection."""
+    """A TCP connection. rates: the bytes a second that the client reads and writes."""
 
     client: str
     client_port: int
     protocol: str
     address: str
+    rates: NotRequired[tuple[int, int]]
 
 
 class SessionRow(TypedDict):
@@ -88,17 +91,32 @@ def list_connections(event: ScriptEvent) -> list[ClientRow]:
     """Connections from other hosts to this node's file services, or to any port of a public address."""
     public, local = set(addresses.public(event)), addresses.local()
     with closing(Netlink(connections.FAMILY)) as netlink:
-        ports, sockets = connections.listening_ports(netlink), connections.all_sockets(netlink)
-    rows = []
-    for each in sockets:
-        client, address = format_address(each.client), format_address(each.address)
-        is_service = each.port in _PROTOCOLS or (address in public and each.port in ports)
-        if each.is_established and is_service and client not in local:
-            protocol = _PROTOCOLS.get(each.port, f"tcp/{each.port}")
-            rows.append(
-                ClientRow(client=client, client_port=each.client_port, protocol=protocol, address=address)
-            )
-    return rows
+        ports = connections.listening_ports(netlink)
+
+    def read() -> list[connections.TcpSocket]:
+        return [
+            each
+            for each in traffic.read_sockets()
+            if each.port in traffic.PROTOCOLS
+            or (format_address(each.address) in public and each.port in ports)
+            if format_address(each.client) not in local
+        ]
+
+    began_s, before = time.monotonic(), read()
+    if not before:
+        return []
+    time.sleep(_SAMPLE_S)
+    duration_s = time.monotonic() - began_s
+    return [
+        ClientRow(
+            client=format_address(each.client),
+            client_port=each.client_port,
+            protocol=traffic.PROTOCOLS.get(each.port, f"tcp/{each.port}"),
+            address=format_address(each.address),
+            rates=(round(each.sent_bytes / duration_s), round(each.received_bytes / duration_s)),
+        )
+        for each in traffic.since(before, read())
+    ]
 
 
 @action("clients.sessions", script="50.samba", needs_trust=False)

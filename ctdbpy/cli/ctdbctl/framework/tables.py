@@ -163,3 +163,16 @@ def _shrink_to_fit(widths: list[int], width: int | None) -> None:
         if widths[widest] <= _MIN_COLUMN_WIDTH:
             return
         widths[widest] -= 1
+
+
+def format_size(size_bytes: int | None) -> str:
+    """Bytes with a binary unit, from KiB up."""
+    if size_bytes is None:
+        return ""
+    power = min(max((size_bytes.bit_length() - 1) // 10, 1), 6)
+    return f"{size_bytes / 1024**power:.1f} {'KMGTPE'[power - 1]}iB"
+
+
+def rate_columns(row: Mapping[str, Any]) -> dict[str, str]:
+    """The cells for the traffic of a client or a node."""
+    return {f"{each}/s": format_size(row.get(f"{each}_bytes_per_s")) for each in ("read", "write")}

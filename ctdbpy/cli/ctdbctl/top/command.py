@@ -25,9 +25,11 @@ from ctdbpy.cli.ctdbctl.framework.commands import Answer, CtlCommand
 from ctdbpy.cli.ctdbctl.framework.remote import supports_api
 from ctdbpy.cli.ctdbctl.framework.session import Session, terminal_width
 from ctdbpy.cli.ctdbctl.top.screen import KEY_HELP, render
+from ctdbpy.cli.ctdbctl.top.traffic import Traffic
 from ctdbpy.errors import ClientError
 
 _EVENTS_MAX: Final = 6
+_TRAFFIC_WAIT_S: Final = 5.0
 _WIDTH: Final = 100
 #: How many snapshots are kept for the sparklines.
 _SNAPSHOTS_MAX: Final = 31
@@ -46,26 +48,27 @@ _SNAPSHOTS_MAX: Final = 31
 @click.option("--count", type=click.IntRange(1), help="Print the screen this many times, then exit.")
 @click.pass_obj
 def top(session: Session, interval: float, count: int | None) -> None:
-    """Show live cluster activity: addresses, nodes, recoveries, migrations, hot records, scripts.
+    """Show live cluster activity: the busiest clients, addresses, nodes, recoveries, migrations, hot records, scripts.
 
     q or Ctrl-C quits. The space bar pauses and resumes the display. A digit shows only the node with
     that number, the letter a shows all nodes again. With --count, or without a terminal, screens are printed
     one below the other.
     """
-    if count is None and terminal_width() is not None and not session.as_json:
-        _watch(session, interval)
-    else:
-        _print(session, interval, count or 1)
+    with Traffic(session, interval) as traffic:
+        if count is None and terminal_width() is not None and not session.as_json:
+            _watch(session, traffic, interval)
+        else:
+            _print(session, traffic, interval, count or 1)
 
 
-def _print(session: Session, interval: float, count: int) -> None:
+def _print(session: Session, traffic: Traffic, interval: float, count: int) -> None:
     # Rates need two snapshots.
     snapshots = deque([snapshot(session)], _SNAPSHOTS_MAX)
     width, is_coloured = terminal_width(), terminal_width() is not None and "NO_COLOR" not in os.environ
     session.is_compact = True
     for _ in range(count):
         _sleep(interval)
-        snapshots.append(snapshot(session))
+        snapshots.append({**snapshot(session), "traffic": traffic.latest(_TRAFFIC_WAIT_S)})
         session.show(
             snapshots[-1],
             lambda _answer: render(
@@ -75,7 +78,7 @@ def _print(session: Session, interval: float, count: int) -> None:
         )
 
 
-def _watch(session: Session, interval: float) -> None:
+def _watch(session: Session, traffic: Traffic, interval: float) -> None:
     from rich.console import Console
     from rich.live import Live
     from rich.text import Text
@@ -87,7 +90,7 @@ def _watch(session: Session, interval: float) -> None:
         due_s = 0.0
         while True:
             if time.monotonic() >= due_s and not is_paused:
-                snapshots.append(snapshot(session))
+                snapshots.append({**snapshot(session), "traffic": traffic.latest()})
                 due_s = time.monotonic() + interval
             width, height = live.console.size
             text = render(fields.for_terminal(list(snapshots), session.names), width, colour=True, only=only)

@@ -17,6 +17,7 @@ from ctdbpy.cli.ctdbctl.framework.tables import (
     format_duration,
     format_table,
     no_colour,
+    rate_columns,
 )
 
 #: The help line at the bottom, on a terminal.
@@ -59,6 +60,7 @@ def render(
     parts = [
         _format_header(now, width, colourize),
         _format_addresses(now, rows, width, colourize),
+        _format_traffic(now.get("traffic") or {}, rows, width),
         _format_nodes([_node_row(snapshots, row) for row in rows], width, colourize),
         _format_hot_records(snapshots, width) or "no records are hot\n",
         format_table([_script_row(row) for row in now["scripts"]], width, colourize),
@@ -104,6 +106,20 @@ def _format_addresses(now: Snapshot, rows: Sequence[Snapshot], width: int, colou
                 _truncate(f"{_node_label(row)} serves {', '.join(served[:_ADDRESSES_MAX])}{more}", width)
             )
     return "".join(f"{line}\n" for line in lines)
+
+
+def _format_traffic(traffic: Snapshot, rows: Sequence[Snapshot], width: int) -> str:
+    """The busiest clients, and the sum of each node."""
+    names = {row["pnn"]: row.get("name") or row["pnn"] for row in rows}
+    sums = [{**each, "client": f"all {each['connections']}"} for each in traffic.get("nodes", ())]
+    table = [
+        {name: each.get(name) for name in ("client", "protocol", "user")}
+        | {"node": names[each["node"]]}
+        | rate_columns(each)
+        for each in (*traffic.get("clients", ()), *sums)
+        if each["node"] in names
+    ]
+    return format_table(table, width)
 
 
 def _format_nodes(rows: list[Snapshot], width: int, colourize: Colourizer) -> str:
