@@ -273,6 +273,7 @@ def test_fencing_and_databases_are_shown_and_all_fits_a_telephone(browser: Brows
         "document.getElementById('fence-list').textContent))"
     )
     assert MARKUP in shown and "after 5 s" in shown
+    browser.click("#internals > summary")
     browser.resize(360, 640)
     width = browser.value("document.documentElement.scrollWidth")
     browser.resize(1280, 900)
@@ -419,6 +420,7 @@ def test_a_share_is_added_used_and_removed(cluster: Cluster, browser: Browser) -
     lab, samba = cluster.lab, Samba(cluster.lab)
     for user in ("anna", "ben"):
         samba.add_user(user, PASSWORD)
+    browser.click("#internals > summary")
     see(browser, "#share-list", "/cluster/share", "served", "made by hand", "free of")
     browser.click("[data-form=share-add]")
     browser.click("#ask details:last-of-type summary")
@@ -518,6 +520,7 @@ def test_maintenance_a_full_share_and_an_outage_are_told_apart(cluster: Cluster,
     see(browser, "#overview", "1 of 1 failing", "100 % used", "so far")
     see(browser, "#verdict", "3 of 3 nodes in service")
     see(browser, "#incident-list", "Storage error")
+    browser.click("#internals > summary")
     see(browser, "#script-list", "! TROUBLE")
     check_screens(browser, "full")
     for host in lab.nodes:

@@ -89,6 +89,8 @@ class SmbShare(Answer):
     snapshots: str = ""
     client: str = ""
     network_path: str = ""
+    admits_guests: bool = False
+    hosts_allow: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -158,6 +160,8 @@ def list_(cluster: Cluster) -> SmbShares:
                 quota_bytes=wanted.quota or None,
                 snapshots=wanted.snapshots,
                 client=each.get("client", ""),
+                admits_guests=each.get("admits_guests", False),
+                hosts_allow=tuple(each.get("hosts_allow", ())),
                 network_path=rf"\\{each['server']}\{each['share']}" if "server" in each else "",
             )
         )

@@ -15,7 +15,18 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from typing import Any, Final, get_origin
 
-from ctdbpy.admin.commands import addresses, clients, cluster, domain, exports, luns, nodes, shares
+from ctdbpy.admin.commands import (
+    addresses,
+    alerts,
+    clients,
+    cluster,
+    domain,
+    exports,
+    luns,
+    nodes,
+    shares,
+    users,
+)
 from ctdbpy.admin.commands.answers import Answer, format_timestamp
 from ctdbpy.admin.commands.definition import REQUIRED, Command, Role, loggable, parameters_of
 from ctdbpy.admin.commands.table import CONFIRMATIONS, ROLES
@@ -59,6 +70,17 @@ ACTIONS: Final[Mapping[str, Action]] = {
     "share-remove": Action(shares.remove, "Remove share", "'{share}'"),
     "share-continuous": Action(shares.continuous, "Continuous availability", "'{share}'"),
     "share-snapshot": Action(shares.snapshot, "Take snapshot", "'{share}'"),
+    "share-grant": Action(shares.grant, "Grant access", "to '{share}' for '{account}'"),
+    "share-revoke": Action(shares.revoke, "Revoke access", "to '{share}' for '{account}'"),
+    "user-add": Action(users.add, "Add user", "'{user}'"),
+    "user-set": Action(users.set_, "Change user", "'{user}'"),
+    "user-password": Action(users.set_password, "Set password", "of '{user}'"),
+    "user-remove": Action(users.remove, "Remove user", "'{user}'"),
+    "group-add": Action(users.add_group, "Add group", "'{group}'"),
+    "group-remove": Action(users.remove_group, "Remove group", "'{group}'"),
+    "alert-add": Action(alerts.add, "Add receiver", ""),
+    "alert-test": Action(alerts.test, "Test receiver", "'{receiver}'"),
+    "alert-remove": Action(alerts.remove, "Remove receiver", "'{receiver}'"),
     "lun-add": Action(luns.add, "Add LUN", "'{file}'"),
     "lun-remove": Action(luns.remove, "Remove LUN", "{number} of '{target}'"),
     "export-add": Action(exports.add, "Add export", "'{path}'"),

@@ -47,7 +47,9 @@ _STORAGE_S: Final = 10.0
 _TIMELINE_MIN_S: Final = 2.0
 #: These lists start processes on the nodes. A change triggers an earlier poll, but not before their minimum.
 _LISTS_S: Final = 60.0
-_LISTS_MIN_S: Final = {"shares": 3.0, "exports": 3.0, "luns": 3.0, "clients": 10.0}
+_LISTS_MIN_S: Final = dict.fromkeys(("shares", "exports", "luns", "users", "local-groups", "alerts"), 3.0)
+#: The clients' traffic changes all the time.
+_CLIENTS_S: Final = 10.0
 #: A browser with this many unread messages is disconnected. It then reconnects and gets the full state.
 UNREAD_MAX: Final = 200
 #: Browsers get this many of the newest events and samples when they connect.
@@ -135,6 +137,7 @@ class LiveFeed:
                 self._watch_scripts(),
                 self._watch_storage(),
                 self._watch_timeline(),
+                self._watch_clients(),
                 *map(self._watch_list, _LISTS_MIN_S),
             )
             # A browser that connects later must not get stale data.
@@ -236,12 +239,20 @@ class LiveFeed:
         stale = self._lists_stale[kind]
         while True:
             stale.clear()
-            found = await self.queries.ask(kind, {})
-            self.publish(kind, {**found, "at": format_timestamp(time.time_ns() // 1000)})
+            await self._publish_list(kind)
             await asyncio.sleep(_LISTS_MIN_S[kind])
             with suppress(TimeoutError):
                 async with asyncio.timeout(_LISTS_S - _LISTS_MIN_S[kind]):
                     await stale.wait()
+
+    async def _watch_clients(self) -> None:
+        while True:
+            await self._publish_list("clients", busiest=True)
+            await asyncio.sleep(_CLIENTS_S)
+
+    async def _publish_list(self, kind: str, **arguments: object) -> None:
+        found = await self.queries.ask(kind, arguments)
+        self.publish(kind, {**found, "at": format_timestamp(time.time_ns() // 1000)})
 
     async def _watch_load(self) -> None:
         history = await self._try_query(graphs.read_history)
@@ -254,8 +265,6 @@ class LiveFeed:
             if now is not None and before is not None:
                 sample = to_json_data(graphs.sample(before, now))
                 self._samples.append(sample)
-                if now.clients != before.clients:
-                    self._lists_stale["clients"].set()
                 hot = [graphs.describe_hot_record(each) for each in graphs.moving_records(before, now)]
                 self._broadcast(encode_event("figures", {"samples": [sample], "hot_records": hot}))
             before = now

@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, Final
 
-from ctdbpy.admin.commands import clients, domain, exports, luns, shares
+from ctdbpy.admin.commands import alerts, clients, domain, exports, luns, shares, users
 from ctdbpy.admin.commands.answers import to_json_data
 from ctdbpy.admin.commands.definition import Command
 from ctdbpy.api.command_runner import CommandRunner, cache_key
@@ -24,6 +24,9 @@ QUERIES: Final[Mapping[str, Command]] = {
     "luns": luns.list_,
     "directories": shares.directories,
     "groups": shares.groups,
+    "users": users.list_,
+    "local-groups": users.list_groups,
+    "alerts": alerts.list_,
     "clients": clients.list_,
     "files": clients.files,
     "why-file": clients.why_file,
@@ -33,7 +36,7 @@ QUERIES: Final[Mapping[str, Command]] = {
 #: These are for administrators. Any role may run the others.
 ADMIN_QUERIES: Final = ("directories", "groups")
 #: Further queries are refused, not queued.
-RUNNING_MAX: Final = 6
+RUNNING_MAX: Final = 9
 
 
 class SlowQueries:

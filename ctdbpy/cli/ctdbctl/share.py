@@ -37,6 +37,7 @@ def format_rows(entries: list[Answer], *columns: str) -> str:
         {
             **{column: each[column] for column in columns},
             "access": ("ro" if each["is_read_only"] else "rw")
+            + (", guests" if each.get("admits_guests") else "")
             + (", continuous" if each.get("is_continuous") else "")
             + "".join(f", {name}" for name in each.get("purposes", ()))
             + (", snapshots" if each.get("snapshots") else "")

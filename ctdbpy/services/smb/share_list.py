@@ -39,6 +39,8 @@ class ShareEntry(TypedDict):
     #: The VFS module with which smbd reaches it without a mount, and what the last health check has found.
     client: NotRequired[str]
     finding: NotRequired[direct_shares.Finding]
+    admits_guests: NotRequired[bool]
+    hosts_allow: NotRequired[list[str]]
     read_list: NotRequired[list[str]]
     write_list: NotRequired[list[str]]
     #: The name or address by which clients know the cluster.
@@ -85,6 +87,8 @@ def _describe(
         path=path,
         comment=configuration.text(name, "comment"),
         allow=split_list(configuration.text(name, "valid users")),
+        admits_guests=configuration.value(name, "guest ok") == "yes",
+        hosts_allow=split_list(configuration.text(name, "hosts allow")),
         read_list=split_list(configuration.text(name, "read list")),
         write_list=split_list(configuration.text(name, "write list")),
         is_read_only=configuration.value(name, "read only") == "yes",

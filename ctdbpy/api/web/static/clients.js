@@ -3,7 +3,7 @@
 
 import { openForm } from "./actions.js";
 import { dialog, loadDialog } from "./dialog.js";
-import { byId, cardTable, formatClock, h, nodeName, note, now, pluralize, show, timeElement, withNodeNames } from "./dom.js";
+import { byId, cardTable, formatBytes, formatClock, h, nodeName, note, now, pluralize, show, timeElement, withNodeNames } from "./dom.js";
 import { actionOf, query } from "./session.js";
 
 const UNFOLDED_MAX = 8;
@@ -14,15 +14,18 @@ export function setClients(found) {
   answer = found;
 }
 
+const formatRate = (bytes) => (bytes === null ? "–" : `${formatBytes(bytes)}/s`);
+const rates = (row) => [row.read_bytes_per_s, row.write_bytes_per_s].map(formatRate);
 const warnings = (found) => found.warnings.map((each) => h("p", { class: "state WARNING" }, withNodeNames(each)));
 
 // The tile of the overview.
-export function connected() {
+export function load() {
   if (!answer) return { value: "…" };
   const problem = withNodeNames(answer.error ?? answer.warnings[0]);
   if (problem && !answer.total) return { value: "Unknown", detail: problem };
-  const users = new Set(answer.clients.map((each) => each.user).filter(Boolean));
-  return { value: pluralize(answer.total, "client"), detail: problem ?? [...users].join(", ") };
+  const total = answer.nodes.reduce((sum, each) => sum + each.read_bytes_per_s + each.write_bytes_per_s, 0);
+  const busiest = total ? `; the busiest is ${answer.clients[0].user || answer.clients[0].client}` : "";
+  return { value: formatRate(total), detail: problem ?? pluralize(answer.total, "client") + busiest };
 }
 
 export function showClients() {
@@ -30,13 +33,14 @@ export function showClients() {
   const filter = byId("client-filter").value.trim().toLowerCase();
   const rows = answer.clients
     .filter((each) => [each.user, each.client, nodeName(each), ...each.shares].join("\n").toLowerCase().includes(filter))
-    .map((each) => ({ cells: [each.user || "–", each.client, each.shares.join(", "), [nodeName(each), each.address && ` (${each.address})`], each.protocol, each.since_at && timeElement(each.since_at)] }));
+    .map((each) => ({ cells: [each.user || "–", ...rates(each), each.client, each.shares.join(", "), [nodeName(each), each.address && ` (${each.address})`], each.protocol, each.since_at && timeElement(each.since_at)] }));
   const more = rows.splice(UNFOLDED_MAX);
-  const titles = ["User", "From", "Shares", "Node", "Protocol", "Since"];
+  const titles = ["User", "Reads", "Writes", "From", "Shares", "Node", "Protocol", "Since"];
   show(byId("client-list"),
     warnings(answer),
     rows.length > 0 && cardTable(titles, rows),
     more.length > 0 && h("details", { "data-key": "more" }, h("summary", {}, `${more.length} more`), cardTable(titles, more)),
+    answer.nodes.map((each) => note(h("b", {}, nodeName(each)), `: ${pluralize(each.connections, "connection")}, reads ${rates(each).join(", writes ")}`)),
     note(rows.length || answer.warnings.length ? "As of " : "No client found at ", timeElement(answer.at), ".",
       answer.total > answer.clients.length && ` This list has ${answer.clients.length} of ${answer.total}; 'ctdbctl clients' searches all.`));
 }

@@ -2,6 +2,7 @@
 // Logs in, follows the server's messages, and dispatches user input to the modules.
 
 import * as actions from "./actions.js";
+import * as alerts from "./alerts.js";
 import * as clients from "./clients.js";
 import { showNodes, showTitle, showVerdict } from "./cluster.js";
 import { byId, formatClock, setNodeNames, nodeName, setClock, h, show } from "./dom.js";
@@ -13,6 +14,7 @@ import { showScripts } from "./scripts.js";
 import { follow, logIn, logOut, session, popLinkToken } from "./session.js";
 import * as shares from "./shares.js";
 import { showDatabases, showFences } from "./storage.js";
+import * as users from "./users.js";
 
 let status = null;
 let seenAt = null;
@@ -33,6 +35,8 @@ function draw() {
     shares.showShares(status);
     luns.showLuns();
     clients.showClients();
+    users.showUsers();
+    alerts.showAlerts();
     domain.showDomain(status);
     showNodes(status, graphs.newest());
     incidents.showIncidents(status.nodes);
@@ -44,8 +48,8 @@ function draw() {
 
 function showOverview() {
   const tiles = [
+    ["Load", "#clients", clients.load()],
     ["Shares", "#shares", shares.served(status)],
-    ["Connected", "#clients", clients.connected()],
     ["Fullest share", "#shares", shares.fullest()],
     ["Last problem", "#incidents", incidents.lastProblem()],
   ];
@@ -80,6 +84,9 @@ const HANDLERS = {
   exports: (data) => shares.setList("exports", data),
   luns: luns.setLuns,
   clients: clients.setClients,
+  users: users.setAccounts,
+  "local-groups": users.setAccounts,
+  alerts: alerts.setReceivers,
   figures(data) {
     graphs.add(data.samples);
     hot = data.hot_records ?? hot;
@@ -148,7 +155,7 @@ document.addEventListener("click", (event) => {
   const { act, menu, address, move, node, only, about, all, form, subject, file, dismiss } = button.dataset;
   if (about) actions.showNodeDetails(Number(about));
   else if (all) actions.confirmClusterAction(all);
-  else if (form) ({ ...shares.FORMS, ...luns.FORMS, ...domain.FORMS })[form](subject);
+  else if (form) ({ ...shares.FORMS, ...luns.FORMS, ...users.FORMS, ...alerts.FORMS, ...domain.FORMS })[form](subject);
   else if (file) clients.explainFile(file);
   else if (act) actions.act(act, Number(node));
   else if (dismiss) actions.dismiss(dismiss);

@@ -4,6 +4,7 @@
 import { formButton, openForm } from "./actions.js";
 import { byId, cardTable, formatBytes, h, note, pluralize, show, stateLabel, svg, timeElement, withNodeNames } from "./dom.js";
 import { query } from "./session.js";
+import { suggestUsers } from "./users.js";
 
 const NEARLY_FULL_PERCENT = 90;
 const TITLES = { shares: "SMB shares", exports: "NFS exports" };
@@ -71,13 +72,14 @@ function renderRow(row, status) {
   const [kind, name] = row.share ? ["share", row.share] : ["export", row.path];
   const state = stateOf(row, status);
   return { key: `${kind} ${name}${row.is_managed || row.share ? "" : ` ${row.export_id} ${row.clients}`}`, cells: [
-    [name, h("span", { class: "badge" }, row.share ? "SMB" : "NFS"), featuresOf(row).map((each) => h("span", { class: "badge" }, each)), row.share && h("small", {}, [row.path, row.comment].filter(Boolean).join(" · "))],
+    [name, h("span", { class: "badge" }, row.share ? "SMB" : "NFS"), featuresOf(row).map((each) => h("span", { class: "badge" }, each)), row.share && h("small", {}, [row.network_path, row.path, row.comment].filter(Boolean).join(" · "))],
     [stateLabel(state.level, state.words), state.why && h("small", {}, state.why)],
     row.size_bytes
-      ? [svg("svg", { class: "usage", "aria-hidden": "true" }, svg("rect", { class: spaceLevel(row), width: `${percentUsed(row)}%`, height: "100%" })),
-        h("small", {}, `${percentUsed(row)} % used, ${freeSpace(row)}`)]
+      ? [(row.quota_bytes || spaceLevel(row) !== "OK") && svg("svg", { class: "usage", "aria-hidden": "true" }, svg("rect", { class: spaceLevel(row), width: `${percentUsed(row)}%`, height: "100%" })),
+        h("small", {}, `${row.quota_bytes ? "Quota" : "File system"}: ${percentUsed(row)} % used, ${freeSpace(row)}`)]
       : "–",
-    accessOf(row),
+    [accessOf(row), row.share && row.is_managed && !row.purposes.includes("homes")
+      && h("div", {}, formButton("share-grant", "Grant…", name), " ", formButton("share-revoke", "Revoke…", name))],
     row.is_managed
       ? [formButton(`${kind}-set`, "Change…", name), " ", row.snapshots ? formButton("share-snapshot", "Snapshot…", name) : null, " ",
         row.share ? formButton("share-continuous", "Availability…", name) : null, " ", formButton(`${kind}-remove`, "Remove…", name)]
@@ -85,7 +87,7 @@ function renderRow(row, status) {
   ] };
 }
 
-const featuresOf = (row) => [row.is_continuous && "continuous", ...(row.purposes ?? []), row.snapshots && "snapshots", row.quota_bytes && "quota"].filter(Boolean);
+const featuresOf = (row) => [row.admits_guests && "guests", row.is_continuous && "continuous", ...(row.purposes ?? []), row.snapshots && "snapshots", row.quota_bytes && "quota"].filter(Boolean);
 
 function accessOf(row) {
   const access = row.is_read_only ? "read-only" : "read, write";
@@ -99,14 +101,15 @@ function accessOf(row) {
 const choices = async (name, values) => (await query(name, values)).choices ?? [];
 export const suggestDirectories = (prefix) => choices("directories", { prefix });
 const suggestGroups = (part) => choices("groups", { part });
-const suggestNames = async (text) => (await suggestGroups(text.replace(/^@/, ""))).map((each) => `@${each}`);
+const suggestNames = async (text) => [...suggestUsers(text), ...(await suggestGroups(text.replace(/^@/, ""))).map((each) => `@${each}`)];
 
 const PATH = { name: "path", label: "Directory", required: true, suggest: suggestDirectories, help: "On the cluster file system. It is created if needed." };
 const OWNERS = [
   { name: "owner", label: "Owner (optional)" },
   { name: "group", label: "Group that can write (optional)", suggest: suggestGroups, help: "Owner and group apply to a new or empty directory." },
 ];
-const NEW_SHARE = { allow: [], read: [], write: [], purposes: [], is_read_only: false, is_browseable: true, has_acls: true, snapshots: "" };
+const ACCOUNT = { name: "account", label: "User or @group", required: true };
+const NEW_SHARE = { admits_guests: false, hosts_allow: [], allow: [], read: [], write: [], purposes: [], is_read_only: false, is_browseable: true, has_acls: true, snapshots: "" };
 const shareFields = (row) => [
   { name: "comment", label: "Description (optional)", value: row.comment },
   { name: "write", label: "Who may write", value: row.write, suggest: suggestNames, help: "Users and @groups, with commas between them." },
@@ -125,6 +128,8 @@ const shareFields = (row) => [
     ...(row.share ? [] : OWNERS),
     { name: "allow", label: "Who else may connect", value: row.allow, suggest: suggestNames, help: "This grants no access to files." },
     { name: "read_only", label: "Read-only", value: row.is_read_only },
+    { name: "guest", label: "Admit guests, without a password", value: row.admits_guests },
+    { name: "hosts_allow", label: "Only these clients", value: row.hosts_allow, help: "Addresses or networks, such as 192.0.2.0/24; or ALL." },
     { name: "hidden", label: "Hidden in the list of shares", value: !row.is_browseable },
     { name: "no_acls", label: "Keep no Windows ACLs and streams", value: !row.has_acls },
   ] },
@@ -150,6 +155,14 @@ export const FORMS = {
     staysOpen: true, subject: share, values: { share },
     fields: shareFields(shareOf(share)),
     convert: (entries) => ({ ...shareEntries(entries), allow_all: entries.allow?.length === 0, no_readers: entries.read?.length === 0, no_writers: entries.write?.length === 0 }),
+  }),
+  "share-grant": (share) => openForm("share-grant", {
+    staysOpen: true, subject: share, values: { share },
+    fields: [{ ...ACCOUNT, suggest: suggestNames }, { name: "read_only", label: "Only let them read", value: false }],
+  }),
+  "share-revoke": (share) => openForm("share-revoke", {
+    staysOpen: true, subject: share, values: { share },
+    fields: [{ ...ACCOUNT, suggest: () => ["write", "read", "allow"].flatMap((each) => shareOf(share)[each]) }],
   }),
   "share-snapshot": (share) => openForm("share-snapshot", { subject: share, values: { share } }),
   "share-continuous": (share) => openForm("share-continuous", {
