@@ -22,6 +22,7 @@ from ctdbpy.wire.text import valid_utf8
 #: The first word of an action's name, and the module that defines such actions.
 SUBJECTS: Final = {
     "accounts": "ctdbpy.services.nas.accounts",
+    "adoption": "ctdbpy.services.nas.adoption",
     "alerts": "ctdbpy.services.alerts.receivers",
     "maintenance": "ctdbpy.services.system.maintenance",
     "bricks": "ctdbpy.services.storage.bricks",

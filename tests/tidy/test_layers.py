@@ -173,10 +173,12 @@ def test_code_waits_for_events_instead_of_sleeping() -> None:
                 yield f"{path}:{call.lineno}: {name}"
 
     may_wait = {("ctdbpy", "lab"), ("tests", "cluster"), ("tests", "interop")}
+    # A rate is the difference between two samples of a counter.
+    samplers = {"ctdbpy/services/clients/actions.py", "ctdbpy/api/traffic_metrics.py"}
     found = [
         line
         for path in tree.modules("ctdbpy", "tests")
-        if path.parts[:2] not in may_wait and "sleep" in tree.text(path)
+        if path.parts[:2] not in may_wait and str(path) not in samplers and "sleep" in tree.text(path)
         for line in sleeps(path)
     ]
     assert not found

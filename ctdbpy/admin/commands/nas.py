@@ -286,7 +286,7 @@ def _with_derived(value: Value, old: Value | None) -> Value:
         # A file that was written before shares had ACLs does not turn them on.
         acls = old.acls if value.acls in (None, bool(old.acls)) else value.acls
         value = replace(value, name=old.name, fileid=old.fileid, admins=old.admins, acls=acls)
-        value = replace(value, primary_group=old.primary_group)
+        value = replace(value, primary_group=old.primary_group, replaces_section=old.replaces_section)
         return inherit_options(value, old) if value.options is None else value
     if isinstance(value, User | Group) and isinstance(old, Account):
         return replace(value, name=old.name, id=value.id or old.id, adopted=old.adopted)

@@ -12,7 +12,7 @@ from typing import Any
 from ctdbpy.admin.commands.answers import Answer, Done
 from ctdbpy.admin.commands.definition import Role, command
 from ctdbpy.admin.commands.serving import find_serving_node, stale_warnings
-from ctdbpy.admin.nas.change import Changes, Current, change, drop, put, require_ready, run_here
+from ctdbpy.admin.nas.change import Changes, Current, change, drop, put, require_ready, run_here, watch
 from ctdbpy.admin.nas.change import read as read_current
 from ctdbpy.admin.nas import grants
 from ctdbpy.services.storage.acls import Access
@@ -21,7 +21,7 @@ from ctdbpy.client.nodes import Cluster, active
 from ctdbpy.config.parsing.quantities import parse_quantity
 from ctdbpy.config.parsing.values import InvalidValue
 from ctdbpy.errors import ClientError, InvalidArgument, NotFound
-from ctdbpy.services.nas import inspection, previous_versions
+from ctdbpy.services.nas import adoption, inspection, previous_versions
 from ctdbpy.services.nas.document import Document
 from ctdbpy.services.nas.entries import (
     HOMES,
@@ -51,7 +51,7 @@ class SmbShare(Answer):
 
     Attributes:
         allow: The users and @groups who may connect; empty for all.
-        is_managed: False if it was made by hand. Such a share is never changed or removed.
+        is_managed: False if it was made by hand. Such a share is not changed until it is adopted.
         problem: What keeps clients from using it on the node that has answered.
         is_full: It is writable, and its file system is full.
         is_checked: The health checks look at its directory. They cannot for `[homes]`, for example.
@@ -388,6 +388,29 @@ def set_(
     if (old.read or old.write) and not new.valid_users:
         outcome.notes.append("all users may connect now, and the permissions of its files decide")
     return Done(outcome.describe(f"{old.name!r} is changed for new connections"), warning=outcome.warning)
+
+
+@command("Shares", Role.ADMINISTER)
+def adopt(cluster: Cluster, *, shares: tuple[str, ...] = (), all: bool = False) -> Done:
+    """Take over shares that were made in smb.conf or with 'net conf', so that the other commands work on them.
+
+    Their settings, permissions and clients stay as they are. Their sections in smb.conf become comments.
+
+    Args:
+        all: Each share that can be adopted. The answer names the others.
+    """
+    if bool(shares) == all:
+        raise InvalidArgument("cannot adopt: give shares, or --all")
+    outcome = change(cluster, lambda _current: {}, scripts=[SAMBA], with_shares=True)
+    outcome.require_success("cannot set up Samba")
+    found = run_here(cluster, adoption.commit, names=list(shares) or None)
+    outcome.warnings += [f"cannot adopt {name!r}: {why}" for name, why in found["refused"].items()]
+    if shares and found["refused"]:
+        raise ClientError(str(outcome.warning))
+    if found["revision"] is not None:
+        watch(cluster, found["revision"], outcome)
+    count = len(found["names"])
+    return Done(outcome.describe(f"adopted {count} share{'s' * (count != 1)}"), warning=outcome.warning)
 
 
 @command("Shares", Role.ADMINISTER)

@@ -180,7 +180,7 @@ def change(
                 revision = _commit(cluster, outcome.changes, expected, planned)
             if revision is None and time.monotonic() > deadline_s:
                 raise ClientError("cannot commit, nothing was changed: other commands keep changing the same")
-        _watch(cluster, revision, outcome)
+        watch(cluster, revision, outcome)
     except KeyboardInterrupt:
         if revision is None:
             raise ClientError("interrupted; nothing was committed") from None
@@ -263,7 +263,8 @@ def _commit(
     return result["revision"]
 
 
-def _watch(cluster: Cluster, revision: int, outcome: Outcome) -> None:
+def watch(cluster: Cluster, revision: int, outcome: Outcome) -> None:
+    """Wait for the nodes to apply a change, and put their failures into the outcome."""
     deadline_s = time.monotonic() + cluster.limit_s + _ENTRY_S * len(outcome.changes)
     why = "the nodes have not applied it yet"
     cluster.progress("all nodes have applied the change")

@@ -70,6 +70,7 @@ ACTIONS: Final[Mapping[str, Action]] = {
     "share-remove": Action(shares.remove, "Remove share", "'{share}'"),
     "share-continuous": Action(shares.continuous, "Continuous availability", "'{share}'"),
     "share-snapshot": Action(shares.snapshot, "Take snapshot", "'{share}'"),
+    "share-adopt": Action(shares.adopt, "Adopt share", ""),
     "share-grant": Action(shares.grant, "Grant access", "to '{share}' for '{account}'"),
     "share-revoke": Action(shares.revoke, "Revoke access", "to '{share}' for '{account}'"),
     "user-add": Action(users.add, "Add user", "'{user}'"),

@@ -77,6 +77,7 @@ def _show_choices(session: Session, result: shares.Choices) -> None:
 derive(share, shares.list_, show=partial(show_list, _format_list))
 derive(share, shares.add)
 derive(share, shares.set_)
+derive(share, shares.adopt, positional=["shares"])
 derive(share, shares.grant)
 derive(share, shares.revoke)
 derive(share, shares.remove)

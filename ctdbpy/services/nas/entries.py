@@ -33,7 +33,7 @@ Fields = dict[str, Any]
 #: Samba offers a share of this name to each user under the user's own name.
 HOMES: Final = "homes"
 #: The fields that are found out when an entry is added, because they depend on the hosts.
-DERIVED: Final = ("fileid", "admins", "primary_group", "fsal")
+DERIVED: Final = ("fileid", "admins", "primary_group", "fsal", "replaces_section")
 #: Samba's parameters that a share has fields for.
 FIELD_PARAMETERS: Final = {
     "path": "path",
@@ -72,6 +72,8 @@ class Share:
     snapshots: a schedule of `storage.snapshot_schedule`.
     options: further parameters of Samba. None: it is of an older release, so only the registry has them.
     primary_group: its members get this as their primary group, because vfs_ceph knows no others.
+    global_modules: it has those of [global], too. Otherwise `modules` may also say where fileid stands.
+    replaces_section: it was adopted, so a section with its name that was made by hand gives way to it.
     """
 
     KIND: ClassVar = "share"
@@ -99,6 +101,8 @@ class Share:
     snapshots: str = ""
     options: dict[str, str] | None = None
     primary_group: str = ""
+    global_modules: bool = True
+    replaces_section: bool = False
 
     @property
     def identity(self) -> str:
@@ -198,7 +202,7 @@ class Share:
                 raise InvalidArgument(f"cannot allow {name!r}: give one user, or one group as @GROUP")
         for name in set(self.modules).difference(old.modules if old else ()):
             # smbd would load a path as root.
-            if not re.fullmatch(r"\w+(:\w+)?", name, re.ASCII) or name == "fileid":
+            if not re.fullmatch(r"\w+(:\w+)?", name, re.ASCII) or (name == "fileid" and self.global_modules):
                 raise InvalidArgument(
                     f"cannot use the module {name!r}: give one name; fileid is added anyway"
                 )

@@ -9,8 +9,10 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field, replace
+from pathlib import PurePosixPath
 from typing import Final
 
+from ctdbpy.errors import InvalidArgument
 from ctdbpy.services.nas import entries
 from ctdbpy.services.nas.document import Document
 from ctdbpy.services.nas.entries import DEFAULT, FIELD_PARAMETERS, HOMES, Continuous, Export, Share, Value
@@ -41,6 +43,8 @@ _LAST: Final = "ctdbpy:last "
 #: The parameters of `_derived`, each with the mark that says that it was not set by hand.
 DERIVED: Final = {"oplocks": "ctdbpy:exported", "veto files": "ctdbpy:vetoed", "available": "ctdbpy:closed"}
 _BASE: Final = {"guest ok": "no", "inherit permissions": "yes", SEARCH_ASKS: "no"}
+#: testparm prints these beside the parameters that they have brought in.
+_EXPANDED: Final = ("include", "copy")
 _USERS: Final = "valid users"
 _LISTS: Final = ("read list", "write list")
 _BOOLEANS: Final = {"true": "yes", "on": "yes", "yes": "yes", "false": "no", "off": "no", "no": "no"}
@@ -154,6 +158,38 @@ class RegistryShares:
             options.pop("write list", None)  # As an option, it would outlast a later `read only`.
         return replace(bare, options=options)
 
+    def from_section(self, name: str, printed: Section) -> Share:
+        """The share that renders to the settings of a section, as testparm prints it. Raises InvalidArgument."""
+        inherited = {each: self._defaults.get(each, "") for each in ("path", "comment")}
+        section = inherited | {
+            entries.option_name(p): text for p, text in printed.items() if p not in _EXPANDED
+        }
+        share, modules = self._to_share(name, section), self._effective_modules(section)
+        if not share.path.startswith("/") or "%" in share.path:
+            raise InvalidArgument("its path is not one fixed directory")
+        share = replace(
+            share,
+            path=str(PurePosixPath(share.path)),
+            fileid=share.fileid if FILEID in modules else None,
+            options={},
+            replaces_section=True,
+        )
+        plain = [each for each in share.modules if each not in ("acl_xattr", "streams_xattr")]
+        for each in (
+            replace(share, acls=True, modules=plain),
+            replace(share, acls=False),
+            replace(share, acls=False, modules=modules, global_modules=False),
+        ):
+            if self._effective_modules(rendered := self.render(each)) == modules:
+                texts = {p: section.get(p, DEFAULT) for p in {**rendered, **section}}
+                differing = [
+                    p for p in texts if _normalized(p, rendered.get(p)) != _normalized(p, section.get(p))
+                ]
+                return replace(
+                    each, options={p: texts[p] for p in differing if entries.is_option(p, texts[p])}
+                )
+        raise InvalidArgument(f"the module that does the I/O has to be the last of its '{MODULES}'")
+
     def plan(self, *, is_leader: bool) -> Plan:
         """Write the entries that are not settled. Of the others, only `vfs objects` and `_derived` change.
 
@@ -185,7 +221,9 @@ class RegistryShares:
 
     def _managed(self, key: str) -> Section:
         section = self._sections[self._names[key]] if key in self._names else {}
-        return section if section.get(MANAGED) == "yes" else {}
+        entry = self._document.entries.get(key)
+        is_adopted = entry and not entry.is_settled and (entry.wanted or {}).get("replaces_section")
+        return section if section.get(MANAGED) == "yes" or is_adopted else {}
 
     def _differences(self, share: Share) -> dict[str, str | None]:
         """What to set in the share's section, or to delete, so that it is as rendered."""
@@ -275,7 +313,8 @@ class RegistryShares:
         return found
 
     def _modules(self, share: Share) -> dict[str, str | None]:
-        modules = [each for each in self._inherited if each not in share.all_modules] + share.all_modules
+        inherited = self._inherited if share.global_modules else []
+        modules = [each for each in inherited if each not in share.all_modules] + share.all_modules
         if share.client:
             return dict.fromkeys((MODULES, _COMPUTED_DIRECT), " ".join(modules)) | {_COMPUTED: None}
         if share.fileid is not None and FILEID not in modules:

@@ -6,7 +6,7 @@ from __future__ import annotations
 import shutil
 from functools import partial
 
-from ctdbpy.services.nas import services, shares
+from ctdbpy.services.nas import adoption, services, shares
 from ctdbpy.services.nas.entries import SAMBA, Continuous, LocalOpenIds, SambaSetup
 from ctdbpy.services.nas.run import Run
 from ctdbpy.services.runtime import script_setup
@@ -27,6 +27,7 @@ def configure(run: Run) -> None:
     _follow_open_ids(run, is_on=False)
     if not run.is_starting:
         shares.write_registry(run)
+    adoption.retire_sections(run)
     if run.due(Continuous) or run.gone(Continuous):
         _follow_continuous(run)
     _follow_open_ids(run, is_on=True)

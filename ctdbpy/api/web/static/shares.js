@@ -83,7 +83,7 @@ function renderRow(row, status) {
     row.is_managed
       ? [formButton(`${kind}-set`, "Change…", name), " ", row.snapshots ? formButton("share-snapshot", "Snapshot…", name) : null, " ",
         row.share ? formButton("share-continuous", "Availability…", name) : null, " ", formButton(`${kind}-remove`, "Remove…", name)]
-      : h("small", { title: "Change it where it is configured" }, "made by hand"),
+      : [h("small", {}, "made by hand"), row.share && row.is_checked ? formButton("share-adopt", "Adopt…", name) : null],
   ] };
 }
 
@@ -156,6 +156,7 @@ export const FORMS = {
     fields: shareFields(shareOf(share)),
     convert: (entries) => ({ ...shareEntries(entries), allow_all: entries.allow?.length === 0, no_readers: entries.read?.length === 0, no_writers: entries.write?.length === 0 }),
   }),
+  "share-adopt": (share) => openForm("share-adopt", { staysOpen: true, subject: share, values: { shares: [share] } }),
   "share-grant": (share) => openForm("share-grant", {
     staysOpen: true, subject: share, values: { share },
     fields: [{ ...ACCOUNT, suggest: suggestNames }, { name: "read_only", label: "Only let them read", value: false }],
