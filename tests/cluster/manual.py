@@ -37,6 +37,8 @@ ANSWERS = {
     "Password of 'Administrator'": ADMIN_PASSWORD,
     "SMB password": PASSWORD,
     "Password for": PASSWORD,
+    "Password of": PASSWORD,
+    "Repeat for confirmation": PASSWORD,
 }
 
 

@@ -193,6 +193,13 @@ def start_daemon(event: ScriptEvent) -> None:
         _start(_paths(event))
 
 
+def disable(paths: Paths) -> None:
+    """Stop this host's daemon, and do not start it at boot. Raises ClientError."""
+    if _SYSTEMD.is_dir():
+        _run(["systemctl", "disable", "--now", *UNITS], "stop")
+    _stop(paths)
+
+
 def _decode(file: CopiedFile) -> HostFile:
     fields: dict[str, Any] = {**file, "content": base64.b64decode(file["content"])}
     return HostFile(**fields)

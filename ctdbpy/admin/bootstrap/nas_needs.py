@@ -13,12 +13,12 @@ from pathlib import Path
 from typing import Final, TypedDict
 
 from ctdbpy.errors import CtdbpyError
-from ctdbpy.services.nas import declarations
-from ctdbpy.services.nas.document import Document
-from ctdbpy.services.nas.entries import SAMBA, WINBIND, Fields
-from ctdbpy.services.nas.commit import decode_changes
 from ctdbpy.services.accounts import host
 from ctdbpy.services.accounts.model import Group, User
+from ctdbpy.services.nas import declarations
+from ctdbpy.services.nas.commit import decode_changes
+from ctdbpy.services.nas.document import Document
+from ctdbpy.services.nas.entries import SAMBA, WINBIND, Fields
 from ctdbpy.services.runtime import event_scripts
 from ctdbpy.services.smb import accounts, file_ids, setup
 from ctdbpy.services.smb.smb_conf import MODULES, SambaConfiguration, build_option, split_list
@@ -41,6 +41,7 @@ class Offer(TypedDict):
     users: dict[str, str]
     modules: list[str]
     has_nss_winbind: bool
+    has_samba: bool
     accounts: dict[str, Fields | None]
 
 
@@ -73,6 +74,7 @@ def offered(document: Document, warnings: list[str], *, with_directories: bool) 
             [name for name in accounts.samba_users(configuration) if not document.find(User(name))]
         ),
         accounts={key: document.entries[key].wanted for key in (*document.keys(Group), *document.keys(User))},
+        has_samba=event_scripts.is_enabled(SAMBA),
         modules=sorted(used & _installed_modules()),
         has_nss_winbind=event_scripts.is_enabled(WINBIND) and bool(find_library("nss_winbind")),
     )
@@ -102,6 +104,8 @@ def find_problems(offer: Offer) -> Iterator[str]:
                 f"its '{mount_point}' has the {algorithm} {own!r}, not {value!r}, so it would not see the "
                 "other nodes' locks: mount it as they do"
             )
+    if offer["has_samba"] and (found := _own_samba_state()):
+        yield f"its own Samba would lose its {found}; if that is intended, set 'clustering = yes' there"
     own_users = accounts.describe_local(offer["users"])
     wrong = [
         name for name, ids in offer["users"].items() if ids not in (own_users[name], accounts.NO_ACCOUNT)
@@ -115,6 +119,12 @@ def find_problems(offer: Offer) -> Iterator[str]:
         yield f"install Samba's VFS modules there: {', '.join(missing)}"
     if offer["has_nss_winbind"] and not find_library("nss_winbind"):
         yield "install libnss-winbind there"
+
+
+def _own_samba_state() -> str:
+    with suppress(CtdbpyError):  # Without a daemon, testparm fails for a Samba that is clustered already.
+        return ", ".join(setup.own_state(setup.read_configuration()))
+    return ""
 
 
 def _has_marker(path: str, offer: Offer) -> bool:

@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import PurePosixPath
@@ -12,26 +11,26 @@ from typing import Any
 from ctdbpy.admin.commands.answers import Answer, Done
 from ctdbpy.admin.commands.definition import Role, command
 from ctdbpy.admin.commands.serving import find_serving_node, stale_warnings
+from ctdbpy.admin.nas import grants
 from ctdbpy.admin.nas.change import Changes, Current, change, drop, put, require_ready, run_here, watch
 from ctdbpy.admin.nas.change import read as read_current
-from ctdbpy.admin.nas import grants
-from ctdbpy.services.storage.acls import Access
 from ctdbpy.admin.nas.usage import Usage, measure
 from ctdbpy.client.nodes import Cluster, active
 from ctdbpy.config.parsing.quantities import parse_quantity
 from ctdbpy.config.parsing.values import InvalidValue
 from ctdbpy.errors import ClientError, InvalidArgument, NotFound
+from ctdbpy.services.domain import steps as domain_steps
 from ctdbpy.services.nas import adoption, inspection, previous_versions
 from ctdbpy.services.nas.document import Document
 from ctdbpy.services.nas.entries import (
     HOMES,
     SAMBA,
+    WINBIND,
     Continuous,
     LocalOpenIds,
     SambaSetup,
     Service,
     Share,
-    canonical,
     key_of,
     option_name,
 )
@@ -42,6 +41,7 @@ from ctdbpy.services.smb import share_list
 from ctdbpy.services.smb.file_ids import ALGORITHMS, PARAMETER
 from ctdbpy.services.storage import locations, snapshot_schedule
 from ctdbpy.services.storage import snapshots as snapshot_files
+from ctdbpy.services.storage.acls import Access
 from ctdbpy.services.storage.shared_directory import normalize
 
 
@@ -392,7 +392,7 @@ def set_(
 
 @command("Shares", Role.ADMINISTER)
 def adopt(cluster: Cluster, *, shares: tuple[str, ...] = (), all: bool = False) -> Done:
-    """Take over shares that were made in smb.conf or with 'net conf', so that the other commands work on them.
+    """Take over shares that were made in smb.conf or with 'net conf', so that ctdbctl can change them.
 
     Their settings, permissions and clients stay as they are. Their sections in smb.conf become comments.
 
@@ -576,12 +576,21 @@ def undo_setup(cluster: Cluster) -> Done:
     """Remove ctdbctl's lines from smb.conf on all nodes.
 
     Where they made Samba clustered, smbd is stopped and 50.samba is disabled. Files and the registry stay.
+    A host whose Samba was taken over gets the present users and shares for its own Samba.
     """
     require_ready(cluster)
     states = require_all(run_on_nodes(cluster.connection, active(cluster.nodes()), samba.inspect)).values()
-    if any(each["is_member"] and each["has_registry_globals"] for each in states):
+    imports = (read_current(cluster).document.find(SambaSetup()) or SambaSetup()).imports
+    is_hosts_own = imports and run_here(cluster, domain_steps.read_record) is None
+    if not is_hosts_own and any(each["is_member"] and each["has_registry_globals"] for each in states):
         raise ClientError("cannot undo the set-up: the cluster is a member of a domain; leave it first")
-    outcome = change(cluster, lambda _current: put(SambaSetup(is_on=False)) | drop(Service(SAMBA)))
+    outcome = change(
+        cluster,
+        lambda _current: (
+            put(SambaSetup(is_on=False, imports=imports))
+            | drop(Service(SAMBA), *[Service(WINBIND)] * imports)
+        ),
+    )
     outcome.require_success("cannot undo the set-up")
     if not any(each["has_block"] for each in states):
         return Done("nothing to undo: smb.conf has no lines of ctdbctl")

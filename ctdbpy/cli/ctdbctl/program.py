@@ -51,6 +51,7 @@ _COMMANDS: Final = {
     "domain": ("domain", "Join or leave an Active Directory domain."),
     "script": ("script", "Event scripts: show their results, run and enable them."),
     "tunable": ("tunable", "Settings that can be changed while the daemon runs."),
+    "serve": ("serve", "Make this host a NAS of one node."),
     "cluster": ("cluster.group", "Create and upgrade a cluster; its key, lock and sites."),
     "arbiter": ("arbiter", "The arbiter: a third vote for a cluster of two nodes."),
     "fence": ("fence", "Fence devices, which power off lost nodes."),
@@ -83,6 +84,7 @@ _SECTIONS: Final = {
         "ip",
     ),
     "Set up and maintain": (
+        "serve",
         "cluster",
         "arbiter",
         "migrate",

@@ -9,7 +9,7 @@ from typing import BinaryIO
 
 import click
 
-from ctdbpy.admin.commands import addresses, exports, shares
+from ctdbpy.admin.commands import addresses, exports, nodes, shares
 from ctdbpy.cli.ctdbctl.domain import password_option, read_password
 from ctdbpy.cli.ctdbctl.framework.commands import Answer, group, yes_option
 from ctdbpy.cli.ctdbctl.framework.derived import derive
@@ -124,25 +124,26 @@ def test(session: Session, name: str, user: str, password_file: BinaryIO | None)
 
     Each address has to return what was written at the others, and to refuse the locks that are held there.
     The test makes one file in the share, and deletes it. The exit code is 1 if a step fails.
+    Without public addresses, it uses those of the nodes.
     """
     try:
         from ctdbpy.admin.nas import smb_probe
     except ModuleNotFoundError as error:
         raise ClientError(f"cannot test a share without {error.name}: install python3-impacket") from None
     password = read_password(user, password_file)
-    if not (public := session.run(addresses.list_).addresses):
-        raise ClientError("cannot test a share: the cluster has no public address")
-    served = [each.address for each in public if each.node is not None]
+    public: dict[str, int | None] = {
+        each.address: each.node for each in session.run(addresses.list_).addresses
+    }
+    public = public or {each.address: each.node for each in session.run(nodes.list_).nodes}
+    served = [address for address, pnn in public.items() if pnn is not None]
     results = {each.address: each for each in smb_probe.run(served, name, user, password, session.timeout_s)}
     rows = []
-    for each in public:
-        untested = (
-            "no node serves it" if each.node is None else "not tested, so that the account is not locked"
-        )
-        result = results.get(each.address, smb_probe.AddressResult(each.address, error=untested))
-        rows.append(
-            {"address": each.address, "node": each.node, "passed": result.passed, "error": result.error}
-        )
+    for address, pnn in public.items():
+        untested = "no node serves it" if pnn is None else "not tested, so that the account is not locked"
+        result = results.get(address, smb_probe.AddressResult(address, error=untested))
+        needs_hint = "LOGON_FAILURE" in result.error and not set(user) & set("\\@")
+        error = result.error + "; write a user of a domain as DOMAIN\\NAME" * needs_hint
+        rows.append({"address": address, "node": pnn, "passed": result.passed, "error": error})
     session.show({"share": name, "addresses": rows}, _format_test)
     return int(any(row["error"] for row in rows))
 

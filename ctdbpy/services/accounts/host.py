@@ -9,12 +9,12 @@ import os
 import pwd
 import re
 import shutil
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.errors import CheckError, NotFound
+from ctdbpy.errors import CheckError, NotFound, ServiceError
 from ctdbpy.host.files.atomic import rewrite_file
 from ctdbpy.services.accounts.model import USERS, Group, User
 from ctdbpy.services.accounts.tables import FILES, AccountTables
@@ -116,7 +116,10 @@ def _find_namesake(account: User | Group, tables: AccountTables) -> str:
 
 
 def _idmap_ranges() -> dict[str, range]:
-    parameters = setup.read_configuration().sections["global"] if shutil.which("smbd") else {}
+    parameters: Mapping[str, str] = {}
+    # A host that is about to become a node may have no Samba, or a clustered one without its daemon.
+    with suppress(ServiceError):
+        parameters = setup.read_configuration().sections["global"]
     return {
         name: ids
         for name, text in parameters.items()

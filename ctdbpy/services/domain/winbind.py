@@ -16,7 +16,7 @@ from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.service_control import Daemon
 from ctdbpy.services.runtime.supervisor import SupervisedService
 
-_WINBINDD: Final = Daemon(("winbind",), ("winbindd", "-D"), "winbindd", Path("/run/samba/winbindd.pid"))
+WINBINDD: Final = Daemon(("winbind",), ("winbindd", "-D"), "winbindd", Path("/run/samba/winbindd.pid"))
 _PING: Final = ("wbinfo", "--ping")
 _READY_TIMEOUT_S: Final = 2.0
 
@@ -57,7 +57,7 @@ def is_running(event: ScriptEvent) -> bool:
 
 def _daemon(event: ScriptEvent) -> Daemon:
     name = event.option("CTDB_SERVICE_WINBIND")
-    return replace(_WINBINDD, units=(name,)) if name else _WINBINDD
+    return replace(WINBINDD, units=(name,)) if name else WINBINDD
 
 
 def _restart(event: ScriptEvent, winbindd: Daemon) -> None:

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """Makes shares that were made by hand entries of the document, with the settings that they have.
 
-Such an entry is never proposed: a rollback would delete the share, and its own ACL with it. All nodes are asked
-beforehand instead. Then each writes the registry, and only after that comments the section out in its files.
+Such an entry is never proposed: a rollback would delete the share, and its own ACL with it. All nodes are
+asked beforehand instead. Then each writes the registry, and only then comments the section out in its files.
 """
 
 from __future__ import annotations
@@ -23,8 +23,6 @@ from ctdbpy.services.smb import setup
 from ctdbpy.services.smb.section_files import SectionFiles
 from ctdbpy.services.smb.smb_conf import MANAGED, SambaConfiguration, main_file
 
-_SPECIAL: Final = ("global", entries.HOMES, "printers", "print$", "ipc$")
-
 
 class Adopted(TypedDict):
     """revision: None if nothing was committed. refused: by name, the reason."""
@@ -39,7 +37,7 @@ def file_shares(configuration: SambaConfiguration) -> list[str]:
     return [
         name
         for name, section in configuration.sections.items()
-        if name.lower() not in _SPECIAL and MANAGED not in section
+        if name.lower() not in entries.RESERVED and MANAGED not in section
         if configuration.value(name, "printable") != "yes"
     ]
 

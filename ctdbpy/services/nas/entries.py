@@ -48,7 +48,7 @@ DEFAULT: Final = "(default)"
 #: The size of a LUN is a multiple of this.
 BLOCK_BYTES: Final = 512
 
-_RESERVED: Final = ("global", "globals", HOMES, "printers", "print$", "ipc$", "admin$")
+RESERVED: Final = ("global", "globals", HOMES, "printers", "print$", "ipc$", "admin$")
 #: Samba's INVALID_SHARENAME_CHARS, and the brackets of a section.
 _NOT_IN_NAMES: Final = '%<>*?|/\\+=;:",[]'
 #: These modules do the I/O themselves, so those after them would not see it. Source: vfs_io_uring(8).
@@ -426,7 +426,10 @@ class Service:
 
 @dataclass(frozen=True, slots=True)
 class SambaSetup:
-    """Whether smb.conf is clustered and uses the registry. See `smb.setup.configure_node`."""
+    """Whether smb.conf is clustered and uses the registry. See `smb.setup.configure_node`.
+
+    imports: the only node brings the databases of its own Samba along, and gets them back at the end.
+    """
 
     KIND: ClassVar = "samba"
     script: ClassVar = SAMBA
@@ -435,6 +438,7 @@ class SambaSetup:
     is_on: bool = True
     netbios_name: str = ""
     registry_globals: bool = False
+    imports: bool = False
 
     def __str__(self) -> str:
         return "the set-up of smb.conf"
@@ -584,7 +588,7 @@ def check_share_name(name: str) -> None:
             f"cannot add {name!r}: a name has 1 to {_NAME_MAX} characters, "
             f"without {_NOT_IN_NAMES}, extra spaces, or a leading '-'"
         )
-    if canonical(name) in _RESERVED:
+    if canonical(name) in RESERVED:
         raise InvalidArgument(f"cannot add {name!r}: Samba reserves this name")
 
 

@@ -24,8 +24,8 @@ from ctdbpy.services.smb.smb_conf import (
     MODULES,
     SEARCH_ASKS,
     is_remote_module,
-    split_list,
     join_list,
+    split_list,
 )
 from ctdbpy.services.storage import snapshots
 from ctdbpy.services.storage.locations import CEPH_NEW
@@ -159,7 +159,7 @@ class RegistryShares:
         return replace(bare, options=options)
 
     def from_section(self, name: str, printed: Section) -> Share:
-        """The share that renders to the settings of a section, as testparm prints it. Raises InvalidArgument."""
+        """The share with the settings that testparm prints for a section. Raises InvalidArgument."""
         inherited = {each: self._defaults.get(each, "") for each in ("path", "comment")}
         section = inherited | {
             entries.option_name(p): text for p, text in printed.items() if p not in _EXPANDED

@@ -4,16 +4,21 @@
 from __future__ import annotations
 
 import shutil
+from contextlib import ExitStack
+from dataclasses import replace
 from functools import partial
 
-from ctdbpy.services.nas import adoption, services, shares
-from ctdbpy.services.nas.entries import SAMBA, Continuous, LocalOpenIds, SambaSetup
+from ctdbpy.services.domain import winbind
+from ctdbpy.services.nas import adoption, entries, services, shares, store
+from ctdbpy.services.nas.document import Phase
+from ctdbpy.services.nas.entries import SAMBA, WINBIND, Continuous, LocalOpenIds, SambaSetup
 from ctdbpy.services.nas.run import Run
 from ctdbpy.services.runtime import script_setup
-from ctdbpy.services.smb import continuous, dcerpcd, setup, smbd
+from ctdbpy.services.smb import continuous, dcerpcd, setup, smbd, standalone
 
 #: What `_set_up` has changed.
 _FILE, _FILE_AND_SERVER = "smb.conf", "smb.conf and smbd"
+_WITH_WINBIND = "smb.conf, smbd and winbindd"
 
 
 def configure(run: Run) -> None:
@@ -44,7 +49,9 @@ def finish(run: Run) -> None:
         if changed := run.to_revert(value):
             with shares.locked(run.event):
                 setup.revert_node()
-            if changed == _FILE_AND_SERVER and not run.is_starting:
+            if changed == _WITH_WINBIND and not run.is_starting:
+                winbind.run(replace(run.event, name="startup"))
+            if changed != _FILE and not run.is_starting:
                 setup.restart.function(run.event, start=True)
         run.record(value)
     if not run.is_starting:
@@ -55,11 +62,17 @@ def _set_up(run: Run, value: SambaSetup) -> str:
     event = run.event
     if services.was_set_up_earlier(run, value) or services.is_skipped(event, SAMBA):
         return ""
+    entry = run.document.entries[entries.key_of(value)]
+    was_on = entry.phase != Phase.PROPOSED or (entry.good is not None and entry.good.get("is_on", True))
+    if value.imports and not was_on and not _is_clustered():
+        return _take_over(run, value)
     with shares.locked(event):
         if run.to_revert(value):
             setup.revert_node()
         is_changed = setup.configure_node(
-            netbios_name=value.netbios_name, registry_globals=value.registry_globals
+            netbios_name=value.netbios_name,
+            registry_globals=value.registry_globals,
+            is_imported=standalone.was_imported(event),
         )
     if not run.is_starting and smbd.is_standalone(event):
         run.record(value, _FILE_AND_SERVER)
@@ -68,11 +81,43 @@ def _set_up(run: Run, value: SambaSetup) -> str:
     return _FILE if is_changed else ""
 
 
-def _undo_setup(run: Run, _value: SambaSetup) -> str:
+def _take_over(run: Run, value: SambaSetup) -> str:
+    """Make a stand-alone Samba clustered, with its databases. Its event scripts start it again."""
+    event = run.event
+    changed = _WITH_WINBIND if winbind.is_running(event) else _FILE_AND_SERVER
+    with ExitStack() as undo, store.connect(event) as connection:
+        setup.restart.function(event, start=False)
+        undo.callback(setup.restart.function, event, start=True)
+        if changed == _WITH_WINBIND:
+            winbind.run(replace(event, name="shutdown"))
+            undo.callback(winbind.run, replace(event, name="startup"))
+        standalone.import_databases(event, connection, setup.read_configuration())
+        setup.configure_node(netbios_name=value.netbios_name, is_imported=True)
+        undo.pop_all()
+    if event.is_enabled(WINBIND):
+        winbind.run(replace(event, name="startup"))
+    if event.is_enabled(SAMBA):
+        setup.restart.function(event, start=True)
+    return changed
+
+
+def _is_clustered() -> bool:
+    return setup.read_configuration().value("global", "clustering") == "yes"
+
+
+def _undo_setup(run: Run, value: SambaSetup) -> str:
+    if gives_back := value.imports and standalone.was_imported(run.event):
+        for script in (SAMBA, WINBIND):
+            script_setup.disable.function(run.event, script=script)
+    if gives_back and _is_clustered():
+        with store.connect(run.event) as connection:
+            standalone.export_databases(connection, setup.read_configuration())
     with shares.locked(run.event):
         while setup.revert_node():
             pass
-    if setup.read_configuration().value("global", "clustering") != "yes":
+    if gives_back:
+        setup.keep_registry_shares()
+    if not _is_clustered():
         script_setup.disable.function(run.event, script=SAMBA)
     return ""
 

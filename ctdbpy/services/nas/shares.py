@@ -195,8 +195,8 @@ def _store_quota(run: Run, share: Share, configuration: SambaConfiguration) -> N
 
 
 def _needs_new_connections(old: Share, new: Share) -> bool:
-    """A connection keeps its directory, and smbd does not check again whether guests may stay."""
-    had_guests, has_guests = (
-        (each.options or {}).get("guest ok", "").lower() == "yes" for each in (old, new)
+    """A connection keeps its directory, and smbd does not check again whether the share is open to it."""
+    before, after = ({(name, text.lower()) for name, text in (e.options or {}).items()} for e in (old, new))
+    return (
+        old.path != new.path or ("guest ok", "yes") in before - after or ("available", "no") in after - before
     )
-    return old.path != new.path or (had_guests and not has_guests)

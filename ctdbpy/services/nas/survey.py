@@ -39,7 +39,7 @@ from ctdbpy.services.nas.entries import (
 )
 from ctdbpy.services.nas.inspection import Directory
 from ctdbpy.services.nas.planning.facts import DirectoryFacts, Facts
-from ctdbpy.services.nas.planning.plan import Refused, blaming
+from ctdbpy.services.nas.planning.plan import Plan, Refused, blaming
 from ctdbpy.services.nas.planning.planner import plan_change
 from ctdbpy.services.nas.steps import Step
 from ctdbpy.services.nfs import managed_exports, overlap
@@ -98,6 +98,27 @@ def plan(
         warnings=found.warnings,
         handles=found.handles,
     )
+
+
+def rehearse(event: ScriptEvent, shares: list[Share]) -> Plan:
+    """Plan the first shares of a single node before its daemon runs. Raises CtdbpyError."""
+    document, token = Document(), secrets.randbits(48)
+    changes = {entries.key_of(each): each for each in shares}
+    directories = list(_new_directories(document, changes, is_strict=True))
+    with ExitStack() as markers:
+        for each in directories:
+            shared_directory.mark(each["path"], token, markers)
+        check = inspection.check.function(
+            event, servers=[SAMBA], directories=directories, token=token, names={}, others={}
+        )
+    try:
+        facts = Facts(0, {0: check}, secrets.token_hex(16))
+        _add_views(facts, directories)
+        with Sessions() as sessions:
+            _inspect_here(facts, document, changes, sessions)
+        return plan_change(document, facts, changes, [SAMBA])
+    except Refused as refused:
+        raise ServiceError(str(refused)) from None
 
 
 # -- all nodes -----------------------------------------------------------------------------------
@@ -162,17 +183,21 @@ def _ask_nodes(
     nodes = Cluster(connection).nodes()
     errors = {pnn: each for pnn, each in errors.items() if pnn not in absent(nodes) or pnn == connection.pnn}
     facts = Facts(connection.pnn, require_all((results, errors)), secrets.token_hex(16), absent(nodes))
-    for pnn, check in facts.nodes.items():
-        if refusal := check["refusal"]:
-            raise Refused({**refusal, "text": f"node {pnn}: {refusal['text']}"})
-        for each, view in zip(directories, check["views"], strict=True):
-            facts.views.setdefault((each["key"], each["path"]), {})[pnn] = view
+    _add_views(facts, directories)
     if any(check["nfs"] and not check["nfs"]["is_enabled"] for check in facts.nodes.values()):
         own = {node.pnn: node.address.host for node in nodes if not node.flags & NodeFlag.DELETED}
         facts.why_not_forward = nlm_forwarding.why_not_between(own) or nlm_forwarding.why_not_on_link(
             own.values()
         )
     return facts
+
+
+def _add_views(facts: Facts, directories: list[Directory]) -> None:
+    for pnn, check in facts.nodes.items():
+        if refusal := check["refusal"]:
+            raise Refused({**refusal, "text": f"node {pnn}: {refusal['text']}"})
+        for each, view in zip(directories, check["views"], strict=True):
+            facts.views.setdefault((each["key"], each["path"]), {})[pnn] = view
 
 
 def _with_other_file_ids(document: Document, changes: _Changes) -> list[str]:

@@ -76,6 +76,11 @@ def domain_admins() -> Account:
     raise ServiceError("cannot find the group Domain Admins: see 'ctdbctl domain status'")
 
 
+def has_winbind() -> bool:
+    """Whether winbindd answers."""
+    return bool(_wbinfo("--ping"))
+
+
 def groups() -> list[str]:
     """The names of the groups of people: this node's own, and the domain's."""
     local = [each.gr_name for each in grp.getgrall() if is_for_people(each.gr_name, each.gr_gid)]

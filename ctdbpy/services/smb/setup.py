@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """Makes a node's Samba clustered, with configuration in the registry.
 
-The settings are a marked block at the end of smb.conf, and `defaults` at its start. The rest of the file is
-never changed, so removing these keeps an administrator's later edits.
+The settings are a marked block at the end of smb.conf, and `defaults` at its start. Removing these keeps an
+administrator's later edits.
 """
 
 from __future__ import annotations
@@ -12,14 +12,14 @@ import shutil
 from contextlib import ExitStack
 from dataclasses import replace
 from pathlib import Path
-from typing import Final, TypedDict
+from typing import Final, NotRequired, TypedDict
 
 from ctdbpy.errors import ServiceError
 from ctdbpy.host.files.atomic import rewrite_file, sync
 from ctdbpy.services.runtime import checks, commands
 from ctdbpy.services.runtime.actions import action
 from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.smb import defaults, registry, smbd
+from ctdbpy.services.smb import accounts, defaults, registry, smbd, standalone
 from ctdbpy.services.smb.smb_conf import FILEID, SambaConfiguration, build_option, main_file
 
 SCRIPT: Final = "50.samba"
@@ -34,6 +34,9 @@ _OWN_LINE: Final = re.compile(
 #: A [global] without parameters.
 _EMPTY_SECTION: Final = re.compile(rb"\s*\[global\](?:\s|[#;].*+)*+(?:\[|\Z)")
 _USES_REGISTRY: Final = re.compile(rb"(?im)^\s*(?:include|config *backend)\s*=\s*registry\s*$")
+#: Above `clustering`, this line would make Samba open the host's own registry.
+_EARLY_INCLUDE: Final = re.compile(rb"(?im)^(?=[ \t]*include\s*=\s*registry\s*$)")
+_MOVED: Final = b"#moved to the end by ctdbctl#"
 _CLUSTERING: Final = "clustering = yes"
 _TIMEOUT_S: Final = 20
 
@@ -61,6 +64,11 @@ class SambaState(TypedDict):
     has_block: bool
     #: The VFS modules that are installed.
     modules: list[str]
+    #: See the function `own_state`.
+    own_state: NotRequired[list[str]]
+    runs_winbind: NotRequired[bool]
+    #: Why it cannot become clustered, or "".
+    obstacle: NotRequired[str]
 
 
 @action("samba.inspect", script=SCRIPT, needs_trust=False)
@@ -76,8 +84,10 @@ def inspect(event: ScriptEvent) -> SambaState:
         was_standalone=any(_CLUSTERING.encode() in block for block in _BLOCK.findall(text)),
         has_registry_shares=configuration.value("global", "registry shares") == "yes",
         has_registry_globals=bool(_USES_REGISTRY.search(text)),
-        has_local_users=not is_clustered
-        and bool(commands.run(["pdbedit", "--list"], timeout_s=_TIMEOUT_S, check=False).output),
+        has_local_users="passwords" in (found := own_state(configuration)),
+        own_state=found,
+        runs_winbind=bool(found) and accounts.has_winbind(),
+        obstacle="" if is_clustered else _find_obstacle(configuration),
         has_fileid_module=FILEID in modules,
         is_member=_is_in_domain(configuration),
         is_enabled=event.is_enabled(SCRIPT),
@@ -109,16 +119,19 @@ def restart(event: ScriptEvent, *, start: bool) -> None:
         smbd.run(replace(event, name="startup" if start else "shutdown"))
 
 
-def configure_node(*, netbios_name: str = "", registry_globals: bool = True) -> bool:
+def configure_node(
+    *, netbios_name: str = "", registry_globals: bool = True, is_imported: bool = False
+) -> bool:
     """Add what smb.conf lacks. Returns False if that is nothing. Raises ServiceError, OSError.
 
     netbios_name: for a Samba that becomes clustered, unless the registry has a name.
     registry_globals: the registry's [global] has to count even in a Samba that is clustered already.
+    is_imported: the cluster has got the databases of this host.
     """
     before, path = read_configuration(), main_file()
     text = path.read_bytes()
     if before.value("global", "clustering") != "yes":
-        if _is_in_domain(before) or _uses_registry(before):
+        if not is_imported and (_is_in_domain(before) or _uses_registry(before)):
             raise ServiceError(
                 "cannot make Samba clustered: it would lose this host's domain membership or registry "
                 f"configuration; if that is intended, set '{_CLUSTERING}' in '{path}'"
@@ -135,7 +148,11 @@ def configure_node(*, netbios_name: str = "", registry_globals: bool = True) -> 
         sync(Path(f"{path}.before-ctdbpy"))
     block = "\n".join(["\n", _BEGIN, "[global]", *(f"\t{line}" for line in lines), _END, ""])
     with ExitStack() as undo:
-        rewrite_file(path, (defaults.with_include(text) if _CLUSTERING in lines else text) + block.encode())
+        rewrite_file(
+            path,
+            (defaults.with_include(_EARLY_INCLUDE.sub(_MOVED, text)) if _CLUSTERING in lines else text)
+            + block.encode(),
+        )
         undo.callback(rewrite_file, path, text)
         after = read_configuration()
         for name in ("clustering", "registry shares"):
@@ -145,6 +162,20 @@ def configure_node(*, netbios_name: str = "", registry_globals: bool = True) -> 
             registry.set_parameter("global", "netbios name", netbios_name)
         undo.pop_all()
     return True
+
+
+def own_state(configuration: SambaConfiguration) -> list[str]:
+    """What this host's Samba has, and clustering would hide, in words. Raises CtdbpyError."""
+    if configuration.value("global", "clustering") == "yes":
+        return []
+    return standalone.own_state(configuration) + ["registry configuration"] * _uses_registry(configuration)
+
+
+def keep_registry_shares() -> None:
+    """Have a Samba that is stand-alone again serve the shares of its registry."""
+    if read_configuration().value("global", "registry shares") != "yes":
+        lines = b"\n\n# 'net conf list' shows these shares.\n[global]\n\tregistry shares = yes\n"
+        rewrite_file(main_file(), main_file().read_bytes() + lines)
 
 
 def revert_node() -> bool:
@@ -165,7 +196,9 @@ def remove_block(text: bytes) -> bytes:
     if kept.strip() == b"[global]" and _EMPTY_SECTION.match(kept + below):
         kept = b""
     above = text[: block.start()]
-    return (defaults.without_include(above) if len(blocks) == 1 else above) + kept + below
+    return (
+        (defaults.without_include(above).replace(_MOVED, b"") if len(blocks) == 1 else above) + kept + below
+    )
 
 
 def read_configuration() -> SambaConfiguration:
@@ -178,6 +211,16 @@ def read_configuration() -> SambaConfiguration:
         lines = result.errors.strip().splitlines()[-5:] if main_file().exists() else ["it does not exist"]
         raise ServiceError(f"cannot load '{main_file()}': {'; '.join(filter(None, lines))}")
     return SambaConfiguration.parse(result.output)
+
+
+def _find_obstacle(configuration: SambaConfiguration) -> str:
+    if "controller" in configuration.value("global", "server role"):
+        return "it is a domain controller"
+    if configuration.value("global", "config backend") == "registry":
+        return "write 'include = registry' in place of 'config backend = registry'"
+    if configuration.value("global", "passdb backend").startswith("smbpasswd"):
+        return "its passwords are in a file of this host; convert that with 'pdbedit -e tdbsam'"
+    return ""
 
 
 def _is_in_domain(configuration: SambaConfiguration) -> bool:

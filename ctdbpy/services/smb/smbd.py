@@ -3,9 +3,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 import socket
 import time
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -39,7 +39,7 @@ from ctdbpy.services.storage.shares import FileServer
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.controls import Control
 
-_SMBD: Final = Daemon(("smbd", "smb"), ("smbd", "-D"), "smbd", Path("/run/samba/smbd.pid"), listens=True)
+SMBD: Final = Daemon(("smbd", "smb"), ("smbd", "-D"), "smbd", Path("/run/samba/smbd.pid"), listens=True)
 _SKIP_OPTION: Final = "CTDB_SAMBA_SKIP_ADDRESSES"
 _CONTROL_TIMEOUT_S: Final = 20
 _RESOLVE_TIMEOUT_S: Final = 3
@@ -152,7 +152,7 @@ def _local_open_ids_file(event: ScriptEvent) -> Path:
 
 def _smbd(event: ScriptEvent) -> Daemon:
     name = event.option("CTDB_SERVICE_SMB")
-    return replace(_SMBD, units=(name,)) if name else _SMBD
+    return replace(SMBD, units=(name,)) if name else SMBD
 
 
 def _write_interfaces(event: ScriptEvent) -> None:

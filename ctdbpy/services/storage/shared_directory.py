@@ -29,6 +29,8 @@ from ctdbpy.services.storage import acls
 _SYSTEM: Final = re.compile(r"/(bin|boot|dev|etc|lib(32|64|x32)?|proc|root|sbin|sys|usr)(/.*)?|/")
 #: The same, unless a cluster file system is mounted there.
 _SYSTEM_IF_LOCAL: Final = re.compile(r"/(home|opt|run|tmp|var)(/.*)?")
+#: Has the folders below those that root has chosen to serve, one on each line.
+ALLOWED_FILE: Final = Path("/etc/ctdbpy/local-folders")
 #: Controls, line and paragraph separators, and bytes that are not UTF-8.
 _UNSAFE_CATEGORIES: Final = ("Cc", "Zl", "Zp", "Cs")
 MARKER_PREFIX: Final = ".ctdbctl-probe-"
@@ -169,8 +171,20 @@ def require_servable(path: str) -> None:
         raise ServiceError(f"cannot use {path!r}: it leads through a symbolic link; give {real!r}")
     # A directory that is bound from a disk may be a container's volume, but not in /run.
     mount = mount_of(path) if _SYSTEM_IF_LOCAL.fullmatch(path) else None
-    if mount and mount.is_disk and (mount.is_local or overlaps(path, "/run")):
-        raise ServiceError(f"cannot use {path!r}: it is a system directory on the node's own disk")
+    is_allowed = mount and any(map(Path(path).is_relative_to, allowed_folders()))
+    if mount and mount.is_disk and not is_allowed and (mount.is_local or overlaps(path, "/run")):
+        raise ServiceError(
+            f"cannot use {path!r}: it is a system directory on the node's own disk; "
+            "on a single node, root can share it with 'ctdbctl serve'"
+        )
+
+
+@cache
+def allowed_folders() -> set[str]:
+    """The paths in ALLOWED_FILE. `ctdbctl serve` adds to them."""
+    with suppress(OSError):
+        return {line for line in os.fsdecode(ALLOWED_FILE.read_bytes()).splitlines() if line.startswith("/")}
+    return set()
 
 
 def nearest_existing(path: str) -> Path:

@@ -31,7 +31,7 @@ from ctdbpy.config.paths import Paths
 from ctdbpy.config.schema import storage
 from ctdbpy.errors import ClientError, ConfigError
 from ctdbpy.services.nas.entries import check_share_name
-from ctdbpy.services.storage.shared_directory import normalize
+from ctdbpy.services.storage.shared_directory import normalize, require_servable
 
 _SHARE_HINT: Final = "'ctdbctl domain join' for the users of a domain, and 'ctdbctl share add' for a share"
 _USERS_HINT: Final = "add users: see docs/start/first-cluster.md, on Debian in /usr/share/doc/ctdbpy"
@@ -176,6 +176,7 @@ def _parse_share(session: Session, text: str) -> tuple[str, str]:
     if not equals or session.wait is False:
         raise click.UsageError("--share needs NAME=PATH, and does not go with --no-wait")
     check_share_name(name)
+    require_servable(path)
     return name, normalize(path)
 
 

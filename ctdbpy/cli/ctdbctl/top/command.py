@@ -48,7 +48,7 @@ _SNAPSHOTS_MAX: Final = 31
 @click.option("--count", type=click.IntRange(1), help="Print the screen this many times, then exit.")
 @click.pass_obj
 def top(session: Session, interval: float, count: int | None) -> None:
-    """Show live cluster activity: the busiest clients, addresses, nodes, recoveries, migrations, hot records, scripts.
+    """Show live cluster activity: the busiest clients, addresses, nodes, recoveries, hot records, scripts.
 
     q or Ctrl-C quits. The space bar pauses and resumes the display. A digit shows only the node with
     that number, the letter a shows all nodes again. With --count, or without a terminal, screens are printed

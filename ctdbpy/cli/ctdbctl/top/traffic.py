@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Asks for the busiest clients beside the other queries of `top`. It takes seconds, and smbstatus may hang."""
+"""Asks for the busiest clients in a thread, because that takes seconds, and smbstatus may hang."""
 
 from __future__ import annotations
 

@@ -6,9 +6,10 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from dataclasses import replace
 
+from ctdbpy.errors import ServiceError
 from ctdbpy.services.nas import entries
 from ctdbpy.services.nas.document import Document
-from ctdbpy.services.nas.entries import SAMBA, SambaSetup, Service, Value
+from ctdbpy.services.nas.entries import SAMBA, WINBIND, SambaSetup, Service, Value
 from ctdbpy.services.nas.planning import directories, exports, shares, targets
 from ctdbpy.services.nas.planning.facts import Facts
 from ctdbpy.services.nas.planning.plan import Plan, blaming
@@ -38,6 +39,13 @@ def _add_services(plan: Plan, scripts: Collection[str]) -> None:
     if SAMBA in scripts and states:
         key = entries.key_of(SambaSetup())
         asked = plan.wanted(SambaSetup).get(key) or document.find(SambaSetup()) or SambaSetup()
+        if found := _state_to_import(plan):
+            asked = replace(asked, imports=True)
+            notes.append(f"Samba keeps its SIDs, {found}")
+            if states[0].get("runs_winbind") or states[0]["is_member"]:
+                plan.changes[entries.key_of(Service(WINBIND))] = Service(WINBIND)
+        elif old := document.find(asked):
+            asked = replace(asked, imports=old.imports)
         registry = "has_registry_globals" if asked.registry_globals else "has_registry_shares"
         is_missing = not all(each["is_clustered"] and each.get(registry) for each in states)
         if is_missing or not document.is_on(SambaSetup()) or key in plan.changes:
@@ -56,5 +64,24 @@ def _add_services(plan: Plan, scripts: Collection[str]) -> None:
         if (is_enabled and not is_wanted) or not (is_enabled or is_foreign):
             plan.changes[entries.key_of(Service(script))] = Service(script)
             notes += [] if is_enabled else [f"{script} is enabled"]
-    if SAMBA in scripts and any(each["has_local_users"] for each in states):
-        notes.append("SMB passwords of single hosts no longer count: set them again with 'smbpasswd -a'")
+
+
+def _state_to_import(plan: Plan) -> str:
+    """What a stand-alone Samba brings along, in words. Raises ServiceError if that would be lost."""
+    old = plan.document.find(SambaSetup())
+    if old and (old.is_on or not old.imports):
+        return ""  # The cluster's databases are newer than those of any host.
+    for pnn, samba in ((pnn, each["samba"]) for pnn, each in plan.facts.nodes.items() if each["samba"]):
+        if obstacle := samba.get("obstacle"):
+            raise ServiceError(f"cannot make the Samba of node {pnn} clustered: {obstacle}")
+        found = ", ".join(samba.get("own_state", ()))
+        has_shares = not samba["is_clustered"] and {*map(str.lower, samba["sections"])} - {*entries.RESERVED}
+        if len(plan.facts.nodes) + len(plan.facts.absent) == 1 and (found or has_shares):
+            return found or "shares"
+        if found:
+            raise ServiceError(
+                f"cannot make the Samba of node {pnn} clustered: it would lose its {found}. Only a cluster "
+                "of one node takes these over; see docs/start/one-server.md. To drop them, set "
+                "'clustering = yes' in its smb.conf"
+            )
+    return ""

@@ -12,7 +12,7 @@ from ctdbpy.services.accounts.model import Group, User, free_ids
 from ctdbpy.services.accounts.tables import FILES, AccountTables
 
 HOST = {
-    "passwd": "root:x:0:0:root:/root:/bin/bash\n# M\udcfcller\n\nanna:x:1000:1000::/home/anna:/bin/bash\n+::::::\n",
+    "passwd": "root:x:0:0::/root:/bin/sh\n# M\udcfcller\n\nanna:x:1000:1000::/home/anna:/bin/bash\n+::::::\n",
     "shadow": "root:*:1:0:99999:7:::\nanna:$y$secret:1:0:99999:7:::\n",
     "group": "sudo:x:27:anna\nusers:x:100:\nanna:x:1000:\nteam:x:1001:root,anna\n",
     "gshadow": "sudo:*::anna\nusers:*::\nanna:!::\nteam:!::root,anna\n",

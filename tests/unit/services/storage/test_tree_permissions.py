@@ -84,5 +84,5 @@ def test_a_windows_acl_keeps_its_other_bytes_and_a_cut_one_is_refused():
     acl.revoke(CLARA.sid)
     assert acl.pack() == value
     for length in range(len(value) - 12):
-        with pytest.raises(ValueError, match="."):
+        with pytest.raises(ValueError, match=r"damaged|not found"):
             WindowsAcl(value[:length])

@@ -1,0 +1,119 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Carries the databases of a stand-alone Samba into the cluster, and back. Functions raise CtdbpyError.
+
+A clustered Samba has the same records under the same names, and ignores the host's own files. With empty
+databases it would have new SIDs, no passwords, and shares that admit everybody.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+from pathlib import Path
+from typing import Final
+
+from ctdbpy.client.connection import Connection
+from ctdbpy.client.databases import attach, list_databases
+from ctdbpy.client.transactions import Transaction
+from ctdbpy.errors import ServiceError
+from ctdbpy.host.files.atomic import rename_durably
+from ctdbpy.services.runtime import state
+from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.services.smb.smb_conf import SambaConfiguration
+from ctdbpy.store.tdb import Tdb
+from ctdbpy.wire.constants import DbFlag
+from ctdbpy.wire.records import SEQNUM_KEY
+
+#: By the parameter that names their directory.
+_DATABASES: Final = {
+    "private dir": ("secrets.tdb", "passdb.tdb", "idmap2.tdb"),
+    "state directory": (
+        *("share_info.tdb", "group_mapping.tdb", "account_policy.tdb"),
+        *("registry.tdb", "winbindd_idmap.tdb", "autorid.tdb"),
+    ),
+}
+#: A Samba that was only installed has no keys that begin so.
+_STATE: Final = {
+    "passwords": ("passdb.tdb", b"USER_"),
+    "share permissions": ("share_info.tdb", b"SECDESC/"),
+    "domain membership": ("secrets.tdb", b"SECRETS/MACHINE_PASSWORD/"),
+    "LDAP password": ("secrets.tdb", b"SECRETS/LDAP_BIND_PW/"),
+}
+_MARKER: Final = "samba-imported"
+
+
+def own_state(configuration: SambaConfiguration) -> list[str]:
+    """What this host's own databases have, in words."""
+    files = _files(configuration)
+    return [
+        what
+        for what, (name, start) in _STATE.items()
+        if any(key.startswith(start) for key in _read(files[name]))
+    ]
+
+
+def import_databases(event: ScriptEvent, connection: Connection, configuration: SambaConfiguration) -> None:
+    """Replace the cluster's records by the host's. Samba's daemons have to be stopped."""
+    if not was_imported(event):
+        for what, (name, start) in _STATE.items():
+            if any(key.startswith(start) for key in _fetch(connection, name)):
+                raise ServiceError(f"cannot take over this host's Samba: the cluster has its own {what}")
+        state.write(state.persistent_path(event, _MARKER), True)
+    for name, file in _files(configuration).items():
+        is_unused = name == "registry.tdb" and configuration.value("global", "registry shares") != "yes"
+        if not is_unused and (records := _read(file)):
+            with Transaction(connection, attach(connection, name, DbFlag.PERSISTENT)) as transaction:
+                for key in {*transaction.fetch_all(), *records} - {SEQNUM_KEY}:
+                    transaction.store(key, records.get(key, b""))
+
+
+def was_imported(event: ScriptEvent) -> bool:
+    """Whether the cluster's databases have come from this host."""
+    return state.persistent_path(event, _MARKER).exists()
+
+
+def export_databases(connection: Connection, configuration: SambaConfiguration) -> None:
+    """Replace the host's files by the cluster's records: passwords may have changed. Raises OSError, too."""
+    for name, file in _files(configuration).items():
+        if not (records := _fetch(connection, name)):
+            continue
+        if file.exists() and not (kept := Path(f"{file}.before-ctdbpy")).exists():
+            shutil.copy2(file, kept)
+        new = Path(f"{file}.new")
+        with Tdb.open(new, open_flags=os.O_RDWR | os.O_CREAT | os.O_TRUNC) as tdb:
+            for key, value in records.items():
+                tdb.store(key, value)
+        rename_durably(new, file)
+
+
+def _files(configuration: SambaConfiguration) -> dict[str, Path]:
+    files = {
+        name: Path(configuration.text("global", parameter), name)
+        for parameter, names in _DATABASES.items()
+        for name in names
+    }
+    backend, _, path = configuration.text("global", "passdb backend").partition(":")
+    if backend == "tdbsam" and path:
+        if Path(path).name != "passdb.tdb":
+            raise ServiceError(f"cannot take over the passwords in {path!r}: name that file passdb.tdb")
+        files["passdb.tdb"] = Path(path)
+    return files
+
+
+def _read(file: Path) -> dict[bytes, bytes]:
+    if not file.exists() or not file.stat().st_size:
+        return {}
+    with Tdb.open(file, open_flags=os.O_RDWR) as tdb:
+        return dict(tdb.traverse())
+
+
+def _fetch(connection: Connection, name: str) -> dict[bytes, bytes]:
+    for database in list_databases(connection, connection.pnn):
+        if database.name == name:
+            with Transaction(connection, database, readonly=True) as transaction:
+                return {
+                    key: value
+                    for key, value in transaction.fetch_all().items()
+                    if value and key != SEQNUM_KEY
+                }
+    return {}
