@@ -298,3 +298,24 @@ def test_a_migration_keeps_the_domain_membership_and_outlives_its_terminal(lab):
         lab.nodes[0].shell("ctdb stop -n 2; wbinfo --change-secret")
         assert [node.path("/etc/krb5.keytab").exists() for node in lab.nodes] == [True, True, False]
     assert "ctdb is not installed" in lab.nodes[0].run(f"{_MIGRATE} --yes").stderr
+
+
+def test_the_migration_is_finished_and_a_purge_of_ctdb_harms_nothing(lab):
+    first = lab.nodes[0]
+    lab.nodes[1].shell("echo CTDB_SHARE_USAGE_WARNING=77 >>/etc/ctdb/script.options")
+    if first.path("/usr/bin/ctdbctl").exists():
+        first.shell("ctdb continue -n 2")
+        _wait_serving(lab)
+        first.shell("ctdbctl migrate --finish --yes")
+    else:
+        first.shell(f"{_MIGRATE} --finish --yes", timeout_s=900)
+    assert "secure links" in first.shell("ctdbctl migrate --finish --yes")
+    (text,) = set(lab.on_nodes("cat /etc/ctdbpy/cluster.yaml"))
+    assert "name: n2" in text and "link security: require" in text and "77" in text
+    first.shell("ctdbctl share adopt --all; ctdbctl share set docs --comment adopted")
+    files = "find /etc/ctdb /etc/systemd/system /var/lib/ctdb/persistent/*.tdb.? -printf '%p %l\\n' | sort"
+    before = lab.on_nodes(files)
+    lab.on_nodes("apt-get --yes purge '~c'; ! dpkg --status ctdb")
+    assert lab.on_nodes(files) == before
+    lab.on_nodes("systemctl restart ctdbpyd; systemctl is-active ctdbpy-exporter")
+    _wait_serving(lab)

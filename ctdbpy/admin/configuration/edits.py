@@ -23,7 +23,8 @@ def read_file(cluster: Cluster) -> ClusterFile:
     found = run_on_node(cluster.connection, cluster.connection.pnn, host.read_cluster_file)
     if found["text"] is None:
         raise ClientError(
-            f"cannot change '{found['path']}': this cluster uses upstream's files; edit those on all nodes"
+            f"cannot change '{found['path']}': this cluster uses upstream's files; "
+            "'ctdbctl migrate --finish' or 'ctdbctl config import' converts them"
         )
     return read_cluster(found["text"], found["path"])
 

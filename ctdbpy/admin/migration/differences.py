@@ -12,6 +12,8 @@ from ctdbpy.admin.checks.findings import Level
 from ctdbpy.admin.checks.host import check_host
 from ctdbpy.admin.configuration.storage_driver import NO_QUORUM, probe_driver
 from ctdbpy.admin.migration.programs import ctdb_table, run
+from ctdbpy.admin.checks.findings import finding
+from ctdbpy.admin.checks.mount_options import find_risks
 from ctdbpy.config.configuration import Configuration, load
 from ctdbpy.config.parsing.values import QuorumSetting
 from ctdbpy.config.paths import Paths
@@ -40,6 +42,7 @@ def survey_node(tree: Path, edited: Sequence[str]) -> dict[str, list[str]]:
             *_scripts(paths, removed),
             *_local_changes(edited),
             *(str(each) for each in findings if each.level is Level.WARNING),
+            *(str(finding(each)) for each in find_risks()),
         ],
         "addresses": [each.address for each in configuration.public_addresses],
     }

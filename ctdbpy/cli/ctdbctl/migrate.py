@@ -3,7 +3,9 @@
 
 from __future__ import annotations
 
+import os
 import time
+from typing import Final
 from contextlib import closing
 from pathlib import Path
 
@@ -11,14 +13,19 @@ import click
 
 from ctdbpy.admin.migration.coordinator import Migration
 from ctdbpy.cli.ctdbctl.framework.commands import Answer, CtlCommand, yes_option
-from ctdbpy.cli.ctdbctl.framework.session import Session
+from ctdbpy.cli.ctdbctl.framework.session import Session, print_note
+from ctdbpy.admin.migration.completion import complete
+from ctdbpy.config.paths import Paths
+from ctdbpy.errors import ClientError, CtdbpyError
 from ctdbpy.config.parsing.values import InvalidValue, ParseContext
 from ctdbpy.config.schema import storage
 from ctdbpy.config.schema.storage import read_storage_driver
 
+_FINISHED: Final = "all nodes have cluster.yaml and secure links"
+
 
 @click.command(cls=CtlCommand)
-@click.argument("package", type=click.Path(exists=True, dir_okay=False, path_type=Path))
+@click.argument("package", required=False, type=click.Path(exists=True, dir_okay=False, path_type=Path))
 @click.option("--dry-run", is_flag=True, help="Check the nodes and list the differences, but change nothing.")
 @click.option(
     "--verify-timeout",
@@ -33,10 +40,21 @@ from ctdbpy.config.schema.storage import read_storage_driver
     metavar="DRIVER",
     help=storage.OPTION_HELP,
 )
+@click.option(
+    "--finish",
+    is_flag=True,
+    help="Also convert the files to cluster.yaml, name the nodes, and secure the links. Without PACKAGE, do "
+    "only this.",
+)
 @yes_option
 @click.pass_obj
 def migrate(
-    session: Session, package: Path, dry_run: bool, verify_timeout: int, storage_driver: str | None
+    session: Session,
+    package: Path | None,
+    dry_run: bool,
+    finish: bool,
+    verify_timeout: int,
+    storage_driver: str | None,
 ) -> None:
     """Change a running cluster of Debian's ctdb over to ctdbpy.
 
@@ -50,6 +68,13 @@ def migrate(
     def progress(text: str) -> None:
         click.echo(f"{time.strftime('%X')} {session.format_message(text)}", err=True)
 
+    if package is None:
+        if not finish or dry_run or storage_driver:
+            raise click.UsageError("give PACKAGE, or only --finish")
+        session.confirm("all nodes get cluster.yaml and a key, and accept only links with that key")
+        _finish(session)
+        session.done(_FINISHED)
+        return
     if storage_driver is not None:
         try:
             storage_driver = read_storage_driver(
@@ -73,7 +98,22 @@ def migrate(
         click.echo(session.format_message(_format_plan(plan)), err=True)
         session.confirm("all clients will be disconnected, and lose their open files and locks")
         outage_s = migration.switch(verify_timeout)
-    session.show({**plan, "outage_s": round(outage_s, 1), "backup": str(migration.directory)}, _format_result)
+    if finish:
+        _finish(session)
+    result = {"outage_s": round(outage_s, 1), "backup": str(migration.directory), "is_finished": finish}
+    session.show({**plan, **result}, _format_result)
+
+
+def _finish(session: Session) -> None:
+    try:
+        with session.cluster() as cluster:
+            notes = complete(cluster, Paths.from_environment(os.environ))
+    except CtdbpyError as error:
+        raise ClientError(
+            f"the nodes keep ctdbpy; after the repair, run 'ctdbctl migrate --finish': {error}"
+        ) from None
+    for each in notes:
+        print_note(f"note: {each}")
 
 
 def _format_plan(plan: Answer) -> str:
@@ -88,6 +128,6 @@ def _format_result(answer: Answer) -> str:
     return (
         f"all nodes run ctdbpy; they served again after {answer['outage_s']:g} s\n"
         f"each node keeps ctdb's package and a copy of its databases in '{answer['backup']}'\n"
-        "do not purge the package ctdb: that would delete the cluster's databases\n"
-        "next: 'ctdbctl status', and 'After the switch' in docs/how-to/coming-from-ctdb.md\n"
+        + f"{_FINISHED}\n" * answer["is_finished"]
+        + "next: 'ctdbctl status', and 'After the switch' in docs/how-to/coming-from-ctdb.md\n"
     )

@@ -147,7 +147,7 @@ def _status(package: Path, system: Path, name: str, *arguments: str) -> int:
         "/run/",
     ):
         script = script.replace(folder, f"{system}{folder}")
-    script = re.sub(r"^\s*(py3compile|py3clean|warn_of_purging$).*", ":", script, flags=re.MULTILINE)
+    script = re.sub(r"^\s*(py3compile|py3clean|disarm_purge$).*", ":", script, flags=re.MULTILINE)
     script = script.replace("-x /usr/bin/systemctl", "-x /nowhere")
     script = re.sub(r"^ctdb_took_over.*", "ctdb_took_over() { false; }", script, flags=re.MULTILINE)
     return subprocess.run(["sh", "-e", "-c", script, name, *arguments], timeout=60, check=False).returncode
