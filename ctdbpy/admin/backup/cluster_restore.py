@@ -153,7 +153,7 @@ def remaining_steps(
             yield f"{part.node.address} is no longer a node, but still stands in {', '.join(files)}"
     names = {each.name for each, _path in unpacked.databases}
     if has_key and "passdb.tdb" in names:
-        yield "Samba's local users need their Unix accounts on every node (useradd, or a directory service)"
+        yield "Samba's local users need their Unix accounts on every node, except those of 'ctdbctl user'"
     elif not names & SAMBA_SECRET_DATABASES:
         yield (
             "Samba's secrets are not restored: join the domain again (ctdbctl domain join, or net ads join), "

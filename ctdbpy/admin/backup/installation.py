@@ -14,7 +14,7 @@ import tempfile
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import IO, Final
 
@@ -29,8 +29,11 @@ from ctdbpy.config.paths import Paths
 from ctdbpy.config.schema.mounts import mount_of
 from ctdbpy.errors import ClientError, ConfigError
 from ctdbpy.host.files.atomic import rename_durably, replace_file
+from ctdbpy.services.runtime import script_setup
+from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.store.databases import HASH_SIZE, DatabaseKind, file_name, open_flags
 from ctdbpy.store.tdb import NOSYNC, Tdb
+from ctdbpy.wire import maintenance
 from ctdbpy.wire.constants import DbFlag
 
 #: Files that take effect just by existing. Those that are not in the backup are moved away.
@@ -92,7 +95,8 @@ def install(file: IO[bytes], paths: Paths, *, overwrite: bool, root: Path = Path
         temporaries = [
             (file_name(each.name, node.number), _make_database(each, contents, scratch))
             for each in manifest.databases
-            if each.flags & DbFlag.PERSISTENT
+            # A drain from the time of the backup is over.
+            if each.flags & DbFlag.PERSISTENT and each.name != maintenance.DATABASE
         ]
         check_restorable()  # Check again: unpacking takes a while.
         change = _HostChanges(root, var / time.strftime("before-restore-%Y%m%dT%H%M%SZ", time.gmtime()))
@@ -104,6 +108,10 @@ def install(file: IO[bytes], paths: Paths, *, overwrite: bool, root: Path = Path
         for name, temporary in temporaries:
             _move(temporary, persistent / name)
         _write_files(manifest, contents, paths, change)
+    if root == Path("/"):
+        script_setup.disable_all_units(
+            replace(ScriptEvent.from_environment("restore", (), os.environ), base=paths.etc)
+        )
     return InstallResult(
         str(change.aside) if change.aside.exists() else "",
         (*change.notes, *(_problems(paths) if root == Path("/") else ())),

@@ -156,9 +156,7 @@ def store(
 @action("bootstrap.start", script="00.ctdb")
 def start(event: ScriptEvent) -> None:
     """Start the daemon, now and at each boot. It starts the servers of its event scripts."""
-    for path in (event.base / "events" / "legacy").glob("*.script"):
-        if event.is_enabled(path.stem):
-            script_setup.disable_units(event, path.stem)
+    script_setup.disable_all_units(event)
     _start(_paths(event))
 
 

@@ -17,7 +17,8 @@ from ctdbpy.admin.bootstrap import setup as bootstrap
 from ctdbpy.admin.bootstrap.plan import HostReport, InitAnswers, NewNode, parse_node
 from ctdbpy.admin.commands import shares
 from ctdbpy.admin.commands.answers import Done
-from ctdbpy.admin.nas import account_adoption, change
+from ctdbpy.admin.nas import change
+from ctdbpy.admin.bootstrap import account_adoption
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.config.configuration import load
 from ctdbpy.config.paths import Paths

@@ -20,7 +20,7 @@ from ctdbpy.services.nas.document import Document
 from ctdbpy.services.nas.entries import SAMBA, SambaSetup, Share, Value, key_of
 from ctdbpy.services.runtime.node_actions import run_on_node
 
-_A = TypeVar("_A", User, Group)
+_A = TypeVar("_A", bound=User | Group)
 
 
 @dataclass(frozen=True, slots=True)
@@ -207,7 +207,7 @@ def remove_group(cluster: Cluster, *, group: str) -> Done:
     return _remove(cluster, Group(group.removeprefix("@")))
 
 
-def _remove(cluster: Cluster, asked: _A) -> Done:
+def _remove(cluster: Cluster, asked: User | Group) -> Done:
     def naming(document: Document) -> list[Share]:
         return [each for each in document.values(Share) if share_lists.names(each, asked.list_entry)]
 
@@ -249,7 +249,7 @@ def _group_names(document: Document, names: tuple[str, ...]) -> set[str]:
     return {name if name == USERS else _find(document, Group(name)).name for name in asked}
 
 
-def _require_new(document: Document, account: _A) -> None:
+def _require_new(document: Document, account: User | Group) -> None:
     if document.find(account):
         raise InvalidArgument(f"cannot add {account}: it exists")
 

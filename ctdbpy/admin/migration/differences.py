@@ -8,12 +8,11 @@ import re
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-from ctdbpy.admin.checks.findings import Level
+from ctdbpy.admin.checks.findings import Level, finding
 from ctdbpy.admin.checks.host import check_host
+from ctdbpy.admin.checks.mount_options import find_risks
 from ctdbpy.admin.configuration.storage_driver import NO_QUORUM, probe_driver
 from ctdbpy.admin.migration.programs import ctdb_table, run
-from ctdbpy.admin.checks.findings import finding
-from ctdbpy.admin.checks.mount_options import find_risks
 from ctdbpy.config.configuration import Configuration, load
 from ctdbpy.config.parsing.values import QuorumSetting
 from ctdbpy.config.paths import Paths

@@ -25,6 +25,7 @@ from ctdbpy.admin.commands import reasons as _reasons
 from ctdbpy.admin.commands import risks as _risks
 from ctdbpy.admin.commands import scripts as _scripts
 from ctdbpy.admin.commands import shares as _shares
+from ctdbpy.admin.commands import users as _users
 from ctdbpy.admin.remote.stubs import C, Method, Service
 
 
@@ -210,6 +211,9 @@ class SharesService(Service[C]):
     list = Method(_shares.list_)
     add = Method(_shares.add)
     set = Method(_shares.set_)
+    adopt = Method(_shares.adopt)
+    grant = Method(_shares.grant)
+    revoke = Method(_shares.revoke)
     remove = Method(_shares.remove)
     snapshot = Method(_shares.snapshot)
     directories = Method(_shares.directories)
@@ -219,6 +223,24 @@ class SharesService(Service[C]):
     file_ids = Method(_shares.file_ids)
     setup = Method(_shares.setup)
     undo_setup = Method(_shares.undo_setup)
+
+
+class UsersService(Service[C]):
+    """Local users and groups: list, add, change and remove them on all nodes."""
+
+    list = Method(_users.list_)
+    add = Method(_users.add)
+    set = Method(_users.set_)
+    set_password = Method(_users.set_password)
+    remove = Method(_users.remove)
+
+
+class GroupsService(Service[C]):
+    """Groups of the cluster."""
+
+    list_groups = Method(_users.list_groups)
+    add_group = Method(_users.add_group)
+    remove_group = Method(_users.remove_group)
 
 
 class Services(Generic[C]):
@@ -240,3 +262,5 @@ class Services(Generic[C]):
         self.risks: RisksService[C] = RisksService(client)
         self.scripts: ScriptsService[C] = ScriptsService(client)
         self.shares: SharesService[C] = SharesService(client)
+        self.users: UsersService[C] = UsersService(client)
+        self.groups: GroupsService[C] = GroupsService(client)

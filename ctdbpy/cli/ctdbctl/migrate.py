@@ -5,21 +5,21 @@ from __future__ import annotations
 
 import os
 import time
-from typing import Final
 from contextlib import closing
 from pathlib import Path
+from typing import Final
 
 import click
 
+from ctdbpy.admin.migration.completion import complete
 from ctdbpy.admin.migration.coordinator import Migration
 from ctdbpy.cli.ctdbctl.framework.commands import Answer, CtlCommand, yes_option
 from ctdbpy.cli.ctdbctl.framework.session import Session, print_note
-from ctdbpy.admin.migration.completion import complete
-from ctdbpy.config.paths import Paths
-from ctdbpy.errors import ClientError, CtdbpyError
 from ctdbpy.config.parsing.values import InvalidValue, ParseContext
+from ctdbpy.config.paths import Paths
 from ctdbpy.config.schema import storage
 from ctdbpy.config.schema.storage import read_storage_driver
+from ctdbpy.errors import ClientError, CtdbpyError
 
 _FINISHED: Final = "all nodes have cluster.yaml and secure links"
 
@@ -128,6 +128,6 @@ def _format_result(answer: Answer) -> str:
     return (
         f"all nodes run ctdbpy; they served again after {answer['outage_s']:g} s\n"
         f"each node keeps ctdb's package and a copy of its databases in '{answer['backup']}'\n"
-        + f"{_FINISHED}\n" * answer["is_finished"]
+        + f"{_FINISHED}\n" * bool(answer["is_finished"])
         + "next: 'ctdbctl status', and 'After the switch' in docs/how-to/coming-from-ctdb.md\n"
     )

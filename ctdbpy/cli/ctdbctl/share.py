@@ -142,8 +142,8 @@ def test(session: Session, name: str, user: str, password_file: BinaryIO | None)
         untested = "no node serves it" if pnn is None else "not tested, so that the account is not locked"
         result = results.get(address, smb_probe.AddressResult(address, error=untested))
         needs_hint = "LOGON_FAILURE" in result.error and not set(user) & set("\\@")
-        error = result.error + "; write a user of a domain as DOMAIN\\NAME" * needs_hint
-        rows.append({"address": address, "node": pnn, "passed": result.passed, "error": error})
+        text = result.error + "; write a user of a domain as DOMAIN\\NAME" * needs_hint
+        rows.append({"address": address, "node": pnn, "passed": result.passed, "error": text})
     session.show({"share": name, "addresses": rows}, _format_test)
     return int(any(row["error"] for row in rows))
 

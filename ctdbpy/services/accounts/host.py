@@ -51,7 +51,8 @@ def editing() -> Iterator[AccountTables]:
 
 def used_ids() -> list[tuple[int, int]]:
     """The first and last id of each range that this host uses or has reserved."""
-    found = [(each[2], each[2]) for each in (*pwd.getpwall(), *grp.getgrall())]
+    found = [(each.pw_uid, each.pw_uid) for each in pwd.getpwall()]
+    found += [(each.gr_gid, each.gr_gid) for each in grp.getgrall()]
     for name in ("subuid", "subgid"):
         with suppress(FileNotFoundError):
             rows = re.findall(rb"(?m):(\d+):(\d+)\s*$", (_ETC / name).read_bytes())

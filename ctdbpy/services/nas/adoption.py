@@ -7,7 +7,7 @@ asked beforehand instead. Then each writes the registry, and only then comments 
 
 from __future__ import annotations
 
-from typing import Final, TypedDict
+from typing import TypedDict
 
 from ctdbpy.client.nodes import Cluster, active
 from ctdbpy.errors import InvalidArgument

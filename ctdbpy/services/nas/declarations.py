@@ -27,12 +27,13 @@ def collect(document: Document) -> Needs:
 
 
 def write_file(run: Run) -> None:
-    """Tell backups and risk surveys. A secret stays one after its entry is removed, as its file stays."""
+    """Tell backups and health checks. A secret stays one after its entry is removed, as its file stays."""
     file, found = state.persistent_path(run.event, needs.FILE), collect(run.document)
     old = state.read_dict(file)
     new = {
         "directories": found.directories,
         "files": found.files,
+        "quotas": [each.path for each in run.document.values(Share) if each.quota and not each.client],
         "secrets": sorted({*found.secrets, *old.get("secrets", ())}),
     }
     if new != old:

@@ -180,7 +180,7 @@ class Document:
         found = (self.value(key) for key in sorted(self.keys(kind)))
         return [each for each in found if isinstance(each, kind)]
 
-    def keys(self, kind: type[Value]) -> list[str]:
+    def keys(self, kind: type[V]) -> list[str]:
         """The keys of a kind, also those that are being removed."""
         return [key for key in self.entries if key.startswith(f"{kind.KIND}/")]
 

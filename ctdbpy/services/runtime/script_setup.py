@@ -71,6 +71,12 @@ def disable_units(event: ScriptEvent, script: str) -> None:
             _systemctl("stop", unit)  # It serves nothing, but has port 3260 of every address.
 
 
+def disable_all_units(event: ScriptEvent) -> None:
+    """`disable_units` for a host that has got its enabled scripts as files."""
+    for script in filter(event.is_enabled, _UNITS):
+        disable_units(event, script)
+
+
 def _has_targets() -> bool:
     return "Target" in commands.run(_SHOW_TARGETS, timeout_s=_TIMEOUT_S, check=False).output
 

@@ -266,6 +266,8 @@ def _check(event: ScriptEvent, smbd: Daemon, configuration: SambaConfiguration |
                 if not file_id_claims.is_observed(event):
                     shares.enforce_mounts(event, file_server)
                 direct_shares.check(event, configuration, watch, after_s=after_s)
+            elif limited := state.read_dict(state.persistent_path(event, "needs.json")).get("quotas"):
+                shares.check_quotas(event, file_server, limited)
         with checks.tolerate_check_errors(event):
             agreement.check(event)
     with checks.tolerate_check_errors(event):

@@ -36,6 +36,7 @@ WATCH_EVENT: Final = "watch-mounts"
 #: The daemon's event for a dead mount, which it is about to replace.
 LOST_EVENT: Final = "storagelost"
 _RETRY_MS: Final = 1000
+_QUOTA_TIMEOUT_S: Final = 3.0
 _NEARLY_FULL_PERCENT: Final = 90
 #: Of more shares than this, a check probes so many in turn, beside those that it must not lose sight of.
 _PROBES_MAX: Final = 50
@@ -230,6 +231,18 @@ def check(
         )
     _report_space(event, what, usages)
     return True
+
+
+def check_quotas(event: ScriptEvent, file_server: FileServer, paths: list[str]) -> None:
+    """Report full quotas although `check` is turned off. This never fails, and waits only briefly."""
+    with suppress(TimeoutError):
+        found = directories.probe_in_child(
+            paths, space.read_space, state=_state_dir(event, file_server), timeout_s=_QUOTA_TIMEOUT_S
+        )
+        usages = {
+            path: each for path, each in zip(paths, found, strict=True) if not isinstance(each, OSError)
+        }
+        _report_space(event, file_server.directory_label, usages)
 
 
 def watch_mounts(event: ScriptEvent, file_server: FileServer) -> None:

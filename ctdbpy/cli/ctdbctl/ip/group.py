@@ -76,6 +76,7 @@ def list_(session: Session, node: int | None) -> Answer | commands.AddressList:
 @click.option("--skip-unreachable", is_flag=True, help="Go on without the nodes that cannot be reached.")
 @node_option
 @wait_option
+@click.option("-y", "--yes", is_flag=True, expose_value=False, hidden=True)
 @click.pass_obj
 def add(
     session: Session,

@@ -166,7 +166,9 @@ def _add_masks(path: str) -> None:
     old, new = acls.posix_entries(mode, ()), acls.masked_entries(mode)
     if windows := attribute(path, acls.WINDOWS_XATTR):
         # smbd ignores a Windows ACL that has the hash of another POSIX ACL.
-        before, after = (acls.hash_posix(each, status.st_uid, status.st_gid, mode) for each in (old, new))
+        before, after = (
+            acls.hash_posix(each, each, status.st_uid, status.st_gid, status.st_mode) for each in (old, new)
+        )
         if before not in windows and after not in windows:
             return
         os.setxattr(path, acls.WINDOWS_XATTR, windows.replace(before, after))
