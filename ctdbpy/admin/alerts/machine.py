@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from ctdbpy.admin.alerts.journal import FAILING, Journal, Record
-from ctdbpy.admin.alerts.view import View
+from ctdbpy.admin.alerts.view import LOST, View
 from ctdbpy.admin.checks.findings import Finding
 
 #: `step` is called at this interval, and each node then tells the others its `heartbeat`.
@@ -57,6 +57,7 @@ class Alerter:
         self._sending: set[str] = set()
         self._failures: Counter[str] = Counter()
         self._retry_s: dict[str, float] = {}
+        self._failed_s: dict[tuple[str, str], float] = {}
         self._stepped_s = 0.0
 
     def step(self, now_s: float, wall_s: int, view: View, receivers: Collection[str]) -> list[Send]:
@@ -69,13 +70,16 @@ class Alerter:
         for receiver in set(self._failures).difference(self.failing):
             del self._failures[receiver], self._retry_s[receiver]
         before, self._differs_s, sends = self._differs_s, {}, []
-        for send in (each for receiver in receivers for each in self._differences(receiver, wall_s)):
+        due = [each for receiver in receivers for each in self._differences(receiver, wall_s)]
+        # A message that a receiver rejects must not keep the others back.
+        for send in sorted(due, key=lambda each: self._failed_s.get((each.receiver, each.key), 0)):
             name = send.receiver, send.key, send.record.messages
             self._differs_s[name] = before.get(name, now_s)
             has_lasted = now_s - self._differs_s[name] >= (BEGIN_S if send.finding else END_S)
             if has_lasted and self._may_send(send.receiver, now_s):
                 self._sending.add(send.receiver)
                 sends.append(send)
+        self._failed_s = self._failed_s if due else {}
         return sends
 
     def on_result(self, now_s: float, send: Send, *, is_delivered: bool) -> None:
@@ -84,6 +88,7 @@ class Alerter:
         if is_delivered:
             self._journal.put(receiver, send.key, send.record)
         else:
+            self._failed_s[receiver, send.key] = now_s
             self._failures[receiver] += 1
             self._retry_s[receiver] = now_s + min(_RETRY_S * self._failures[receiver], _RETRY_MAX_S)
         if (failing := self._journal.get(receiver, FAILING)).is_open == is_delivered:
@@ -120,13 +125,14 @@ class Alerter:
     def _differences(self, receiver: str, wall_s: int) -> Iterator[Send]:
         view = self._view
         for key, found in view.findings.items():
-            if not (last := self._journal.get(receiver, key)).is_open:
+            last = self._journal.get(receiver, key)
+            if not (last.is_open or self._journal.get(receiver, LOST + key).is_open):
                 record = Record(last.messages + 1, wall_s, found.text[:_TEXT_MAX], found.reporters)
                 yield Send(receiver, key, found, record)
         for key in self._journal.open_keys(receiver) if view.is_complete else ():
             last = self._journal.get(receiver, key)
             is_unknown = last.reporters and all(each in view.unchecked for each in last.reporters)
-            if key not in view.findings and not is_unknown:
+            if not (view.findings.keys() & {key, LOST + key, key.removeprefix(LOST)} or is_unknown):
                 yield Send(receiver, key, None, Record(last.messages + 1, wall_s, last.text))
 
     def _may_send(self, receiver: str, now_s: float) -> bool:

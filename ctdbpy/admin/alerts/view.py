@@ -14,8 +14,10 @@ from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.extensions import SUSPENDED
 
 OUTAGE: Final = "outage"
+#: Before the key of a node's other states. A node that comes back goes through those, and is lost until then.
+LOST: Final = "lost "
 _NODE_CAUSES: Final = (
-    *(Cause.NODE_DISCONNECTED, Cause.NODE_BANNED, Cause.NODE_STOPPED),
+    *(Cause.NODE_BANNED, Cause.NODE_STOPPED),
     *(Cause.NODE_DISABLED, Cause.NODE_UNHEALTHY, Cause.NODE_SUSPENDED),
 )
 
@@ -52,7 +54,8 @@ def view_of(snapshot: Snapshot) -> View:
 def _key_of(found: Finding) -> str:
     if found.cause is Cause.NO_SERVICE:
         return OUTAGE
+    if found.cause is Cause.NODE_DISCONNECTED:
+        return f"{LOST}node {found.node}"
     if found.cause in _NODE_CAUSES:
-        # A node that comes back is disconnected, then suspended, then unhealthy.
         return f"node {found.node}"
     return f"{found.condition.code.name} {found.condition.subject}"

@@ -12,13 +12,12 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from ctdbpy.admin.bootstrap import host_facts, host_steps
+from ctdbpy.admin.bootstrap import account_adoption, host_facts, host_steps
 from ctdbpy.admin.bootstrap import setup as bootstrap
 from ctdbpy.admin.bootstrap.plan import HostReport, InitAnswers, NewNode, parse_node
 from ctdbpy.admin.commands import shares
 from ctdbpy.admin.commands.answers import Done
 from ctdbpy.admin.nas import change
-from ctdbpy.admin.bootstrap import account_adoption
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.config.configuration import load
 from ctdbpy.config.paths import Paths
@@ -106,12 +105,14 @@ def undo(cluster: Cluster, paths: Paths) -> str:
     configuration, event = samba.read_configuration(), _event()
     if configuration.value("global", "clustering") == "yes":
         raise ClientError("cannot go back: smb.conf still has 'clustering = yes'; see 'ctdbctl status'")
+    result = "ctdbpyd and Samba are stopped; all files stay, and 'ctdbctl serve' starts them again"
+    if (document.find(SambaSetup()) or SambaSetup()).imports:
+        needs_winbind = document.is_on(Service(WINBIND)) or samba.inspect.function(event)["is_member"]
+        for daemon in (*[winbind.WINBINDD] * needs_winbind, smbd.SMBD):
+            service_control.restart(event, daemon)
+        result = "ctdbpyd is stopped, and Samba serves the same users and shares by itself"
     host_steps.disable(paths)
-    if not (document.find(SambaSetup()) or SambaSetup()).imports:
-        return "ctdbpyd and Samba are stopped; all files stay, and 'ctdbctl serve' starts them again"
-    for daemon in (*[winbind.WINBINDD] * document.is_on(Service(WINBIND)), smbd.SMBD):
-        service_control.restart(event, daemon)
-    return "ctdbpyd is stopped, and Samba serves the same users and shares by itself"
+    return result
 
 
 def _new_share(configuration: SambaConfiguration, path: str, name: str, warnings: list[str]) -> Share | None:

@@ -15,7 +15,7 @@ from ctdbpy.admin.nas import grants
 from ctdbpy.admin.nas.change import Changes, Current, change, drop, put, require_ready, run_here, watch
 from ctdbpy.admin.nas.change import read as read_current
 from ctdbpy.admin.nas.usage import Usage, measure
-from ctdbpy.client.nodes import Cluster, active
+from ctdbpy.client.nodes import Cluster, absent, active
 from ctdbpy.config.parsing.quantities import parse_quantity
 from ctdbpy.config.parsing.values import InvalidValue
 from ctdbpy.errors import ClientError, InvalidArgument, NotFound
@@ -576,22 +576,19 @@ def undo_setup(cluster: Cluster) -> Done:
     """Remove ctdbctl's lines from smb.conf on all nodes.
 
     Where they made Samba clustered, smbd is stopped and 50.samba is disabled. Files and the registry stay.
-    A host whose Samba was taken over gets the present users and shares for its own Samba.
+    A single node whose Samba was taken over gets the present users and shares for its own Samba.
     """
     require_ready(cluster)
     states = require_all(run_on_nodes(cluster.connection, active(cluster.nodes()), samba.inspect)).values()
-    imports = (read_current(cluster).document.find(SambaSetup()) or SambaSetup()).imports
+    is_alone = len(states) == 1 and not absent(cluster.nodes())
+    imports = is_alone and (read_current(cluster).document.find(SambaSetup()) or SambaSetup()).imports
     is_hosts_own = imports and run_here(cluster, domain_steps.read_record) is None
     if not is_hosts_own and any(each["is_member"] and each["has_registry_globals"] for each in states):
         raise ClientError("cannot undo the set-up: the cluster is a member of a domain; leave it first")
-    outcome = change(
-        cluster,
-        lambda _current: (
-            put(SambaSetup(is_on=False, imports=imports))
-            | drop(Service(SAMBA), *[Service(WINBIND)] * imports)
-        ),
-    )
+    outcome = change(cluster, lambda _current: put(SambaSetup(is_on=False, imports=imports)))
     outcome.require_success("cannot undo the set-up")
+    # Only now, because a removal is not rolled back.
+    change(cluster, lambda _current: drop(Service(SAMBA), *[Service(WINBIND)] * imports))
     if not any(each["has_block"] for each in states):
         return Done("nothing to undo: smb.conf has no lines of ctdbctl")
     text = "ctdbctl's lines are removed from smb.conf; 'ctdbctl share setup' adds them again"

@@ -10,6 +10,7 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
+from functools import partial
 from typing import Final, ParamSpec, TypeVar
 
 from ctdbpy.admin.nas import change
@@ -55,7 +56,7 @@ class MembershipChange:
         what = f"cannot join {record['realm']}"
         with self._ending(what):
             self._require_none_stopped()
-            change.require_ready(self._cluster)
+            self._take_samba_over()
             record["process"], record["after_revision"] = (
                 self._process,
                 change.read(self._cluster).document.revision,
@@ -128,6 +129,13 @@ class MembershipChange:
         """Such a node's Samba would serve with the old settings as soon as the node is resumed."""
         if self._stopped:
             raise ClientError(f"node {self._stopped[0]} is stopped or banned; resume it, or shut it down")
+
+    def _take_samba_over(self) -> None:
+        """A stand-alone Samba brings its databases along. That comes before the join adds to them."""
+        cluster = Cluster(self._cluster.connection, limit_s=self._limit_s, progress=self._cluster.progress)
+        set_up = partial(change.change, cluster, lambda _current: {}, scripts=[SambaSetup.script])
+        if any(isinstance(e, SambaSetup) and e.imports for e in set_up(is_dry_run=True).changes.values()):
+            set_up().require_success("cannot set up Samba")
 
     def _discover(self, record: Membership) -> dict[int, steps.Discovery]:
         self._cluster.progress("packages, DNS and clocks are checked")

@@ -45,10 +45,14 @@ def complete(cluster: Cluster, paths: Paths) -> list[str]:
         cluster.progress("the files of all nodes are converted")
         plan = make_plan(cluster, _convert(hosts, paths, notes), paths.cluster, skip_unreachable=False)
     _share_key(cluster, paths)
+    unfinished = paths.cluster.with_name("cluster-import.unfinished")
     if plan:
+        unfinished.touch()
         notes.append(edits.roll_out(cluster, plan))
+    if unfinished.exists():
         for address in hosts.values():
             _shell(address, paths, _RETIRE_OPTIONS)
+        unfinished.unlink()
     file = edits.read_file(cluster)
     text = with_value(file.text, ("settings", "cluster", "link security"), "require", file.source)
     if text != file.text:

@@ -17,7 +17,7 @@ from ctdbpy.client.names import format_pnns
 from ctdbpy.client.nodes import Cluster, active
 from ctdbpy.client.quorum import profiles_of
 from ctdbpy.errors import ClientError, NotFound
-from ctdbpy.services.accounts.model import Account
+from ctdbpy.services.accounts.model import Account, Group, User
 from ctdbpy.services.nas import commit, entries, inspection, store, survey
 from ctdbpy.services.nas.commit import Refusal
 from ctdbpy.services.nas.document import Document, EntryError
@@ -219,10 +219,16 @@ def run_here(cluster: Cluster, action: Action[_P, _R], /, *args: _P.args, **kwar
 
 
 def _require_root_for_adoption(cluster: Cluster, document: Document, changes: Changes) -> None:
-    """An administrator of the API would get the files of a host's account."""
-    for key, value in changes.items() if cluster.requester else ():
+    """An administrator of the API would get the files of a host's account, or rights on the hosts."""
+    if not cluster.requester:
+        return
+    system = {each.name for each in document.values(Group) if each.is_system}
+    for key, value in changes.items():
         if isinstance(value, Account) and value.adopted and not document.value(key):
             raise EntryError(key, f"cannot adopt {value} through the API: only root on a node may")
+        if isinstance(value, User):
+            for name in system & value.all_groups - (document.find(value) or User("")).all_groups:
+                raise EntryError(key, f"cannot put {value} into {name!r} through the API: it is the system's")
 
 
 def _plan(

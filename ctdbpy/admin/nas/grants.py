@@ -43,9 +43,9 @@ def set_access(
     outcome.warnings = [each for each in outcome.warnings if each != needs_grant(old, [name])]
     if not why_unknown:
         _pass_down(cluster, old, name, access, outcome)
-    if not (access or options or share_lists.names(old, name)):
+    if not (access or options or (old.valid_users and share_lists.names(old, name))):
         how = "may admit it through a group" if old.valid_users else "admits all users"
-        outcome.warnings.append(f"{old} did not name '{name}', and {how}")
+        outcome.warnings.append(f"'{name}' may still have access, because {old} {how}")
     return outcome
 
 

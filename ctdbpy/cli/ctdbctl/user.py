@@ -7,8 +7,8 @@ from typing import Any, BinaryIO
 
 import click
 
-from ctdbpy.admin.commands import users
 from ctdbpy.admin.bootstrap import account_adoption
+from ctdbpy.admin.commands import users
 from ctdbpy.cli.ctdbctl.domain import password_option
 from ctdbpy.cli.ctdbctl.framework import commands
 from ctdbpy.cli.ctdbctl.framework.commands import Answer

@@ -42,7 +42,11 @@ def editing() -> Iterator[AccountTables]:
         tables = read()
         before = tables.texts()
         yield tables
-        changed = {name: text for name, text in tables.texts().items() if text != before[name]}
+        changed = {
+            name: text
+            for name, text in tables.texts().items()
+            if text != before[name] and (_ETC / name).exists()
+        }
         for name, text in changed.items():
             rewrite_file((_ETC / name).resolve(), text.encode(errors="surrogateescape"))
     for argv in _CACHES if changed and shutil.which("nscd") else ():
@@ -131,4 +135,8 @@ def _idmap_ranges() -> dict[str, range]:
 
 
 def _read_texts() -> dict[str, str]:
-    return {name: (_ETC / name).read_bytes().decode(errors="surrogateescape") for name in FILES}
+    return {
+        name: (_ETC / name).read_bytes().decode(errors="surrogateescape")
+        for name in FILES
+        if (_ETC / name).exists()
+    }

@@ -40,6 +40,11 @@ class Account:
         """How the lists of a share name it."""
         return f"@{self.name}" if isinstance(self, Group) else self.name
 
+    @property
+    def is_system(self) -> bool:
+        """Only an adopted account can be. A membership in such a group may give rights on the hosts."""
+        return bool(self.id) and any(self.id in each for each in _SYSTEM_IDS)
+
     def __str__(self) -> str:
         return f"the {self.KIND} {self.name!r}"
 
@@ -53,7 +58,7 @@ class Account:
             raise InvalidArgument(f"cannot change the name, id or origin of {old}: its files depend on them")
         if (self.id or self.adopted) and self.id not in _IDS:
             raise InvalidArgument(f"cannot use {self} with the id {self.id}: use {_IDS[0]} to {_IDS[-1]}")
-        if self.id and not self.adopted and any(self.id in each for each in _SYSTEM_IDS):
+        if self.is_system and not self.adopted:
             raise InvalidArgument(f"cannot give {self} the id {self.id}: it belongs to the system")
 
 

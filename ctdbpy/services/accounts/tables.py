@@ -42,11 +42,12 @@ class _Table:
 
 
 class AccountTables:
-    """texts: by the names of FILES."""
+    """texts: by the names of FILES, for those that the host has."""
 
     def __init__(self, texts: Mapping[str, str]) -> None:
         self._tables = [_Table(texts.get(name, "")) for name in FILES]
         self._gshadow, self._group, self._shadow, self._passwd = self._tables
+        self._group_password = "x" if "gshadow" in texts else _GROUP_MARK
         #: By kind, and by name in lower case or by id: the name and id of each account of the host itself.
         self._foreign = {
             (kind.KIND, key): (name, row[2])
@@ -98,7 +99,7 @@ class AccountTables:
         refused = {each.list_entry: why for each in groups if (why := self.obstacle(each))}
         groups = [each for each in groups if each.list_entry not in refused]
         for group in (each for each in groups if not self.has(each)):
-            self._group.put([group.name, "x", str(group.id), ""])
+            self._group.put([group.name, self._group_password, str(group.id), ""])
             self._gshadow.put([group.name, _GROUP_MARK, "", ""])
         gids = {USERS: row[2]} if (row := self._group.by_name.get(USERS)) else {}
         gids |= {each.name: str(each.id) for each in groups}
@@ -115,8 +116,12 @@ class AccountTables:
             names.add(user.name)
             for name in gids.keys() & user.groups:
                 members[name].append(user.name)
+        # The host's own users do not lose a group such as sudo because the cluster lets go of one of the two.
+        ours = {name for name in names if self.is_ours(User(name))}
+        managed = {e.name: ours for e in former if isinstance(e, Group) and e.is_system}
+        managed |= {e.name: names.intersection(user.name for user in users) for e in groups if e.is_system}
         for name, wanted in members.items():
-            self._set_members(name, wanted, names)
+            self._set_members(name, wanted, managed.get(name, names))
         return refused
 
     def _put_user(self, user: User, gid: str) -> None:

@@ -6,6 +6,7 @@ from __future__ import annotations
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
+from dataclasses import replace
 from pathlib import PurePosixPath
 from typing import Final, TypedDict
 
@@ -61,20 +62,15 @@ def pass_down(
     # A user and a group with one number are the same account only if they have one SID.
     twin = accounts.by_id(account.id, is_group=not account.is_group)
     top = PurePosixPath(own.path)
-    others = [
-        PurePosixPath(each.path)
-        for each in document.values(Share)
-        if each != own and bool(each.client) == bool(own.client) and share_lists.names(each, name)
-    ]
-    spared = [
-        each.parts[len(top.parts) :] for each in others if shared_directory.overlaps(str(each), own.path)
-    ]
-    change = TreeChange(
-        account,
-        Access(access) if access else None,
-        [twin] * (twin.sid == account.sid),
-        () if access else spared,
-    )
+    others = [e for e in document.values(Share) if e != own and bool(e.client) == bool(own.client)]
+    paths = [PurePosixPath(each.path) for each in others]
+    spared = [each.relative_to(top).parts for each in paths if top in each.parents]
+    if not access and any(top.is_relative_to(e.path) and share_lists.names(e, name) for e in others):
+        spared.append(())
+    aliases = [twin] * (twin.sid == account.sid)
+    if not account.is_group and (sid := accounts.local_sid(name)):
+        aliases.append(replace(account, sid=sid))
+    change = TreeChange(account, Access(access) if access else None, aliases, spared)
     batch = Batch(counts={}, examples={}, after=None)
     with _opened(own) as directory:
         deadline_s = time.monotonic() + _BATCH_S

@@ -212,7 +212,7 @@ def _steps() -> list[tuple[str, Callable[[Run], None]]]:
         with_options(SAMBA, samba.finish),
         with_options(NFS, exports.load),
         with_options(ISCSI, targets.load),
-        (NODE, alerts.follow),
+        ("alerts", alerts.follow),
     ]
 
 

@@ -319,6 +319,9 @@ class RegistryShares:
             return dict.fromkeys((MODULES, _COMPUTED_DIRECT), " ".join(modules)) | {_COMPUTED: None}
         if share.fileid is not None and FILEID not in modules:
             modules.append(FILEID)
+        if not share.global_modules:
+            # Without the mark, an older release does not add them either.
+            return {MODULES: " ".join(modules), _COMPUTED: None}
         return dict.fromkeys(
             (MODULES, _COMPUTED), None if modules == self._global_modules else " ".join(modules)
         )

@@ -49,10 +49,7 @@ def finish(run: Run) -> None:
         if changed := run.to_revert(value):
             with shares.locked(run.event):
                 setup.revert_node()
-            if changed == _WITH_WINBIND and not run.is_starting:
-                winbind.run(replace(run.event, name="startup"))
-            if changed != _FILE and not run.is_starting:
-                setup.restart.function(run.event, start=True)
+            _start_again(run, changed)
         run.record(value)
     if not run.is_starting:
         shares.reload(run)
@@ -106,20 +103,31 @@ def _is_clustered() -> bool:
 
 
 def _undo_setup(run: Run, value: SambaSetup) -> str:
-    if gives_back := value.imports and standalone.was_imported(run.event):
-        for script in (SAMBA, WINBIND):
-            script_setup.disable.function(run.event, script=script)
-    if gives_back and _is_clustered():
-        with store.connect(run.event) as connection:
-            standalone.export_databases(connection, setup.read_configuration())
-    with shares.locked(run.event):
+    event, rolled_back = run.event, run.to_revert(value)
+    if gives_back := value.imports and _is_clustered():
+        with ExitStack() as undo, store.connect(event) as connection:
+            for script in filter(event.is_enabled, (SAMBA, WINBIND)):
+                script_setup.disable.function(event, script=script)
+                undo.callback(services.enable, run, script)
+            standalone.export_databases(event, connection, setup.read_configuration())
+            undo.pop_all()
+    with shares.locked(event):
         while setup.revert_node():
             pass
     if gives_back:
-        setup.keep_registry_shares()
+        setup.keep_registry()
     if not _is_clustered():
-        script_setup.disable.function(run.event, script=SAMBA)
+        script_setup.disable.function(event, script=SAMBA)
+    _start_again(run, rolled_back)
     return ""
+
+
+def _start_again(run: Run, changed: str) -> None:
+    """Start the daemons that a set-up has stopped before it was rolled back."""
+    if changed == _WITH_WINBIND and not run.is_starting:
+        winbind.run(replace(run.event, name="startup"))
+    if changed in (_WITH_WINBIND, _FILE_AND_SERVER) and not run.is_starting:
+        setup.restart.function(run.event, start=True)
 
 
 def _follow_continuous(run: Run) -> None:

@@ -16,17 +16,17 @@ from ctdbpy.services.nas.entries import DEFAULT, Share
 from ctdbpy.services.smb.smb_conf import join_list, split_list
 
 _READERS, _WRITERS = "read list", "write list"
-_OPTIONS: Final = (_READERS, _WRITERS, "admin users")
+_GRANTING: Final = (_WRITERS, "admin users")
 
 
 def names(share: Share, name: str) -> bool:
-    """Whether one of its lists has this name."""
-    return _strip(share, name, _OPTIONS) != share
+    """Whether one of its lists gives this name a right."""
+    return _strip(share, name, _GRANTING) != share
 
 
 def without(share: Share, name: str) -> Share:
-    """Raises InvalidArgument."""
-    new = _strip(share, name, _OPTIONS)
+    """An option `read list` keeps the name, which could otherwise write. Raises InvalidArgument."""
+    new = _strip(share, name, _GRANTING)
     if share.valid_users and not new.valid_users:
         raise InvalidArgument(
             f"cannot take {name!r} out of {share}: without a name it would admit all users; "
@@ -37,7 +37,7 @@ def without(share: Share, name: str) -> Share:
 
 def with_grant(share: Share, name: str, *, may_write: bool) -> Share:
     """Raises InvalidArgument."""
-    new = _strip(share, name, (_READERS, _WRITERS))
+    new = _strip(share, name, (_READERS, _WRITERS) if may_write else (_READERS, *_GRANTING))
     options = dict(new.options or {})
     if may_write and share.read_only and _WRITERS not in options:
         raise InvalidArgument(f"cannot let {name!r} write: {share} is read-only; see 'ctdbctl share set'")

@@ -21,7 +21,14 @@ from ctdbpy.services.nas.run import Run
 from ctdbpy.services.runtime import state
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.smb import continuous, registry, setup, smbd
-from ctdbpy.services.smb.smb_conf import MANAGED, MODULES, ConfigurationCache, SambaConfiguration, programs_of
+from ctdbpy.services.smb.smb_conf import (
+    MANAGED,
+    MODULES,
+    ConfigurationCache,
+    SambaConfiguration,
+    programs_of,
+    split_list,
+)
 from ctdbpy.services.storage import direct_directory, quotas
 from ctdbpy.services.storage.cephfs_sessions import Sessions
 from ctdbpy.wire.controls import Control
@@ -195,8 +202,8 @@ def _store_quota(run: Run, share: Share, configuration: SambaConfiguration) -> N
 
 
 def _needs_new_connections(old: Share, new: Share) -> bool:
-    """A connection keeps its directory, and smbd does not check again whether the share is open to it."""
+    """A connection keeps its directory and its root rights, and stays if the share is closed to it."""
     before, after = ({(name, text.lower()) for name, text in (e.options or {}).items()} for e in (old, new))
-    return (
-        old.path != new.path or ("guest ok", "yes") in before - after or ("available", "no") in after - before
-    )
+    had_admins, has_admins = ({*split_list(dict(each).get("admin users", ""))} for each in (before, after))
+    is_closed = ("guest ok", "yes") in before - after or ("available", "no") in after - before
+    return old.path != new.path or is_closed or bool(had_admins - has_admins)

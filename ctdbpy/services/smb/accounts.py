@@ -76,6 +76,12 @@ def domain_admins() -> Account:
     raise ServiceError("cannot find the group Domain Admins: see 'ctdbctl domain status'")
 
 
+def local_sid(user: str) -> str:
+    """The SID under which clients know a local user who has an SMB password, or ""."""
+    listed = commands.run(["pdbedit", "--verbose", f"--user={user}"], timeout_s=_TIMEOUT_S, check=False)
+    return "".join(re.findall(r"(?m)^User SID: +(S-[\d-]+)$", listed.output))
+
+
 def has_winbind() -> bool:
     """Whether winbindd answers."""
     return bool(_wbinfo("--ping"))

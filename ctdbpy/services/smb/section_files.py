@@ -8,6 +8,7 @@ Source: smb.conf(5), and Samba's lib/util/tini.c.
 
 from __future__ import annotations
 
+import os
 import re
 from codecs import BOM_UTF8
 from collections.abc import Collection, Iterator
@@ -32,6 +33,7 @@ class _Line:
     section: str
     name: str = ""
     value: str = ""
+    has_sections: bool = False
 
 
 class SectionFiles:
@@ -48,6 +50,10 @@ class SectionFiles:
         for each in self._lines:
             if each.section == section and each.name == "include" and "%" in each.value:
                 return f"it includes {each.value!r}, which depends on the client"
+            if each.section == section and not all(
+                os.access(e, os.W_OK) for e in (each.file, each.file.parent)
+            ):
+                return f"'{each.file}' cannot be written"
             if each.section not in together and each.name == "copy" and _folded(each.value) == section:
                 return f"[{each.section}] copies it; adopt both together"
             if each.section not in together and (each.file, each.span) in own:
@@ -55,11 +61,11 @@ class SectionFiles:
         return ""
 
     def comment_out(self, sections: Collection[str]) -> None:
-        """Their includes stay, because these may have further sections."""
+        """An include stays if it has further sections."""
         # Included files first: without the header, their parameters would go to the section above.
         for file, text in reversed(self._texts.items()):
             own = (each for each in self._lines if each.file == file and each.section in sections)
-            for start, end in sorted({each.span for each in own if each.name != "include"}, reverse=True):
+            for start, end in sorted({each.span for each in own if not each.has_sections}, reverse=True):
                 comment = b"".join(_MARK + each for each in text[start:end].splitlines(keepends=True))
                 text = text[:start] + comment + text[end:]
             if text != self._texts[file]:
@@ -74,10 +80,18 @@ class SectionFiles:
                 yield _Line(file, found.span(), self._section)
             elif line[:1] not in "#;":
                 name, _, value = map(str.strip, line.partition("="))
-                yield _Line(file, found.span(), self._section, _folded(name), value)
-                is_file = _folded(name) == "include" and value.startswith("/") and Path(value).is_file()
-                if is_file and depth < _DEPTH_MAX:
-                    yield from self._read(Path(value).resolve(), depth + 1)
+                section, is_include = self._section, _folded(name) == "include"
+                is_file = is_include and value.startswith("/") and Path(value).is_file()
+                inner = (
+                    list(self._read(Path(value).resolve(), depth + 1))
+                    if is_file and depth < _DEPTH_MAX
+                    else []
+                )
+                has_sections = any(not e.name or e.has_sections for e in inner) or (
+                    is_include and value.lower() == "registry"
+                )
+                yield _Line(file, found.span(), section, _folded(name), value, has_sections)
+                yield from inner
 
 
 def _folded(name: str) -> str:

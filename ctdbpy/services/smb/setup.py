@@ -171,10 +171,10 @@ def own_state(configuration: SambaConfiguration) -> list[str]:
     return standalone.own_state(configuration) + ["registry configuration"] * _uses_registry(configuration)
 
 
-def keep_registry_shares() -> None:
-    """Have a Samba that is stand-alone again serve the shares of its registry."""
-    if read_configuration().value("global", "registry shares") != "yes":
-        lines = b"\n\n# 'net conf list' shows these shares.\n[global]\n\tregistry shares = yes\n"
+def keep_registry() -> None:
+    """Have a Samba that is stand-alone again use the shares and settings of its registry."""
+    if not _USES_REGISTRY.search(main_file().read_bytes()):
+        lines = b"\n\n# 'net conf list' shows these shares and settings.\n[global]\n\tinclude = registry\n"
         rewrite_file(main_file(), main_file().read_bytes() + lines)
 
 
@@ -220,6 +220,16 @@ def _find_obstacle(configuration: SambaConfiguration) -> str:
         return "write 'include = registry' in place of 'config backend = registry'"
     if configuration.value("global", "passdb backend").startswith("smbpasswd"):
         return "its passwords are in a file of this host; convert that with 'pdbedit -e tdbsam'"
+    stored = registry.read(is_clustered=False)["global"] if _uses_registry(configuration) else {}
+    # The registry will come last, and so override smb.conf.
+    for name in stored.keys() - {"include"}:
+        argv = ["testparm", "-s", f"--parameter-name={name}"]
+        now, then = (
+            commands.run(each, timeout_s=_TIMEOUT_S, check=False).output
+            for each in (argv, [*argv, f"--option={name}={stored[name]}"])
+        )
+        if now != then:
+            return f"the registry's {name!r} has no effect now, but would have; delete it with 'net conf'"
     return ""
 
 

@@ -57,7 +57,10 @@ def import_databases(event: ScriptEvent, connection: Connection, configuration: 
     if not was_imported(event):
         for what, (name, start) in _STATE.items():
             if any(key.startswith(start) for key in _fetch(connection, name)):
-                raise ServiceError(f"cannot take over this host's Samba: the cluster has its own {what}")
+                raise ServiceError(
+                    f"cannot take over this host's Samba: the cluster has its own {what}; to use "
+                    "only the cluster's, set 'clustering = yes' in smb.conf"
+                )
         state.write(state.persistent_path(event, _MARKER), True)
     for name, file in _files(configuration).items():
         is_unused = name == "registry.tdb" and configuration.value("global", "registry shares") != "yes"
@@ -68,11 +71,11 @@ def import_databases(event: ScriptEvent, connection: Connection, configuration: 
 
 
 def was_imported(event: ScriptEvent) -> bool:
-    """Whether the cluster's databases have come from this host."""
+    """Whether the cluster's databases and this host's are of one Samba."""
     return state.persistent_path(event, _MARKER).exists()
 
 
-def export_databases(connection: Connection, configuration: SambaConfiguration) -> None:
+def export_databases(event: ScriptEvent, connection: Connection, configuration: SambaConfiguration) -> None:
     """Replace the host's files by the cluster's records: passwords may have changed. Raises OSError, too."""
     for name, file in _files(configuration).items():
         if not (records := _fetch(connection, name)):
@@ -84,6 +87,7 @@ def export_databases(connection: Connection, configuration: SambaConfiguration) 
             for key, value in records.items():
                 tdb.store(key, value)
         rename_durably(new, file)
+    state.write(state.persistent_path(event, _MARKER), True)
 
 
 def _files(configuration: SambaConfiguration) -> dict[str, Path]:

@@ -102,11 +102,16 @@ def with_entry(entries: Sequence[PosixEntry], account: Account, bits: int | None
     return [(tag, own, number) for (tag, number), own in sorted(table.items())]
 
 
-def base_entries(entries: Iterable[PosixEntry]) -> list[PosixEntry]:
-    """The effective rights of the owner, the group and the others."""
-    bits = {tag: own for tag, own, _ in entries}
+def denies(entries: Iterable[PosixEntry], account: Account) -> bool:
+    """Whether an account has an entry without rights, which keeps it from those of the others."""
+    return (_GROUP if account.is_group else _USER, 0, account.id) in entries
+
+
+def first_default(access: Iterable[PosixEntry]) -> list[PosixEntry]:
+    """A default ACL for a directory that has none. It overrides the umask, so others must not write."""
+    bits = {tag: own for tag, own, _ in access}
     return posix_entries(
-        bits[_USER_OBJ] << 6 | (bits[_GROUP_OBJ] & bits.get(_MASK, 7)) << 3 | bits[_OTHER], ()
+        bits[_USER_OBJ] << 6 | (bits[_GROUP_OBJ] & bits.get(_MASK, 7)) << 3 | bits[_OTHER] & 5, ()
     )
 
 

@@ -12,7 +12,7 @@ import stat
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
-from typing import Final
+from typing import Final, NamedTuple
 
 from ctdbpy.services.storage import acls
 from ctdbpy.services.storage.acls import ACCESS_XATTR, DEFAULT_XATTR, WINDOWS_XATTR, Access, Account
@@ -39,7 +39,8 @@ class Result(StrEnum):
 class TreeChange:
     """access: None revokes it. spared: directories to leave alone.
 
-    aliases: further POSIX entries to revoke. With winbind, Samba makes one as a user and one as a group.
+    aliases: the account as Samba also stores it: a local user has a second SID, and with winbind an id is
+    both a user and a group.
     """
 
     account: Account
@@ -49,16 +50,23 @@ class TreeChange:
 
     def walk(self, top: OpenDirectory, after: Place | None = None) -> Iterator[tuple[Place, Result, str]]:
         """Change the files in the order of their places, and yield each. after: where to go on."""
-        for each in self._visit(top, (), after or (), top.status().st_dev):
+        for each in self._visit(top, (), after or (), _Top(top.status().st_dev, _is_private(top))):
             if after is None or each[0] > after:
                 yield each
 
     def _visit(
-        self, file: OpenDirectory, place: Place, after: Place, device: int
+        self, file: OpenDirectory, place: Place, after: Place, top: _Top
     ) -> Iterator[tuple[Place, Result, str]]:
         status = file.status()
-        if status.st_dev != device:
+        if status.st_dev != top.device:
             result, reason = Result.KEPT, "it is another file system"
+        elif (
+            self.access
+            and not top.is_private
+            and _is_private(file)
+            and not any(map(file.attribute, (WINDOWS_XATTR, ACCESS_XATTR)))
+        ):
+            result, reason = Result.KEPT, "only its owner has access"
         else:
             result, reason = self._change(file, status, place)
         yield place, result, reason
@@ -68,14 +76,14 @@ class TreeChange:
             if below >= after[: len(below)]:
                 try:
                     with file.child(below[-1]) as child:
-                        yield from self._visit(child, below, after, device)
+                        yield from self._visit(child, below, after, top)
                 except OSError as error:
                     if error.errno not in (errno.ENOENT, errno.ELOOP):  # It was replaced meanwhile.
                         yield below, Result.FAILED, str(error.strerror)
 
     def _change(self, file: OpenDirectory, status: Status, place: Place) -> tuple[Result, str]:
         if place in self.spared:
-            return Result.KEPT, "another share grants it there"
+            return Result.KEPT, "it belongs to another share"
         if len(place) > _DEPTH_MAX:
             return Result.FAILED, f"it is more than {_DEPTH_MAX} levels deep"
         if self.access and not stat.S_ISDIR(status.st_mode) and status.st_nlink > 1:
@@ -101,22 +109,27 @@ class TreeChange:
         access, default = (acls.unpack_posix(old.get(name, b"")) for name in (ACCESS_XATTR, DEFAULT_XATTR))
         before = acls.hash_posix(access, default, status.st_uid, status.st_gid, mode)
         windows = WindowsAcl(old[WINDOWS_XATTR]) if old[WINDOWS_XATTR] else None
+        names = (self.account, *self.aliases)
         if self.access is None:
-            if windows:
-                windows.revoke(sid)
-            for each in (self.account, *self.aliases):
-                access, default = acls.with_entry(access, each, None), acls.with_entry(default, each, None)
+            for each in names:
+                if windows:
+                    windows.revoke(each.sid)
+                access, default = (
+                    e if acls.denies(e, each) else acls.with_entry(e, each, None) for e in (access, default)
+                )
         else:
-            if windows and windows.denies(sid):
+            if any(windows.denies(e.sid) if windows else acls.denies(access, e) for e in names):
                 raise _Kept("it has a Deny for this name")
             if windows and windows.is_protected and not is_top:
                 raise _Kept("its inheritance is disabled")
             if windows:
                 windows.grant(sid, self.access, is_directory=is_directory, is_top=is_top)
-            may_write = self.access != Access.READ or bool(windows and windows.lets_write(sid))
+            may_write = self.access != Access.READ or any(
+                windows and windows.lets_write(e.sid) for e in names
+            )
             bits = 4 | 2 * may_write | bool(is_directory or windows or mode & stat.S_IXUSR)
             if is_directory:
-                default = acls.with_entry(default or acls.base_entries(access), self.account, bits)
+                default = acls.with_entry(default or acls.first_default(access), self.account, bits)
             access = acls.with_entry(access, self.account, bits)
         after = acls.hash_posix(access, default, status.st_uid, status.st_gid, acls.mode_with(mode, access))
         if windows and windows.digest in (before, after):
@@ -129,6 +142,19 @@ class TreeChange:
             ACCESS_XATTR: acls.pack_posix(access),
             DEFAULT_XATTR: acls.pack_posix(default) if default else b"",
         }
+
+
+class _Top(NamedTuple):
+    device: int
+    is_private: bool
+
+
+def _is_private(file: OpenDirectory) -> bool:
+    """Whether it is a directory that its group and the others cannot use. A grant does not change that."""
+    if not stat.S_ISDIR(mode := file.status().st_mode):
+        return False
+    entries = acls.unpack_posix(file.attribute(ACCESS_XATTR)) or acls.posix_entries(mode, ())
+    return not acls.mode_with(mode, acls.first_default(entries)) & 0o077
 
 
 class _Kept(Exception):

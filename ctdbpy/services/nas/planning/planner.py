@@ -45,7 +45,7 @@ def _add_services(plan: Plan, scripts: Collection[str]) -> None:
             if states[0].get("runs_winbind") or states[0]["is_member"]:
                 plan.changes[entries.key_of(Service(WINBIND))] = Service(WINBIND)
         elif old := document.find(asked):
-            asked = replace(asked, imports=old.imports)
+            asked = replace(asked, imports=old.imports and old.is_on)
         registry = "has_registry_globals" if asked.registry_globals else "has_registry_shares"
         is_missing = not all(each["is_clustered"] and each.get(registry) for each in states)
         if is_missing or not document.is_on(SambaSetup()) or key in plan.changes:
@@ -68,8 +68,7 @@ def _add_services(plan: Plan, scripts: Collection[str]) -> None:
 
 def _state_to_import(plan: Plan) -> str:
     """What a stand-alone Samba brings along, in words. Raises ServiceError if that would be lost."""
-    old = plan.document.find(SambaSetup())
-    if old and (old.is_on or not old.imports):
+    if plan.document.is_on(SambaSetup()):
         return ""  # The cluster's databases are newer than those of any host.
     for pnn, samba in ((pnn, each["samba"]) for pnn, each in plan.facts.nodes.items() if each["samba"]):
         if obstacle := samba.get("obstacle"):

@@ -114,3 +114,10 @@ def test_a_damaged_heartbeat_is_ignored(data):
 def test_an_error_keeps_no_word_of_the_url():
     text = "Token s3cret@x was refused by Chat.example"
     assert mask(text, "json://u:s3cret%40x@chat.example") == "Token *@* was refused by *.*"
+
+
+def test_the_loss_of_a_disabled_node_is_told_and_a_slow_return_is_not():
+    watchers = Watchers()
+    stages = (["lost node 2"], ["node 2"], [], ["node 2"], ["lost node 2"])
+    told = [watchers.run({(0, 1): seeing(*keys)}) for keys in stages]
+    assert told == [["0+lost node 2"], [], ["0-lost node 2"], ["0+node 2"], ["0+lost node 2"]]

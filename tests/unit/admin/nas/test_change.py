@@ -17,7 +17,7 @@ def watch(monkeypatch, failures):
     monkeypatch.setattr(change, "time", SimpleNamespace(monotonic=itertools.count().__next__))
     monkeypatch.setattr(change, "run_here", lambda *_, **__: {"waits_for": [1], "failures": failures})
     outcome = change.Outcome(Document())
-    change._watch(SimpleNamespace(limit_s=5, progress=print), 1, outcome)
+    change.watch(SimpleNamespace(limit_s=5, progress=print), 1, outcome)
     return outcome
 
 

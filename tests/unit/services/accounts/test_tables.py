@@ -85,3 +85,9 @@ def test_a_user_that_the_files_cannot_have_is_refused(user):
 def test_ids_skip_what_the_hosts_use():
     used = [(70002, 999_999), (0, 0), (70000, 70000), (80000, 80000)]
     assert list(islice(free_ids(70000, used), 3)) == [70001, 1_000_000, 1_000_001]
+
+
+def test_a_removal_takes_no_group_of_the_system_from_a_user_of_the_host():
+    sudo = Group("sudo", 27, adopted=True)
+    assert "sudo:x:27:anna\n" in edited(HOST, groups=[sudo], former=[ANNA])["group"]
+    assert edited(HOST, [ANNA], OWN_GROUPS, former=[sudo]) == HOST

@@ -92,3 +92,8 @@ def test_a_grant_keeps_the_lists_of_an_adopted_share(section, may_write, lists):
     share = registry.from_section("docs", {"path": "/srv", **section})
     found = registry.render(share_lists.with_grant(share, "eve", may_write=may_write))
     assert {p: v.replace('"', "") for p, v in found.items() if v and p.endswith((" users", " list"))} == lists
+
+
+def test_a_revoke_makes_no_reader_a_writer():
+    share = entries.Share("docs", "/srv", allow=["@staff", "eve"], options={"read list": "eve"})
+    assert share_lists.without(share, "eve").options == share.options

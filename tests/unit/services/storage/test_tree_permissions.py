@@ -86,3 +86,13 @@ def test_a_windows_acl_keeps_its_other_bytes_and_a_cut_one_is_refused():
     for length in range(len(value) - 12):
         with pytest.raises(ValueError, match=r"damaged|not found"):
             WindowsAcl(value[:length])
+
+
+def test_a_private_folder_and_a_deny_stay(top, tmp_path):
+    (tmp_path / "top/a").chmod(0o700)
+    deny = acls.pack_posix(acls.with_entry(acls.posix_entries(0o664, ()), CLARA, 0))
+    os.setxattr(tmp_path / "top/a b", acls.ACCESS_XATTR, deny)
+    for _ in range(2):
+        assert [place for place, result, _ in GRANT.walk(top) if result == Result.KEPT] == [("a",), ("a b",)]
+    list(REVOKE.walk(top))
+    assert attribute(str(tmp_path / "top/a b"), acls.ACCESS_XATTR) == deny
