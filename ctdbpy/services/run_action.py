@@ -29,6 +29,7 @@ SUBJECTS: Final = {
     "clients": "ctdbpy.services.clients.actions",
     "directory": "ctdbpy.services.storage.shared_directory",
     "domain": "ctdbpy.services.domain.steps",
+    "export_adoption": "ctdbpy.services.nas.export_adoption",
     "exports": "ctdbpy.services.nas.exports",
     "grants": "ctdbpy.services.nas.grants",
     "host": "ctdbpy.services.system.host",

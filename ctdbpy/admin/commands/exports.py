@@ -9,10 +9,22 @@ from pathlib import Path
 from ctdbpy.admin.commands.answers import Answer, Done
 from ctdbpy.admin.commands.definition import Role, command
 from ctdbpy.admin.commands.serving import find_serving_node, stale_warnings
-from ctdbpy.admin.nas.change import Changes, Current, change, drop, put, run_here
+from ctdbpy.admin.nas.change import (
+    Changes,
+    Current,
+    Outcome,
+    change,
+    drop,
+    put,
+    require_ready,
+    run_here,
+    watch,
+)
 from ctdbpy.admin.nas.usage import Usage, measure
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.errors import ClientError, InvalidArgument, NotFound
+from ctdbpy.services.nas import export_adoption
+from ctdbpy.services.nas.document import Document
 from ctdbpy.services.nas.entries import NFS, Export
 from ctdbpy.services.nfs import export_table, managed_exports
 from ctdbpy.services.nfs.export_table import normalize_clients
@@ -171,6 +183,27 @@ def set_(
     return Done(f"the export {path!r} is changed", warning=outcome.warning)
 
 
+@command("Exports", Role.ADMINISTER)
+def adopt(cluster: Cluster, *, path: str) -> Done:
+    """Take over an export that was made by hand, so that ctdbctl can change it.
+
+    Its settings and its clients' mounts stay as they are. Its lines in the server's files become comments.
+
+    Args:
+        path: Its directory on the nodes.
+    """
+    require_ready(cluster)
+    outcome, path = Outcome(Document()), normalize(path)
+    try:
+        revision = run_here(cluster, export_adoption.commit, path=path)
+    except ClientError as error:
+        raise ClientError(f"cannot adopt {path!r}: {error}") from None
+    watch(cluster, revision, outcome)
+    if refusal := run_here(cluster, managed_exports.inspect)["refused"].get(path):
+        raise ClientError(f"{path!r} is adopted, but the server refuses its new text: {refusal}")
+    return Done(f"the export {path!r} is adopted", warning=outcome.warning)
+
+
 @command("Exports", Role.ADMINISTER, confirm="the NFS clients of '{path}' will lose access; its files stay")
 def remove(cluster: Cluster, *, path: str) -> Done:
     """Remove an export from all nodes. No file is deleted."""
@@ -185,5 +218,5 @@ def _find_managed(cluster: Cluster, current: Current, path: str) -> Export:
     if any(
         Path(each["path"]) == Path(path) for each in run_here(cluster, managed_exports.inspect)["by_hand"]
     ):
-        raise ClientError(f"cannot change {path!r}: it was made by hand; edit the NFS server's files")
+        raise ClientError(f"cannot change {path!r}: it was made by hand; see 'ctdbctl export adopt'")
     raise NotFound(f"cannot find the export {path!r}; see 'ctdbctl export list'")

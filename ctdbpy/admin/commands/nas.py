@@ -294,6 +294,8 @@ def _with_derived(value: Value, old: Value | None) -> Value:
         return NextId(max(value.id, old.id))
     if isinstance(value, Export) and isinstance(old, Export):
         is_privileged = old.privileged_port if value.privileged_port is None else value.privileged_port
+        options = old.options if value.options is None else value.options
+        value = replace(value, adopted=old.adopted, options=options)
         return replace(value, id=value.id or old.id, fsal=old.fsal, privileged_port=is_privileged)
     if isinstance(value, Export) and value.privileged_port is None and not value.id:
         # One with an id comes from a dump, and keeps the clients that it had.

@@ -163,6 +163,7 @@ class ExportsService(Service[C]):
     list = Method(_exports.list_)
     add = Method(_exports.add)
     set = Method(_exports.set_)
+    adopt = Method(_exports.adopt)
     remove = Method(_exports.remove)
 
 

@@ -20,4 +20,5 @@ def _format_list(answer: Answer) -> str:
 derive(export, exports.list_, show=partial(show_list, _format_list))
 derive(export, exports.add)
 derive(export, exports.set_, positional=["clients"])
+derive(export, exports.adopt)
 derive(export, exports.remove)

@@ -365,7 +365,7 @@ class Document:
         if is_new and number in taken:
             raise InvalidArgument(f"cannot give {export} the id {number}: another export has it")
         taken.add(number)
-        self.next_export_id = max(self.next_export_id, number + 1)
+        self.next_export_id = max(self.next_export_id, number + 1, IDS.start + 1)
         return replace(export, id=number)
 
     def _account_conflicts(self, removed: Mapping[str, Value | None]) -> Iterator[tuple[str, str]]:

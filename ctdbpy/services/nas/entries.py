@@ -14,7 +14,7 @@ from typing import Any, ClassVar, Final, NoReturn, TypeVar, get_args
 
 from ctdbpy.errors import InvalidArgument
 from ctdbpy.services.accounts.model import Group, NextId, User
-from ctdbpy.services.nfs.export_table import IDS, check_fsal, normalize_clients
+from ctdbpy.services.nfs.export_table import IDS, check_fsal, check_options, normalize_clients
 from ctdbpy.services.storage import locations, snapshot_schedule
 from ctdbpy.services.storage.locations import CEPH, CEPH_NEW, DIRECT_MODULES, DirectLocation
 from ctdbpy.services.storage.shared_directory import normalize, reject_control_characters
@@ -311,6 +311,7 @@ class Export:
     fsal: the parameters with which NFS-Ganesha reaches CephFS or GlusterFS itself, and the `Path` there. None
     if the server uses the node's mount. privileged_port: clients must call from a port below 1024. None: it
     was added before there was a choice, so the kernel's server demands that, and NFS-Ganesha does not.
+    adopted: it replaces one that was made by hand, and has that one's `options`, and so its file handles.
     """
 
     KIND: ClassVar = "export"
@@ -325,6 +326,8 @@ class Export:
     id: int = 0
     fsal: dict[str, str] | None = None
     privileged_port: bool | None = None
+    adopted: bool = False
+    options: dict[str, str] | None = None
 
     @property
     def identity(self) -> str:
@@ -338,9 +341,12 @@ class Export:
         if (normalize(self.path), normalize_clients(self.clients)) != (self.path, self.clients):
             raise InvalidArgument(f"cannot export {self.path!r}: its path or clients are not in normal form")
         check_fsal(self.fsal or {})
+        check_options(self.options or {})
+        if self.options and not self.adopted:
+            raise InvalidArgument(f"cannot give {self} options: only an adopted export has some")
         if old and self.id != old.id:
             raise InvalidArgument(f"cannot give {self} the id {self.id}: its clients know it as {old.id}")
-        if self.id and self.id not in IDS:
+        if self.id and self.id not in (range(IDS.stop) if self.adopted else IDS):
             raise InvalidArgument(f"cannot give {self} the id {self.id}: use {IDS[0]} to {IDS[-1]}")
 
 

@@ -31,6 +31,8 @@ def render(export: Export) -> export_table.Export:
         row["fsal"] = export.fsal
     if export.privileged_port is not None:
         row["privileged_port"] = export.privileged_port
+    if export.adopted:
+        row["options"] = export.options or {}
     return row
 
 
@@ -63,7 +65,7 @@ def apply(event: ScriptEvent) -> dict[str, str]:
 
 def hand_over(event: ScriptEvent, document: Document) -> None:
     """The server's files stay untouched in a cluster that has never had an export."""
-    if document.next_export_id > export_table.IDS.start:
+    if document.next_export_id > export_table.IDS.start or document.keys(Export):
         managed_exports.set_wanted(
             event, [render(each) for each in sorted(document.values(Export), key=lambda e: e.id)]
         )

@@ -22,13 +22,22 @@ _HEADER: Final = (
 )
 #: A host name, also with wildcards, or a netgroup.
 _NAME: Final = re.compile(r"[A-Za-z*?][\w.*?-]{0,252}|@[A-Za-z][\w.-]{0,252}", re.ASCII)
-_FSAL_PARAMETERS: Final = ("Name", "Path", "User_Id", "Filesystem", "Hostname", "Volume")
+FSAL_PARAMETERS: Final = ("Name", "Path", "User_Id", "Filesystem", "Hostname", "Volume")
+#: What an adopted export can keep beside its fields. None of these says who is admitted.
+_GANESHA_OPTIONS: Final = (
+    *("pseudo", "tag", "filesystem_id", "protocols", "transports", "sectype", "disable_acl", "delegations"),
+    *("anonymous_uid", "anonymous_gid", "manage_gids", "maxread", "maxwrite", "prefread", "prefwrite"),
+)
+_KERNEL_OPTIONS: Final = (
+    *("fsid", "async", "subtree_check", "no_wdelay", "nohide", "crossmnt", "no_acl", "insecure_locks"),
+    *("anonuid", "anongid", "mountpoint"),
+)
 
 
 class Export(TypedDict):
     """An export. export_id: part of each file handle, so it is the same on all nodes and never reused.
 
-    fsal, privileged_port: as in `nas.entries.Export`.
+    fsal, privileged_port, options: as in `nas.entries.Export`.
     """
 
     path: str
@@ -38,6 +47,7 @@ class Export(TypedDict):
     root_squash: bool
     fsal: NotRequired[dict[str, str]]
     privileged_port: NotRequired[bool]
+    options: NotRequired[dict[str, str]]
 
 
 class ExportTable(TypedDict):
@@ -93,8 +103,18 @@ def check_fsal(parameters: Mapping[str, str]) -> None:
     if parameters and (parameters.get("Name") not in ("CEPH", "GLUSTER") or "Path" not in parameters):
         raise InvalidArgument(f"cannot export by the FSAL {parameters.get('Name')!r}")
     for name, value in parameters.items():
-        if name not in _FSAL_PARAMETERS or not value.isprintable() or set(value) & set('"\\'):
+        if name not in FSAL_PARAMETERS or not value.isprintable() or set(value) & set('"\\'):
             raise InvalidArgument(f"cannot export with {name!r} as {value!r}")
+
+
+def check_options(options: Mapping[str, str]) -> None:
+    """Raises InvalidArgument."""
+    for name, value in options.items():
+        pattern = (
+            "(?i)sys" if name == "sectype" else r"[\w./:-]*" if name in _KERNEL_OPTIONS else r"[\w./,-]+"
+        )
+        if name not in (*_GANESHA_OPTIONS, *_KERNEL_OPTIONS) or not re.fullmatch(pattern, value):
+            raise InvalidArgument(f"a managed export cannot have {f'{name}={value}'.rstrip('=')!r}")
 
 
 def format_for_ganesha(exports: Iterable[Export]) -> str:
@@ -109,6 +129,13 @@ def format_for_ganesha(exports: Iterable[Export]) -> str:
         lines = [
             f"Export_Id = {number}; Filesystem_Id = {number}.0;",
             f'Path = "{inner_path}"; Pseudo = "{path}";',
+        ]
+        if "options" in each:
+            lines = [f'Export_Id = {number}; Path = "{inner_path}";']
+            for key, value in each["options"].items():
+                spelled = f'"{value}"' if key in ("pseudo", "tag") else value
+                lines += [f"{key} = {spelled};"] * (key in _GANESHA_OPTIONS)
+        lines += [
             f"Access_Type = None; Squash = {squash};",
             # With a cached size, a client appends over what a client of another node has written.
             "Attr_Expiration_Time = 0;",
@@ -150,11 +177,12 @@ def admits_own_node(export: Export) -> bool:
 
 def kernel_options(export: Export) -> list[str]:
     """The options of each client, as exportfs spells them."""
+    further = export.get("options", {"fsid": str(export["export_id"])})
     return [
         "ro" if export["read_only"] else "rw",
-        "sync",
-        "no_subtree_check",
+        *["sync"] * ("async" not in further),
+        *["no_subtree_check"] * ("subtree_check" not in further),
         "root_squash" if export["root_squash"] else "no_root_squash",
-        f"fsid={export['export_id']}",
+        *(f"{name}={value}".rstrip("=") for name, value in further.items() if name in _KERNEL_OPTIONS),
         "secure" if export.get("privileged_port", True) else "insecure",
     ]

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import os
 from abc import ABC, abstractmethod
-from collections.abc import Collection
+from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, ClassVar, Final, NotRequired, TypedDict
 
 from ctdbpy.conditions.condition import Condition
 from ctdbpy.errors import ServiceError
-from ctdbpy.host.files.atomic import replace_file
+from ctdbpy.host.files.atomic import replace_file, rewrite_file
 from ctdbpy.net.rpc import oncrpc
 from ctdbpy.services.nfs import agent_client
 from ctdbpy.services.nfs.export_table import Export
@@ -306,6 +306,10 @@ class NfsServer(ABC):
         """The managed exports, and those by hand."""
 
     @abstractmethod
+    def read_by_hand(self, export: ConfiguredExport, path: str) -> Export:
+        """One of `exports_by_hand` as a managed export of this directory. Raises InvalidArgument."""
+
+    @abstractmethod
     def write_exports(self, exports: list[Export]) -> None:
         """Write these exports to a file of their own, which it reads when it starts."""
 
@@ -334,6 +338,13 @@ def _clear_statd_lists(directory: Path) -> bool:
     for entry in entries:
         entry.unlink(missing_ok=True)
     return bool(entries)
+
+
+def edit_files(files: Iterable[Path], edit: Callable[[str], str]) -> None:
+    """Change those of an administrator's files that exist. Raises OSError."""
+    for file in filter(Path.exists, files):
+        if (new := edit(old := file.read_bytes().decode(errors="surrogateescape"))) != old:
+            rewrite_file(file.resolve(), new.encode(errors="surrogateescape"))
 
 
 def write_if_changed(path: Path, text: str) -> None:

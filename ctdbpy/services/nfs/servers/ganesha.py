@@ -15,14 +15,14 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from ctdbpy.conditions.condition import Condition
-from ctdbpy.errors import ServiceError
+from ctdbpy.errors import InvalidArgument, ServiceError
 from ctdbpy.host.files.atomic import rewrite_file
 from ctdbpy.net.rpc import oncrpc
 from ctdbpy.net.rpc.oncrpc import RpcService
 from ctdbpy.programs import ProgramResult
 from ctdbpy.services.nfs.export_table import Export, format_for_ganesha
 from ctdbpy.services.nfs.local_state import is_forwarding
-from ctdbpy.services.nfs.servers import base, ganesha_risks, read_back
+from ctdbpy.services.nfs.servers import base, ganesha_risks, hand_made, read_back
 from ctdbpy.services.nfs.servers.base import (
     LOCALHOST,
     NLM_SM_NOTIFY,
@@ -314,6 +314,11 @@ class Ganesha(NfsServer):
     def exports_by_hand(self) -> list[ConfiguredExport]:
         return self.configuration_by_hand().describe_exports()
 
+    def read_by_hand(self, export: ConfiguredExport, path: str) -> Export:
+        if not export["export_id"]:
+            raise InvalidArgument("it needs an Export_Id above 0")
+        return hand_made.read_ganesha(self.configuration_by_hand().text, export["export_id"], path)
+
     def all_exports(self) -> list[ConfiguredExport]:
         return self.configuration().describe_exports()
 
@@ -334,6 +339,9 @@ class Ganesha(NfsServer):
         if not self.configuration().includes(self._exports_file):
             include = f'\n%include "{self._exports_file}"\n'.encode()
             rewrite_file(self.config_file.resolve(), self.config_file.read_bytes() + include)
+        if adopted := {each["export_id"] for each in exports if "options" in each}:
+            files = self.configuration_by_hand().files
+            base.edit_files(files, lambda text: hand_made.retire_ganesha(text, adopted))
 
     def has_written(self, exports: list[Export]) -> bool:
         return base.read_optional(self._exports_file).startswith(format_for_ganesha(exports))

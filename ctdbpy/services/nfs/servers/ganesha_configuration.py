@@ -91,6 +91,15 @@ class GaneshaConfiguration:
         """Whether it has nothing but comments."""
         return not self._text.strip()
 
+    @property
+    def text(self) -> str:
+        """With its includes, and without comments."""
+        return self._text
+
+    @property
+    def files(self) -> list[Path]:
+        return [self._path.resolve(), *map(Path, self._included)]
+
     def includes(self, path: Path) -> bool:
         """Whether this file is included."""
         return os.path.realpath(path) in self._included
@@ -177,7 +186,7 @@ class GaneshaConfiguration:
         if not list(_blocks(self._text, _CACHE_BLOCK)):
             return "MDCACHE { Dir_Chunk = 0; }\n"
         opening = rf"(?i){_QUOTED}|#.*|(\b{_CACHE_BLOCK}(?:\s|#.*\n)*\{{)".encode()
-        for file in (self._path.resolve(), *map(Path, self._included)):
+        for file in self.files:
             old = file.read_bytes()
             new = re.sub(opening, lambda found: found[0] + b" Dir_Chunk = 0;" * bool(found[1]), old)
             if new != old:

@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import os
 import re
 import shutil
 from collections.abc import Collection
@@ -16,12 +15,13 @@ from ctdbpy.conditions.condition import Condition
 from ctdbpy.config.schema import mounts
 from ctdbpy.errors import ServiceError
 from ctdbpy.services.nfs.export_table import Export, format_for_kernel
-from ctdbpy.services.nfs.servers import read_back
+from ctdbpy.services.nfs.servers import hand_made, read_back
 from ctdbpy.services.nfs.servers.base import (
     COMMAND_TIMEOUT_S,
     ConfiguredExport,
     NfsServer,
     ServerProfile,
+    edit_files,
     read_optional,
     write_if_changed,
 )
@@ -167,11 +167,19 @@ class KernelServer(NfsServer):
         return served or self.exports_by_hand() + _parse(read_optional(self._exports_file))
 
     def exports_by_hand(self) -> list[ConfiguredExport]:
-        files = [self.etc / "exports", *sorted(self.etc.glob("exports.d/*.exports"))]
-        return _parse("\n".join(read_optional(file) for file in files if file != self._exports_file))
+        return _parse("\n".join(map(read_optional, self._files_by_hand())))
+
+    def read_by_hand(self, export: ConfiguredExport, path: str) -> Export:
+        return hand_made.read_kernel("\n".join(map(read_optional, self._files_by_hand())), path)
 
     def write_exports(self, exports: list[Export]) -> None:
         write_if_changed(self._exports_file, format_for_kernel(exports))
+        if adopted := {each["path"] for each in exports if "options" in each}:
+            edit_files(self._files_by_hand(), lambda text: hand_made.retire_kernel(text, adopted))
+
+    def _files_by_hand(self) -> list[Path]:
+        files = [self.etc / "exports", *sorted(self.etc.glob("exports.d/*.exports"))]
+        return [each for each in files if each != self._exports_file]
 
     def has_written(self, exports: list[Export]) -> bool:
         return read_optional(self._exports_file) == format_for_kernel(exports)
@@ -179,7 +187,7 @@ class KernelServer(NfsServer):
     def read_back(self, exports: list[Export]) -> dict[int, str]:
         served: dict[str, dict[str, str]] = {}
         for path, client, options in re.findall(r"(?m)^(\S+)\t(\S*?)\((.*)\)$", read_optional(self._ETAB)):
-            served.setdefault(_unescape(path), {})[client or "*"] = options
+            served.setdefault(hand_made.unescape(path), {})[client or "*"] = options
         found = {e["export_id"]: read_back.compare_kernel(e, served.get(e["path"], {})) for e in exports}
         return {number: how for number, how in found.items() if how}
 
@@ -188,7 +196,9 @@ class KernelServer(NfsServer):
             return {}
         # Its exit status covers all files, so the table and the messages must show which export has failed.
         result = commands.run(["exportfs", "-ra"], timeout_s=COMMAND_TIMEOUT_S, check=False)
-        served = {each["export_id"] for each in _parse(read_optional(self._ETAB))}
+        # An adopted export has its earlier fsid, or none.
+        adopted = {each["path"]: each["export_id"] for each in exports if "options" in each}
+        served = {adopted.get(e["path"], e["export_id"]) for e in _parse(read_optional(self._ETAB))}
         wanted = {each["export_id"] for each in exports}
         refused = {}
         for number, path in changed.items():
@@ -242,7 +252,7 @@ def _parse(text: str) -> list[ConfiguredExport]:
     lines = re.findall(r'^[ \t]*(?:"(/[^"]*)"|(/\S*))([^#\n]*)', text.replace("\\\n", " "), re.MULTILINE)
     return [
         ConfiguredExport(
-            path=_unescape(quoted or plain),
+            path=hand_made.unescape(quoted or plain),
             export_id=next(map(int, re.findall(r"fsid=(\d{1,9})(?![\w:-])", rest)), None),
             clients=[word.partition("(")[0] or "*" for word in rest.split() if word[0] != "-"] or ["*"],
             read_only=not re.search(r"[(,-]rw\b", rest),
@@ -250,8 +260,3 @@ def _parse(text: str) -> list[ConfiguredExport]:
         )
         for quoted, plain, rest in lines
     ]
-
-
-def _unescape(path: str) -> str:
-    """Decode a path in exportfs's notation: special characters are octal numbers behind a backslash."""
-    return os.fsdecode(re.sub(rb"\\([0-3][0-7]{2})", lambda found: bytes([int(found[1], 8)]), path.encode()))
