@@ -99,8 +99,8 @@ def test_accounts_of_a_host_stay_its_own_until_root_adopts_them(bed):
     bed.lab.shell("n0", "net conf setparm global 'idmap config * : range' 3000-7999")
     for line, reason in (
         ("Anna", "own user 'anna'"),
-        ("bob --id 2500", "own user"),
-        ("bob --id 3000", "idmap"),
+        ("bob --uid 2500", "own user"),
+        ("bob --uid 3000", "idmap"),
     ):
         assert reason in bed.ctl(f"user add {line} --no-password", check=False)
     bed.lab.shell("n0", "net conf delparm global 'idmap config * : range'")

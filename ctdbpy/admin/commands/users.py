@@ -84,7 +84,7 @@ def add(
     password: str | None = None,
     group: tuple[str, ...] = (),
     description: str = "",
-    id: int = 0,
+    uid: int = 0,
 ) -> Done:
     """Add a user on all nodes. The account has no shell, and the primary group 'users'.
 
@@ -92,9 +92,9 @@ def add(
         password: The SMB password. Without one, the user cannot log in.
         group: A further group of the user.
         description: The full name, for example.
-        id: The uid, if files or NFS clients have one already. Default: one that was never used.
+        uid: If files or NFS clients have one already. Default: one that was never used.
     """
-    new = User(user, id, description=description.strip())
+    new = User(user, uid, description=description.strip())
     new.check()
     if password is not None:
         passwords.require_valid(password)
@@ -179,13 +179,13 @@ def list_groups(cluster: Cluster) -> LocalGroups:
 
 
 @command("Groups", Role.ADMINISTER, method="Add")
-def add_group(cluster: Cluster, *, group: str, id: int = 0) -> Done:
+def add_group(cluster: Cluster, *, group: str, gid: int = 0) -> Done:
     """Add a group on all nodes. 'ctdbctl user set' gives it members.
 
     Args:
-        id: The gid, if files or NFS clients have one already. Default: one that was never used.
+        gid: If files or NFS clients have one already. Default: one that was never used.
     """
-    new = Group(group.removeprefix("@"), id)
+    new = Group(group.removeprefix("@"), gid)
 
     def edit(current: Current) -> Changes:
         _require_new(current.document, new)

@@ -41,7 +41,7 @@ derive(user, users.list_, show=lambda session, result: session.show(result, _for
 @click.argument("name", metavar="USER")
 @click.option("--group", multiple=True, help="A further group of the user.")
 @click.option("--description", default="", help="The full name, for example.")
-@click.option("--id", default=0, help="The uid, if files or NFS clients have one already.")
+@click.option("--uid", default=0, help="If files or NFS clients have one already.")
 @password_option
 @click.option("--no-password", is_flag=True, help="The user cannot log in by SMB yet.")
 @click.pass_obj

@@ -46,6 +46,6 @@ def plan(
         with blaming(key):
             raise ServiceError(
                 f"cannot add {new[key]}: Samba still has the password and the SID of an earlier user with "
-                "this name; to bring that user back, give the old id"
+                "this name; to bring that user back, give the old uid"
             )
     return {**new, next_key: NextId(max(counter.id, *(each.id + 1 for each in new.values())))}
