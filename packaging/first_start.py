@@ -33,6 +33,8 @@ LIMIT_S = 600.0
 INSTALL_S = 1800.0
 #: What the programs ask, and what a reader of the page answers.
 ANSWERS = {
+    "Password of": PASSWORD,
+    "Repeat for confirmation": PASSWORD,
     "continue connecting": "yes",
     "Private address of this host": "",
     "The other nodes": "10.0.0.2 10.0.0.3",
@@ -40,7 +42,6 @@ ANSWERS = {
     "Cluster lock": "/clusterfs/.ctdb/lock",
     "may be paused": "",
     "Go on": "y",
-    "SMB password": PASSWORD,
 }
 _BEGAN_S = time.monotonic()
 ENVIRONMENT = [

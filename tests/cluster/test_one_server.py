@@ -47,7 +47,9 @@ def test_a_server_keeps_its_users_and_their_rights(prefix):
 
     identity = f"net cache flush; net getlocalsid; id -u '{prefix}outsider'; sharesec payroll --view"
     serve, add_user, go_back, move, grow = manual.read_steps("start/one-server.md")
-    with booted.BootedLab(booted.image("4.22", packages=["rsync"]), domain=bool(prefix)) as lab:
+    with booted.BootedLab(
+        booted.image("4.22", packages=["rsync", "python3-impacket"]), domain=bool(prefix)
+    ) as lab:
         first = lab.nodes[0]
         for name in PEOPLE if prefix else ():
             lab.controller.shell(f"samba-tool user add {name} {PASSWORD}")
