@@ -79,7 +79,7 @@ def test_each_receiver_hears_once_of_each_beginning_and_each_end():
         }
         for name, url in urls.items():
             lab.shell("n0", f"echo '{url}' | ctdbctl alert add {name} --url-file -")
-        lab.shell("n0", "head -c 9M /dev/zero >/cluster/small/file; sync /cluster/small/file || :")
+        lab.shell("n0", "head -c 9M /dev/zero >/cluster/small/file || sync /cluster/small/file")
         shown = [bed.ctl(f"alert test {name}", check=False) for name in urls]
         assert ["accepted 3" in each for each in shown] == [True, True, False], shown
         expect(*["Test of alerts"] * 3, "WARNING: .*quota")

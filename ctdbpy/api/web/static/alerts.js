@@ -26,7 +26,7 @@ export function showAlerts() {
 export const FORMS = {
   "alert-add": () => openForm("alert-add", { staysOpen: true, fields: [
     { name: "receiver", label: "Name", required: true },
-    { name: "url", label: "URL", required: true, help: "As Apprise takes it: mailtos://USER:PASSWORD@example.com?to=ADDRESS for mail, or jsons://HOST/PATH for a webhook. It is never shown again." },
+    { name: "url", label: "URL", required: true, help: "A URL of Apprise: the scheme 'mailtos' is for mail, and 'jsons' for a webhook. The manual has examples. It is never shown again." },
   ] }),
   "alert-test": (receiver) => openForm("alert-test", { staysOpen: true, subject: receiver, values: { receiver } }),
   "alert-remove": (receiver) => openForm("alert-remove", { subject: receiver, values: { receiver } }),

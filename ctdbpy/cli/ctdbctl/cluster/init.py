@@ -34,7 +34,7 @@ from ctdbpy.services.nas.entries import check_share_name
 from ctdbpy.services.storage.shared_directory import normalize, require_servable
 
 _SHARE_HINT: Final = "'ctdbctl domain join' for the users of a domain, and 'ctdbctl share add' for a share"
-_USERS_HINT: Final = "add users: see docs/start/first-cluster.md, on Debian in /usr/share/doc/ctdbpy"
+_USERS_HINT: Final = "add users with 'ctdbctl user add'"
 _UNHEALTHY_HINT: Final = (
     "repair the above, then run 'ctdbctl cluster init' again: it waits until all nodes are healthy, and "
     "changes nothing else"
