@@ -6,6 +6,7 @@ from __future__ import annotations
 import email.policy
 import json
 import re
+import sys
 import threading
 import time
 from contextlib import contextmanager
@@ -22,7 +23,7 @@ pytestmark = [pytest.mark.release(large=True), pytest.mark.timeout(1800)]
 
 LIMIT_S, TOKEN, MAILDIR = 240, "t0ken", "/tmp/mail"
 #: aiosmtpd's own program, which delivers to a Maildir.
-MAIL_SERVER = f"/usr/bin/python3 -m aiosmtpd -n -l 0.0.0.0:25 -c aiosmtpd.handlers.Mailbox {MAILDIR}"
+MAIL_SERVER = f"-m aiosmtpd -n -l 0.0.0.0:25 -c aiosmtpd.handlers.Mailbox {MAILDIR}"
 
 
 @contextmanager
@@ -68,8 +69,8 @@ def test_each_receiver_hears_once_of_each_beginning_and_each_end():
 
     expected = []
     spec = StackSpec(3, "4.22", "cephfs")
-    with Bed(spec, [], packages=["apprise", "python3-aiosmtpd"]) as bed, webhook(lab := bed.lab) as titles:
-        lab.spawn("c0", MAIL_SERVER.split(), lab.path("c0", "/tmp/mail.log"))
+    with Bed(spec, [], packages=["apprise"]) as bed, webhook(lab := bed.lab) as titles:
+        lab.spawn("c0", [sys.executable, *MAIL_SERVER.split()], lab.path("c0", "/tmp/mail.log"))
         bed.ctl("share add small /cluster/small --quota 8M")
         host = lab.address("c0")
         urls = {

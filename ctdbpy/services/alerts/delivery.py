@@ -48,8 +48,8 @@ def send(url: str, message: Message | None) -> None:
 
 
 def mask(text: str, url: str) -> str:
-    """The text without the words that the URL has after its scheme."""
-    rest = url.partition("://")[2]
+    """The text without the words that the URL has after its scheme, except the names of parameters."""
+    rest = re.sub(r"[?&]\w+=", " ", url.partition("://")[2])
     words = set(re.findall(r"\w+", f"{rest} {unquote(rest)}".lower()))
     return re.sub(r"\w+", lambda found: "*" if found[0].lower() in words else found[0], text)
 
