@@ -105,4 +105,5 @@ def test_each_receiver_hears_once_of_each_beginning_and_each_end():
         time.sleep(END_S + INTERVAL_S)
         expect()
         print(*titles, sep="\n")
-        assert not any(TOKEN in each for each in (*shown, *titles, *map(bed.cluster.log, lab.nodes)))
+        logs = [bed.cluster.log(node).read_text() for node in lab.nodes]
+        assert not any(TOKEN in each for each in (*shown, *titles, *logs))
