@@ -233,6 +233,7 @@ def test_in_a_browser_a_new_user_gets_a_share_with_files_and_is_the_busiest(bed)
     start_api(bed.lab)
     with login_link(bed.lab.path("n0", DEFAULT_SOCKET)) as link, open_page(link) as browser:
         see(browser, "#share-list", rf"\\{bed.addresses[0]}\plans")
+        see(browser, "#share-list", "\N{EN DASH} not checked")  # Debian's [homes]
         browser.click("[data-form=user-add]")
         submit(browser, user="nina", password=PASSWORD, description="<b>Nina</b>")
         see(browser, "#user-list", "<b>Nina</b>")

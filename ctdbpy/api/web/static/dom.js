@@ -77,7 +77,7 @@ export const cardTable = (titles, rows) =>
 
 export const MARKS = { OK: "✓", WARNING: "!", ERROR: "✕", MAINTENANCE: "◆", UNKNOWN: "?" };
 
-export const stateLabel = (level, words) => h("span", { class: `state ${level}` }, h("span", { "aria-hidden": "true" }, `${MARKS[level]} `), words);
+export const stateLabel = (level, words) => h("span", { class: `state ${level}` }, h("span", { "aria-hidden": "true" }, `${MARKS[level] ?? "–"} `), words);
 
 export const note = (...words) => h("p", { class: "note" }, words);
 
