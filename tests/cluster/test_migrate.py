@@ -136,7 +136,8 @@ def _ends_with_ctdb(lab):
     before = [each.splitlines() for each in lab.on_nodes(script)]
     yield
     _wait_serving(lab)
-    assert [each.splitlines() for each in lab.on_nodes(script)] == before
+    for lines, after in zip(before, lab.on_nodes(script), strict=True):
+        assert after.splitlines() == lines
 
 
 @contextmanager
