@@ -303,14 +303,19 @@ def test_a_migration_keeps_the_domain_membership_and_outlives_its_terminal(lab):
 
 def test_the_migration_is_finished_and_a_purge_of_ctdb_harms_nothing(lab):
     first = lab.nodes[0]
-    lab.nodes[1].shell("echo CTDB_SHARE_USAGE_WARNING=77 >>/etc/ctdb/script.options")
+    set_option = "echo CTDB_SHARE_USAGE_WARNING=77 >>/etc/ctdb/script.options"
+    lab.nodes[1].shell(set_option)
     if first.path("/usr/bin/ctdbctl").exists():
         first.shell("ctdb continue -n 2")
         _wait_serving(lab)
-        first.shell("ctdbctl migrate --finish --yes")
+        refused = first.run("ctdbctl migrate --finish --yes")
     else:
-        first.shell(f"{_MIGRATE} --finish --yes", timeout_s=900)
-    assert "secure links" in first.shell("ctdbctl migrate --finish --yes")
+        refused = first.run(f"{_MIGRATE} --finish --yes", timeout_s=900)
+    assert "differs on node 1" in refused.stderr
+    for node in lab.nodes[::2]:
+        node.shell(set_option)
+    for _ in range(2):
+        assert "secure links" in first.shell("ctdbctl migrate --finish --yes", timeout_s=900)
     (text,) = set(lab.on_nodes("cat /etc/ctdbpy/cluster.yaml"))
     assert "name: n2" in text and "link security: require" in text and "77" in text
     first.shell("ctdbctl share adopt --all; ctdbctl share set docs --comment adopted")
