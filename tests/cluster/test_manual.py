@@ -49,23 +49,24 @@ def steps_for(file_system: str, pages: tuple[str, ...] = PAGES, *, fuse: bool = 
 
 
 @contextmanager
-def new_hosts(file_system: str, samba: str = "4.22") -> Iterator[booted.BootedLab]:
+def new_hosts(file_system: str, samba: str = "4.22", *, domain: bool = True) -> Iterator[booted.BootedLab]:
     """What the first page asks for. The nodes know nothing of each other's keys, of Ceph or of the domain."""
     packages = manual.packages([step for name in FILE_SYSTEMS for step in steps_for(name)])
-    image = booted.image(samba, packages=["curl", "gpg", *CephFs.packages, *packages])
-    with booted.BootedLab(image, domain=True, ssh=False, shared=False, ceph=file_system == "CephFS") as lab:
+    image = booted.image(samba, packages=["apprise", "curl", "gpg", *CephFs.packages, *packages])
+    with booted.BootedLab(image, domain=domain, ssh=False, shared=False, ceph=file_system == "CephFS") as lab:
         for host in (*lab.nodes, lab.client):
             # Otherwise apt would try to fetch updates. Without its lists it knows no release, either.
             host.shell("rm -rf /var/lib/apt/lists/*; sed -i /Default-Release/d /etc/apt/apt.conf.d/lab")
         lab.on_nodes("echo nameserver 127.0.0.1 >/etc/resolv.conf; sed -i 's/ winbind//' /etc/nsswitch.conf")
         lab.on_nodes("mkdir /bricks; mount -t tmpfs tmpfs /bricks")
-        lab.controller.shell(
-            f"""
-            samba-tool user add dan {PASSWORD}; samba-tool user add erik {PASSWORD}
-            samba-tool group add sales; samba-tool group addmembers sales clara
-            samba-tool group add audit; samba-tool group addmembers audit dan
-            """
-        )
+        if domain:
+            lab.controller.shell(
+                f"""
+                samba-tool user add dan {PASSWORD}; samba-tool user add erik {PASSWORD}
+                samba-tool group add sales; samba-tool group addmembers sales clara
+                samba-tool group add audit; samba-tool group addmembers audit dan
+                """
+            )
         yield lab
 
 

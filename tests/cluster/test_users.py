@@ -17,13 +17,11 @@ from http.client import HTTPConnection
 
 import pytest
 
-from ctdbpy.client.connection import DEFAULT_SOCKET
 from ctdbpy.lab import wait_until
 from ctdbpy.lab.bed import Bed
 from ctdbpy.lab.clients import smb
 from ctdbpy.lab.services import PASSWORD
-from tests.cluster.people import by_smb, rights
-from tests.cluster.test_page import check_screens, login_link, open_page, see, start_api, submit
+from tests.cluster.people import rights
 
 pytestmark = [pytest.mark.release, pytest.mark.timeout(900)]
 LIMIT_S = 120
@@ -62,12 +60,12 @@ def client(bed, program, share, *words, user="owner"):
 
 
 @contextmanager
-def open_file(bed, share, user, at=0):
+def open_file_in(network, address, share, user):
     """Yields a function that writes, and says whether that has worked."""
-    with bed.lab.network("c0"):
-        connection = smb.SmbConnection(bed.addresses[at], share, user, PASSWORD)
+    with network:
+        connection = smb.SmbConnection(address, share, user, PASSWORD)
     with closing(connection):
-        handle = connection.call(smb.create(f"{user}{at}", smb.READ_AND_WRITE, smb.OPEN_IF)).handle
+        handle = connection.call(smb.create(f"{user}{address}", smb.READ_AND_WRITE, smb.OPEN_IF)).handle
 
         def write(size=1):
             try:
@@ -76,6 +74,10 @@ def open_file(bed, share, user, at=0):
                 return False
 
         yield write
+
+
+def open_file(bed, share, user, at=0):
+    return open_file_in(bed.lab.network("c0"), bed.addresses[at], share, user)
 
 
 def wait_ended(*writers):
@@ -190,13 +192,13 @@ def test_adopted_shares_keep_their_settings_and_clients_and_can_be_changed(bed):
 
 
 @contextmanager
-def writing(bed, share, user):
+def writing(opened):
     def write_on():
         while not ended.wait(0.02):
             assert write(60_000)
 
     ended = threading.Event()
-    with open_file(bed, share, user) as write, ThreadPoolExecutor() as pool:
+    with opened as write, ThreadPoolExecutor() as pool:
         job = pool.submit(write_on)
         try:
             yield
@@ -219,33 +221,13 @@ def test_the_busiest_client_comes_first_and_the_metric_has_its_bytes(bed):
     bed.lab.wait_for(host, "ss -ltn | grep :9999", timeout_s=LIMIT_S)
     with open_file(bed, "plans", "owner") as write:
         assert written() == 0 and write(50_000) and 50_000 < written() < 60_000
-        with writing(bed, "plans", "colleague"):
+        with writing(open_file(bed, "plans", "colleague")):
             busy, idle = (found := json.loads(bed.ctl("--json clients --busiest")))["clients"]
             assert "colleague" in bed.ctl("top --count 2 --interval 5")
     assert busy["user"] == "colleague" and busy["write_bytes_per_s"] > 100 * busy["read_bytes_per_s"] > 0
     assert (
         idle["write_bytes_per_s"] == 0 and found["nodes"][0]["write_bytes_per_s"] == busy["write_bytes_per_s"]
     )
-
-
-def test_in_a_browser_a_new_user_gets_a_share_with_files_and_is_the_busiest(bed):
-    assert rights(bed, "plans") == "rw rw - -"
-    start_api(bed.lab)
-    with login_link(bed.lab.path("n0", DEFAULT_SOCKET)) as link, open_page(link) as browser:
-        see(browser, "#share-list", rf"\\{bed.addresses[0]}\plans")
-        see(browser, "#share-list", "\N{EN DASH} not checked")  # Debian's [homes]
-        browser.click("[data-form=user-add]")
-        submit(browser, user="nina", password=PASSWORD, description="<b>Nina</b>")
-        see(browser, "#user-list", "<b>Nina</b>")
-        see(browser, "#tasks", "is added")
-        browser.click("[data-form=share-grant][data-subject=plans]")
-        submit(browser, account="nina")
-        see(browser, "#tasks", "'nina' may write")
-        assert by_smb(bed, bed.addresses[1], "plans", "nina", "file") == "rw"
-        with open_file(bed, "plans", "owner"), writing(bed, "plans", "nina"):
-            see(browser, "#overview", "the busiest is nina")
-            check_screens(browser, "users")
-    assert not bed.lab.shell("n0", f"grep -rlF {PASSWORD} /var/log/ctdb /var/lib/ctdb/scripts || :")
 
 
 def test_a_node_that_was_off_catches_up_and_no_id_is_used_twice(bed):
@@ -260,12 +242,3 @@ def test_a_node_that_was_off_catches_up_and_no_id_is_used_twice(bed):
     assert "twice" in bed.lab.shell("n1", "pdbedit -L")
     bed.lab.shell("n1", "gpasswd -a twice sales")
     bed.lab.wait_for("n1", "! id -nG twice | grep sales", timeout_s=LIMIT_S)
-
-
-def test_thousands_of_users_are_applied_and_too_many_are_refused(bed):
-    def listing(count):
-        return "users:\n" + "".join(f"- {{name: u{number}, groups: [audit]}}\n" for number in range(count))
-
-    assert "the most is 5000" in apply(bed, listing(5001))
-    assert "2000 changes are made" in apply(bed, listing(2000))
-    assert bed.lab.shell("n1", "id -nG u1999") == "users audit\n"

@@ -19,7 +19,7 @@ import sys
 import uuid
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from types import TracebackType
 from typing import Final, Self
@@ -28,6 +28,7 @@ import psutil
 
 from ctdbpy.errors import LabError
 from ctdbpy.lab.namespaces import guest, guest_agent, state_dirs
+from ctdbpy.lab.namespaces.kernel import enter_network
 from ctdbpy.lab.namespaces.state_dirs import Layout, Ownership, ProcessIdentity
 from ctdbpy.lab.services import PASSWORD, USER
 from ctdbpy.lab.stack import domain, images, storage
@@ -103,6 +104,16 @@ class Host:
     def network_argv(self, *argv: str) -> list[str]:
         """Return the command that runs a program of this machine in the host's network."""
         return ["setpriv", "--pdeathsig", "KILL", "nsenter", f"--target={self.pid}", "--net", *argv]
+
+    @contextmanager
+    def network(self) -> Iterator[None]:
+        """Within the block, new sockets and threads of the calling thread are in the host's network."""
+        with open(f"/proc/{self.pid}/ns/net", "rb") as own, open("/proc/thread-self/ns/net", "rb") as before:
+            enter_network(own.fileno())
+            try:
+                yield
+            finally:
+                enter_network(before.fileno())
 
     def run(
         self, script: str, *, stdin: str = "", timeout_s: float = _TIMEOUT_S
