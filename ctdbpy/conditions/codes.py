@@ -1277,7 +1277,7 @@ QUOTA_FULL: Final = _code(
     _WARNING,
     "the quota of {what} '{path}'{more: } is used up",
     "Clients cannot add data there. Other directories of the file system are not affected.",
-    "delete files, or raise it with 'ctdbctl share set NAME --quota SIZE'",
+    "delete files, or raise it with 'ctdbctl share set NAME --quota SIZE', or 'export set'",
     subject="path",
     cause=Cause.STORAGE,
 )
@@ -1286,7 +1286,7 @@ QUOTA_NEARLY_FULL: Final = _code(
     _WARNING,
     "the quota of {what} '{path}'{more: } is nearly used up: {percent} % or more is used",
     "The limit is CTDB_SHARE_USAGE_WARNING.",
-    "delete files, or raise it with 'ctdbctl share set NAME --quota SIZE'",
+    "delete files, or raise it with 'ctdbctl share set NAME --quota SIZE', or 'export set'",
     subject="path",
     cause=Cause.STORAGE,
 )
@@ -1323,6 +1323,14 @@ EXPORT_REFUSED: Final = _code(
     "The NFS server refuses a managed export. The other exports still work.",
     subject="path",
     cause=Cause.STORAGE,
+)
+NFS_KERBEROS_FAILING: Final = _code(
+    "nfs_kerberos_failing",
+    _WARNING,
+    "cannot keep Kerberos working for NFS: {error}",
+    "The node cannot update its keytab, or register the principal, so clients with new tickets may be "
+    "refused. A node that has no key at all is unhealthy.",
+    "repair the cause; see 'ctdbctl domain status'",
 )
 LUN_NOT_SERVED: Final = _code(
     "lun_not_served",

@@ -32,7 +32,7 @@ _FSALS = {
     "cephfs": ("nfs-ganesha-ceph", "Name = CEPH;"),
     "gluster": ("nfs-ganesha-gluster", 'Name = GLUSTER; Hostname = "localhost"; Volume = "nas";'),
 }
-#: The settings of docs/how-to/nfs.md.
+#: The settings of docs/reference/nfs.md.
 _GANESHA_CONF = """
 NFS_CORE_PARAM {{
     Protocols = 3, 4; Enable_NLM = true; mount_path_pseudo = true; MNT_Port = 597; NLM_Port = 599; {newer}

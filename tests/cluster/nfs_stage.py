@@ -39,7 +39,7 @@ EXPORT {{
     FSAL {{ Name = VFS; }}
 }}
 """
-#: What release 6 needs (docs/how-to/nfs.md), even in a container without CAP_SYS_RESOURCE.
+#: What release 6 needs (docs/reference/nfs.md), even in a container without CAP_SYS_RESOURCE.
 _NEWER: Final = "Allow_Set_Io_Flusher_Fail = true; Enable_UDP = false;"
 #: Release 6 does not export tmpfs. The lab's cluster file system is one, so the server is told otherwise.
 _MOUNTS: Final = "cluster /cluster ext4 rw 0 0\n"

@@ -6,6 +6,7 @@ The tests share one cluster, and each has entries of its own.
 
 from __future__ import annotations
 
+import fcntl
 import json
 import random
 import shlex
@@ -293,6 +294,31 @@ def test_one_bad_lun_neither_stops_its_neighbours_nor_comes_back_empty(bed):
     bed.lab.shell("n0", "test ! -e /cluster/disks/two; mv /cluster/disks/aside /cluster/disks/two")
     wait_for_status(bed, "OK")
     assert ask("lun 2", "read 0 8 two")
+
+
+def test_a_lun_grows_with_its_data_and_its_lock_and_never_shrinks(bed):
+    address, target = bed.addresses[0], target_of(bed.addresses[0])
+    other = next(each for each in bed.lab.nodes if each != bed.host_of(address))
+    add = f"lun add {target} /cluster/disks/grows --size 1M --address {address} --initiator any"
+    assert "give --reservations-lost" in bed.ctl(add, check=False)
+    assert "loses their persistent reservations" in bed.ctl(f"{add} --reservations-lost", check=False)
+    with closing(Initiator(bed.lab, address)) as initiator:
+        assert initiator.ask("login").startswith("in") and initiator.ask("write 0 8 old") == "done"
+        identity = initiator.ask("identity")
+        for megabytes in (2, 3, 4, 5):  # More restarts than a crash loop may have.
+            bed.ctl(f"lun grow {target} 1 {megabytes}MiB --yes", other)
+            assert (
+                initiator.ask("login").startswith("in") and initiator.ask("size") == f"size {megabytes << 20}"
+            )
+            assert (
+                initiator.ask("read 0 8 old") == initiator.ask(f"write {(megabytes << 11) - 1} 1 x") == "done"
+            )
+        assert initiator.ask("identity") == identity
+    assert "never shrinks" in bed.ctl(f"lun grow {target} 1 4MiB --yes", check=False)
+    assert "MiB left" in bed.ctl(f"lun grow {target} 1 900TiB --yes", check=False)
+    with bed.lab.path(other, "/cluster/disks/grows").open("r+b") as file, pytest.raises(BlockingIOError):
+        fcntl.lockf(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    wait_for_status(bed, "OK")
 
 
 def test_a_change_that_is_refused_before_or_after_the_commit_leaves_all_permissions(bed):

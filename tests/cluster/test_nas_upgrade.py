@@ -3,12 +3,15 @@
 
 from __future__ import annotations
 
+import shlex
 from contextlib import closing
+from functools import partial
 
 import pytest
 
 from ctdbpy.lab.bed import CLIENT_NETWORK, Bed
 from tests.cluster.people import add_people, nfs_rights, rights, wait_for_status
+from tests.cluster.test_export_rules import RULES, make_directory, who_can_do_what
 from tests.cluster.test_iscsi_service import INITIATOR, Initiator, target_of
 from tests.releases import RELEASE_0_3, ROOT, build_release
 
@@ -22,6 +25,11 @@ net conf setparm team 'create mask' 0770
 net conf addshare own /cluster/team writeable=n
 net conf setparm own 'vfs objects' fileid
 """
+EXPORTS = {
+    "/cluster/rules": shlex.join(RULES),
+    "/cluster/plain": CLIENT_NETWORK,
+    "/cluster/four": f"{CLIENT_NETWORK} --versions 4",
+}
 
 
 class OldBed(Bed):
@@ -72,6 +80,10 @@ def test_nobody_gains_or_loses_access_by_the_upgrade_or_by_going_back():
             found = [rights(bed, each) for each in ("plans", "team", "own", "new")]
             return [*found, nfs_rights(bed, "/cluster/team"), disk("read 0 8 first")]
 
+        def rights_by_rule():
+            found = (who_can_do_what(bed.lab, shell, address, path, 3) for path in EXPORTS)
+            return [word for each in found for _, words in each.values() for word in words.split()]
+
         def change_all(tree):
             before = served()
             for host in bed.lab.nodes:
@@ -99,7 +111,23 @@ def test_nobody_gains_or_loses_access_by_the_upgrade_or_by_going_back():
         assert served()[:4] == ["rw - r -", "rw rw - -", "r r - -", "rw rw rw -"]
 
         assert len(set(disk())) == 2
+        shell = partial(bed.lab.shell, "n0")
+        for path, arguments in EXPORTS.items():
+            make_directory(shell, path)
+            bed.ctl(f"export add {path} {arguments}")
+        bed.ctl(f"lun grow {target_of(address)} 1 2M --yes")
+        bed.ctl("user add newer --no-password")
+        before = rights_by_rule()
         change_all(bed.old)
+        after = rights_by_rule()
+        assert all(
+            now in ("-", then) or (now == "r" and then != "-")
+            for then, now in zip(before, after, strict=True)
+        )
+        assert {"r", "2000:2000"} <= set(after)
         bed.ctl("share set new --comment changed")
         assert rights(bed, "new") == "rw rw rw -"
         wait_for_status(bed, "OK")
+
+        change_all(ROOT)
+        assert rights_by_rule() == before and "newer" in bed.ctl("dump")

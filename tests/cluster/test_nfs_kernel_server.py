@@ -6,6 +6,7 @@ Debian's build of it has no nftables, which the node has to do without. `test_nf
 
 from __future__ import annotations
 
+import shlex
 from contextlib import closing
 from functools import partial
 
@@ -14,9 +15,13 @@ import pytest
 from ctdbpy.lab import Lab, wait_until
 from ctdbpy.lab.bed import CLIENT_NETWORK, EXPORT, UID
 from ctdbpy.lab.clients.nfs import MOUNTS, Caller, NfsError, NfsHost
-from ctdbpy.lab.stack import images
+from ctdbpy.lab.services import PASSWORD, USER
+from ctdbpy.lab.stack import domain, images
+from ctdbpy.lab.stack.stack import NAME
 from ctdbpy.lab.uml.guest import UmlGuest
+from tests.cluster import test_export_rules as rules
 from tests.cluster.nfs_failover import PACKAGES
+from tests.cluster.test_nfs_kerberos import Workstation, check_tickets
 
 pytestmark = [pytest.mark.release(large=True), pytest.mark.timeout(1800)]
 
@@ -36,8 +41,10 @@ ctdbctl export add {EXPORT} {CLIENT_NETWORK} --owner {UID}
 
 @pytest.fixture(scope="module")
 def lab():
-    image = images.prepare(images.default_samba(), "ctdbpy", [*PACKAGES, "kmod", "nfs-kernel-server"])
-    with Lab(nodes=1, clients=1, image=str(image)) as lab:
+    packages = [*PACKAGES, *domain.PACKAGES, "kmod", "nfs-kernel-server"]
+    image = images.prepare(images.default_samba(), "ctdbpy", packages)
+    with Lab(nodes=1, clients=1, servers=[domain.CONTROLLER], image=str(image)) as lab:
+        domain.Domain(lab).create(USER, PASSWORD)
         yield lab
 
 
@@ -77,3 +84,59 @@ def test_a_lock_is_reclaimed_after(lab, shell, fault):
         holder.unlock(held)
         assert rival.lock(wanted)
         rival.unlock(wanted)
+
+
+#: The last rule has a host's address in front of its mask.
+BY_HAND = r"""# comment \
+/cluster/tree -fsid=0,crossmnt 10.78.0.9
+	"/cluster/tree/a b"/	-rw,fsid=8,async  10.78.0.8(ro,sync) \
+		*.example.test @team(no_subtree_check,rw,ro,no_auth_nlm)  # (rw)
+/cluster/tree/c\043d (fsid=9,all_squash,anongid=5)
+
+/cluster/tree/c#d localhost(sec=sys,rw,fsid=9) 192.0.2.7/255.255.255.0(rw,fsid=9)
+"""
+
+
+def test_a_whole_etc_exports_is_adopted_and_means_the_same(lab, shell):
+    def table():
+        return shell("sed s,2.7/255.255.255.0,2.0/24, /var/lib/nfs/etab | sort")
+
+    def write(text):
+        shell(f"printf %s {shlex.quote(text)} >/etc/exports; exportfs -ra || :")
+
+    rules.make_directory(shell, "/cluster/rules")
+    shell("mkdir -p '/cluster/tree/a b' /cluster/tree/c#d")
+    text = f"{BY_HAND}/cluster/rules -fsid=7 {' '.join(rules.RULES)}\n"
+    for wrong, cause in (
+        (text.replace("10.78.0.9", "10.78.0.9 (rw)"), "the blank before"),
+        (text.replace("async", "nordirplus"), "'nordirplus'"),
+        (text.replace("\n", "\r\n"), "CRLF"),
+        ("\ufeff" + text, "byte-order mark"),
+    ):
+        write(wrong)
+        assert cause in shell("ctdbctl export adopt --all || :")
+    write(text)
+    before = table()
+    assert "4 exports are adopted" in shell("ctdbctl export adopt --all")
+    assert table() == before and not shell(r"grep -vE '^\s*(#|$)' /etc/exports || :")
+    assert "nothing to change" in shell("ctdbctl dump | ctdbctl apply -")
+    assert rules.who_can_do_what(lab, shell, ADDRESS, "/cluster/rules", 3) == rules.RULES
+    assert "cannot offer it by NFSv4" in shell("ctdbctl export set /cluster/rules --versions 4 || :")
+
+
+def test_a_user_has_all_her_groups(lab, shell):
+    shell(f"chmod 755 {EXPORT}")
+    rules.check_many_groups(lab, shell, ADDRESS, EXPORT, 3)
+
+
+def test_the_locks_of_a_dead_client_are_freed(lab, shell):
+    assert "are free" in rules.check_dead_client(lab, shell, [ADDRESS], EXPORT, 3)
+
+
+def test_only_a_ticket_admits_a_user(lab, shell):
+    options = f"--name {NAME} --dns-server {lab.address(domain.CONTROLLER)} --password-file - --yes"
+    shell(f"echo {domain.ADMIN_PASSWORD} | ctdbctl domain join {domain.REALM} {options}")
+    uid = int(shell(f"useradd -M {USER}; id -u '{domain.WORKGROUP}\\{USER}'"))
+    shell(f"chown {uid} {EXPORT}; ctdbctl export set {EXPORT} --sec krb5p")
+    with closing(Workstation(lab, uid, ["3"])) as client:
+        check_tickets(client, shell)

@@ -175,6 +175,8 @@ def test_code_waits_for_events_instead_of_sleeping() -> None:
     may_wait = {("ctdbpy", "lab"), ("tests", "cluster"), ("tests", "interop")}
     # A rate is the difference between two samples of a counter.
     samplers = {"ctdbpy/services/clients/actions.py", "ctdbpy/api/traffic_metrics.py"}
+    # Nothing tells a node that another one has changed the machine password.
+    samplers.add("ctdbpy/services/nfs/kerberos.py")
     found = [
         line
         for path in tree.modules("ctdbpy", "tests")

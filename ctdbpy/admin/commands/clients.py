@@ -9,8 +9,10 @@ from dataclasses import dataclass, replace
 from ipaddress import ip_address
 from typing import Any, Final
 
+from ctdbpy.admin.commands import nfs_clients
 from ctdbpy.admin.commands.answers import Answer, Done, format_timestamp
 from ctdbpy.admin.commands.definition import Role, command
+from ctdbpy.admin.commands.nfs_clients import NfsClient
 from ctdbpy.admin.commands.serving import PEER_TIMEOUT_S, find_serving_node
 from ctdbpy.admin.commands.targets import nodes_of, reasons_of, resolve_node
 from ctdbpy.client.connection import Connection
@@ -21,6 +23,7 @@ from ctdbpy.services.clients import actions, locking
 from ctdbpy.services.clients.actions import FileRow
 from ctdbpy.services.clients.names import is_guess, matches_name
 from ctdbpy.services.clients.smbstatus import ACCESS
+from ctdbpy.services.nfs import holders as nfs_holders
 from ctdbpy.services.runtime.node_actions import ask_nodes, require_all, run_on_node, run_on_nodes
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.records import db_id_of
@@ -81,6 +84,7 @@ class ClientList(Answer):
     total: int
     warnings: tuple[str, ...] = ()
     nodes: tuple[NodeTraffic, ...] = ()
+    nfs_clients: tuple[NfsClient, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -118,6 +122,7 @@ class FileList(Answer):
     files: tuple[OpenFile, ...]
     total: int
     warnings: tuple[str, ...] = ()
+    nfs_clients: tuple[NfsClient, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -143,6 +148,7 @@ class ClientReason(Answer):
     files: tuple[OpenFile, ...]
     total: int
     warnings: tuple[str, ...]
+    nfs_clients: tuple[NfsClient, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -172,7 +178,7 @@ def list_(
         user: Only this SMB user, with or without the domain.
         share: Only clients of this SMB share.
         node: Only clients of this node.
-        busiest: Sort by bytes a second, instead of by address.
+        busiest: Sort by bytes a second, instead of by address, and show only connections.
         limit: Show at most this many.
     """
     _check_arguments(user, share, limit=limit)
@@ -190,7 +196,11 @@ def list_(
     found.sort(key=lambda each: (int(ip_address(each.client)), each.node, each.client_port))
     if busiest:
         found.sort(key=lambda each: -(each.read_bytes_per_s or 0) - (each.write_bytes_per_s or 0))
-    return ClientList(tuple(found[:limit]), len(found), tuple(warnings), tuple(_sum_by_node(found)))
+    by_nfs, missing = ([], []) if user or share or busiest else nfs_clients.collect(connection, client, node)
+    warnings += missing + _note_cut(by_nfs, limit)
+    return ClientList(
+        tuple(found[:limit]), len(found), tuple(warnings), tuple(_sum_by_node(found)), tuple(by_nfs[:limit])
+    )
 
 
 @command("Clients", Role.VIEW)
@@ -205,7 +215,7 @@ def files(
     locked: bool = False,
     limit: int = DEFAULT_LIMIT,
 ) -> FileList:
-    """Show the files that SMB clients have open or locked. Those of NFS clients are not known.
+    """Show the files that SMB clients have open or locked, and the NFS clients that may have some.
 
     Args:
         path: Only files with this text in their path.
@@ -220,8 +230,12 @@ def files(
     client = _parse_client(client)
     connection = cluster.connection
     resolve_node(connection, node)
+    by_nfs, warnings = ([], []) if user or share else nfs_clients.collect(connection, client, node, path)
+    by_nfs = [each for each in by_nfs if (each.locks if locked else each.opens) != 0]
+    warnings += _note_cut(by_nfs, limit)
     if (pnn := _samba_node(connection)) is None:
-        return FileList((), 0, ("Samba does not use this cluster, and only files of SMB clients are known",))
+        warnings += ["Samba does not use this cluster"] * (not by_nfs)
+        return FileList((), 0, tuple(warnings), tuple(by_nfs[:limit]))
     found = run_on_node(
         connection,
         pnn,
@@ -235,7 +249,9 @@ def files(
         locked=locked,
         limit=limit,
     )
-    return FileList(tuple(map(_to_open_file, found["rows"])), found["total"])
+    return FileList(
+        tuple(map(_to_open_file, found["rows"])), found["total"], tuple(warnings), tuple(by_nfs[:limit])
+    )
 
 
 @command("Clients", Role.VIEW)
@@ -283,7 +299,9 @@ def why_client(cluster: Cluster, *, client: str) -> ClientReason:
     connections = list_(cluster, client=address, user=user)
     has_session = any(each.user for each in connections.clients)
     handles = files(cluster, client=address, user=user) if has_session else FileList((), 0)
-    return ClientReason(connections.clients, handles.files, handles.total, connections.warnings)
+    return ClientReason(
+        connections.clients, handles.files, handles.total, connections.warnings, connections.nfs_clients
+    )
 
 
 @command("Clients", Role.VIEW)
@@ -334,6 +352,33 @@ def close(
         )
         raise ClientError("; ".join([f"cannot close '{path}' for {_holders(remaining)}: {reason}", *notes]))
     return Done("; ".join(notes))
+
+
+@command(
+    "Clients",
+    Role.OPERATE,
+    confirm="{client} will lose all its NFS locks; if it still runs, it may go on writing without them",
+)
+def free_locks(cluster: Cluster, *, client: str) -> Done:
+    """Free all NFS locks of a client that is dead.
+
+    Args:
+        client: Its IP address.
+    """
+    if not (client := _parse_client(client)):
+        raise InvalidArgument("cannot free locks: give the client's IP address")
+    found, problems = nfs_clients.collect(cluster.connection, client)
+    if not (found or problems):
+        raise NotFound(f"cannot free the NFS locks of {client}: no node has any; see 'ctdbctl files'")
+    pnns = {each.node for each in found}
+    reasons, errors = run_on_nodes(cluster.connection, pnns, nfs_holders.free, client=client)
+    if problems := problems + [f"node {pnn}: {why}" for pnn, why in (reasons | errors).items() if why]:
+        raise ClientError(f"cannot free all NFS locks of {client}: {'; '.join(problems)}")
+    return Done(f"the NFS locks of {client} are free")
+
+
+def _note_cut(found: list[NfsClient], limit: int) -> list[str]:
+    return [f"only {limit} of {len(found)} NFS clients are shown"] * (len(found) > limit)
 
 
 def _check_arguments(*texts: str, limit: int = DEFAULT_LIMIT) -> None:

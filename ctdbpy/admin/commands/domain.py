@@ -10,10 +10,12 @@ from ctdbpy.admin.commands.answers import Answer, Done
 from ctdbpy.admin.commands.definition import Role, command
 from ctdbpy.admin.commands.targets import nodes_of
 from ctdbpy.admin.domain.change import INCOMPLETE, MembershipChange
+from ctdbpy.admin.nas.change import read
 from ctdbpy.client.nodes import Cluster, active
 from ctdbpy.errors import ClientError, InvalidArgument, ServiceError
 from ctdbpy.services.domain import ads, membership, steps
 from ctdbpy.services.domain.membership import Membership
+from ctdbpy.services.nas.entries import Export
 from ctdbpy.services.runtime.node_actions import run_on_nodes
 
 
@@ -153,6 +155,8 @@ def leave(cluster: Cluster, *, user: str = "Administrator", password: str = "", 
     change = MembershipChange(cluster, login)
     if (record := change.record) is None:
         raise ClientError("cannot leave: the cluster has not joined a domain with 'ctdbctl domain join'")
+    if not force and (secured := [e for e in read(cluster).document.values(Export) if e.uses_kerberos]):
+        raise ClientError(f"cannot leave: {secured[0]} needs Kerberos; change or remove it first")
     change.leave(record, force=force)
     return Done("; ".join([f"the cluster has left {record['realm']}", *change.notes]), name=record["name"])
 

@@ -5,31 +5,37 @@ from __future__ import annotations
 
 from dataclasses import dataclass, replace
 from pathlib import Path
+from typing import Any
 
 from ctdbpy.admin.commands.answers import Answer, Done
 from ctdbpy.admin.commands.definition import Role, command
 from ctdbpy.admin.commands.serving import find_serving_node, stale_warnings
+from ctdbpy.admin.nas import export_import
 from ctdbpy.admin.nas.change import (
     Changes,
     Current,
+    EntryRefused,
     Outcome,
     change,
     drop,
     put,
+    read,
     require_ready,
     run_here,
     watch,
 )
+from ctdbpy.admin.nas.file import parse_quota
 from ctdbpy.admin.nas.usage import Usage, measure
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.errors import ClientError, InvalidArgument, NotFound
-from ctdbpy.services.nas import export_adoption
-from ctdbpy.services.nas.document import Document
+from ctdbpy.services.nas import export_adoption, previous_versions
+from ctdbpy.services.nas.document import Document, EntryError
 from ctdbpy.services.nas.entries import NFS, Export
 from ctdbpy.services.nfs import export_table, managed_exports
-from ctdbpy.services.nfs.export_table import normalize_clients
+from ctdbpy.services.nfs.client_rules import normalize_clients, normalize_sec
 from ctdbpy.services.nfs.servers.base import ConfiguredExport
 from ctdbpy.services.runtime.node_actions import run_on_node
+from ctdbpy.services.storage import snapshot_schedule
 from ctdbpy.services.storage.shared_directory import normalize
 
 
@@ -44,6 +50,11 @@ class NfsExport(Answer):
         problem: What keeps clients from using it on the node that has answered.
         is_full: It is writable, and its file system is full.
         privileged_port: Clients have to call from a port below 1024. Unknown for an export by hand.
+        clients: Each may have options of its own in parentheses, as in /etc/exports.
+        sec: The security flavors of clients that have none of their own. Empty for the server's default.
+        versions: Those of NFS. Empty for all that the server has.
+        manage_gids: The nodes look up a user's groups.
+        snapshots: How many snapshots it keeps.
     """
 
     path: str
@@ -57,6 +68,11 @@ class NfsExport(Answer):
     problem: str
     is_full: bool = False
     privileged_port: bool | None = None
+    sec: str = ""
+    versions: tuple[int, ...] = ()
+    manage_gids: bool | None = None
+    quota_bytes: int | None = None
+    snapshots: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,6 +112,11 @@ def list_(cluster: Cluster) -> NfsExports:
         replace(
             describe(each, each["root_squash"]),
             privileged_port=each.get("privileged_port", not state["is_ganesha"]),
+            sec=each.get("sec", ""),
+            versions=tuple(each.get("versions", ())),
+            manage_gids=each.get("manage_gids", state.get("manages_gids")),
+            quota_bytes=each.get("quota"),
+            snapshots=each.get("snapshots", ""),
         )
         for each in state["managed"]
     ]
@@ -114,12 +135,18 @@ def add(
     read_only: bool = False,
     root_squash: bool = True,
     privileged_port: bool = True,
+    sec: str = "",
+    versions: str = "",
+    manage_gids: bool | None = None,
+    quota: str = "",
+    snapshots: str = "",
 ) -> Done:
     """Export a directory by NFS on all nodes. The first export enables 60.nfs.
 
     Args:
         path: A directory on the cluster file system. It is created if needed.
-        clients: Addresses, networks such as 192.0.2.0/24, host names, @netgroups, or '*' for all.
+        clients: Addresses, networks such as 192.0.2.0/24, host names, @netgroups, or '*' for all. One with
+            options, such as '192.0.2.7(rw,no_root_squash)', has the rights that it would in /etc/exports.
         owner: The user or uid that owns a new or empty directory.
         group: The group or gid that can write to a new or empty directory. Default for a new one without an
             owner: 'users'.
@@ -127,9 +154,17 @@ def add(
         root_squash: A client's root counts as an anonymous user.
         privileged_port: Clients have to call from a port below 1024. Otherwise any user of a client can claim
             to be another user.
+        sec: How clients prove who a user is: krb5, krb5i or krb5p for Kerberos, or sys for not at all.
+            Several have colons between them.
+        versions: The version of NFS to offer it by: 3, 4, or 'all'.
+        manage_gids: The nodes look up a user's groups, as for SMB. A client can name only 16. Default: if the
+            server still serves users that the nodes do not know.
+        quota: The most that it may hold, as 500G. Needs CephFS or GlusterFS.
+        snapshots: How many to keep, as hourly=24,daily=7. Needs CephFS.
     """
     new = Export(normalize(path), normalize_clients(clients), read_only, root_squash, owner, group)
-    new = replace(new, privileged_port=privileged_port)
+    new = replace(new, privileged_port=privileged_port, manage_gids=manage_gids)
+    new = replace(new, **_parse(sec=sec, versions=versions, quota=quota, snapshots=snapshots))
 
     def edit(current: Current) -> Changes:
         if current.document.find(new):
@@ -138,6 +173,9 @@ def add(
 
     outcome = change(cluster, edit, scripts=[NFS])
     outcome.require_success(f"cannot export {new.path!r}")
+    _warn_of_own_options(
+        outcome, new, root_squash=root_squash and None, privileged_port=privileged_port and None
+    )
     text = f"{new.path!r} is exported to {', '.join(new.clients)}"
     return Done(outcome.describe(text), warning=outcome.warning)
 
@@ -151,57 +189,91 @@ def set_(
     read_only: bool | None = None,
     root_squash: bool | None = None,
     privileged_port: bool | None = None,
+    sec: str | None = None,
+    versions: str | None = None,
+    manage_gids: bool | None = None,
+    quota: str | None = None,
+    snapshots: str | None = None,
 ) -> Done:
     """Change an export on all nodes, also for clients that have mounted it.
 
     Args:
-        clients: Addresses, networks, host names, @netgroups, or '*' for all. Replaces the list.
+        clients: As for 'export add', each perhaps with options in parentheses. Replaces the list.
         read_only: Clients cannot write.
         root_squash: A client's root counts as an anonymous user.
         privileged_port: Clients have to call from a port below 1024. Otherwise any user of a client can claim
             to be another user.
+        sec: How clients prove who a user is: krb5, krb5i or krb5p for Kerberos, or sys for not at all.
+            Several have colons between them.
+        versions: The version of NFS to offer it by: 3, 4, or 'all'.
+        manage_gids: The nodes look up a user's groups, as for SMB. A client can name only 16.
+        quota: The most that it may hold, as 500G, or 'off'. Needs CephFS or GlusterFS.
+        snapshots: How many to keep, as hourly=24,daily=7, or 'off'. Needs CephFS.
     """
-    if not clients and read_only is None and root_squash is None and privileged_port is None:
+    settings = _parse(
+        clients=clients or None,
+        read_only=read_only,
+        root_squash=root_squash,
+        privileged_port=privileged_port,
+        sec=sec,
+        versions=versions,
+        manage_gids=manage_gids,
+        quota=quota,
+        snapshots=snapshots,
+    )
+    if not settings:
         raise InvalidArgument(f"cannot change {path!r}: no setting is given")
-    allowed = normalize_clients(clients) if clients else []
+    if sec == "":
+        raise InvalidArgument(f"cannot change {path!r}: --sec is empty; 'sys' turns Kerberos off")
     path = str(Path(path))
 
-    def edit(current: Current) -> Changes:
-        old = _find_managed(cluster, current, path)
-        return put(
-            replace(
-                old,
-                clients=allowed or old.clients,
-                read_only=old.read_only if read_only is None else read_only,
-                root_squash=old.root_squash if root_squash is None else root_squash,
-                privileged_port=old.privileged_port if privileged_port is None else privileged_port,
-            )
-        )
+    def changed(current: Current) -> Export:
+        return replace(_find_managed(cluster, current, path), **settings)
 
-    outcome = change(cluster, edit)
+    outcome = change(cluster, lambda current: put(changed(current)))
     outcome.require_success(f"cannot change {path!r}, it keeps its settings")
-    return Done(f"the export {path!r} is changed", warning=outcome.warning)
+    _warn_of_own_options(outcome, changed(Current(outcome.before)), **settings)
+    return Done(outcome.describe(f"the export {path!r} is changed"), warning=outcome.warning)
 
 
 @command("Exports", Role.ADMINISTER)
-def adopt(cluster: Cluster, *, path: str) -> Done:
-    """Take over an export that was made by hand, so that ctdbctl can change it.
+def adopt(
+    cluster: Cluster, *, path: str = "", all: bool = False, text: str = "", source: str = "/etc/exports"
+) -> Done:
+    """Take over exports that were made by hand, so that ctdbctl can change them.
 
-    Its settings and its clients' mounts stay as they are. Its lines in the server's files become comments.
+    Their settings and their clients' mounts stay as they are. Their lines in the server's files become
+    comments. If one cannot be adopted, none is.
 
     Args:
-        path: Its directory on the nodes.
+        path: The directory of one, on the nodes.
+        all: All that the NFS server has.
+        text: Instead, add the exports of this /etc/exports, which comes from another server.
+        source: That file's name for messages.
     """
+    if bool(path) + all + bool(text) != 1:
+        raise InvalidArgument("cannot adopt: give a directory, --all, or a --file that has exports")
+    if text:
+        return _import(cluster, text, source)
     require_ready(cluster)
-    outcome, path = Outcome(Document()), normalize(path)
+    outcome, path = Outcome(Document()), path and normalize(path)
     try:
-        revision = run_here(cluster, export_adoption.commit, path=path)
+        revision, paths = run_here(cluster, export_adoption.commit, path=path)
     except ClientError as error:
-        raise ClientError(f"cannot adopt {path!r}: {error}") from None
+        raise ClientError(f"cannot adopt {repr(path) if path else 'the exports'}: {error}") from None
     watch(cluster, revision, outcome)
-    if refusal := run_here(cluster, managed_exports.inspect)["refused"].get(path):
-        raise ClientError(f"{path!r} is adopted, but the server refuses its new text: {refusal}")
-    return Done(f"the export {path!r} is adopted", warning=outcome.warning)
+    for each, refusal in run_here(cluster, managed_exports.inspect)["refused"].items():
+        if each in paths:
+            raise ClientError(f"{each!r} is adopted, but the server refuses its new text: {refusal}")
+    done = f"the export {paths[0]!r} is" if len(paths) == 1 else f"{len(paths)} exports are"
+    return Done(f"{done} adopted", warning=outcome.warning)
+
+
+@command("Exports", Role.OPERATE)
+def snapshot(cluster: Cluster, *, path: str) -> Done:
+    """Take a snapshot of an export now, beside those of its schedule."""
+    path = _find_managed(cluster, read(cluster), str(Path(path))).path
+    return Done(f"{path!r} has a snapshot of {run_here(cluster, previous_versions.take, share=path)}")
 
 
 @command("Exports", Role.ADMINISTER, confirm="the NFS clients of '{path}' will lose access; its files stay")
@@ -210,6 +282,60 @@ def remove(cluster: Cluster, *, path: str) -> Done:
     path = str(Path(path))
     outcome = change(cluster, lambda current: drop(_find_managed(cluster, current, path)))
     return Done(f"{path!r} is no longer exported; its files stay", warning=outcome.warning)
+
+
+def _import(cluster: Cluster, text: str, source: str) -> Done:
+    file, left_out = export_import.parse(text, source)
+
+    def edit(current: Current) -> Changes:
+        for key, new in file.values.items():
+            old = current.document.value(key)
+            if isinstance(old, Export) and isinstance(new, Export) and old.rules != new.rules:
+                raise EntryError(key, f"{old} exists, with other rules")
+        return {key: new for key, new in file.values.items() if not current.document.value(key)}
+
+    try:
+        outcome = change(cluster, edit, scripts=[NFS])
+    except (EntryError, EntryRefused) as error:
+        raise ClientError(f"cannot adopt '{file.place(error.key)}', nothing was changed: {error}") from None
+    for key, failure in outcome.failures.items():
+        raise ClientError(f"cannot adopt '{file.place(key)}': {failure}; 'ctdbctl export list' has the rest")
+    if left_out:
+        outcome.notes.append(f"the cluster decides these options itself: {', '.join(left_out)}")
+    count = len(file.values)
+    return Done(
+        "; ".join([f"adopted {count} export{'s' * (count != 1)}", *outcome.notes]), warning=outcome.warning
+    )
+
+
+def _parse(**given: Any) -> dict[str, Any]:
+    """The fields for the arguments that are not None."""
+    parsers: dict[str, Any] = {
+        "clients": normalize_clients,
+        "sec": normalize_sec,
+        "versions": _parse_versions,
+        "quota": parse_quota,
+        "snapshots": snapshot_schedule.normalize,
+    }
+    return {name: parsers.get(name, bool)(value) for name, value in given.items() if value is not None}
+
+
+def _parse_versions(text: str) -> list[int]:
+    words = set() if text.lower() == "all" else set(text.replace(",", " ").split())
+    if not words <= {"3", "4"}:
+        raise InvalidArgument(f"cannot export by the versions {text!r}: give 3, 4, or 'all'")
+    return sorted(map(int, words))
+
+
+def _warn_of_own_options(outcome: Outcome, export: Export, **settings: object) -> None:
+    """Say where the rights of a client are not what the command line suggests."""
+    for name in ("read_only", "root_squash", "privileged_port", "sec"):
+        if hosts := [e.host for e in export.rules if settings.get(name) not in (None, getattr(e, name))]:
+            outcome.warnings.append(
+                f"clients with options of their own keep their {name.replace('_', ' ')!r}: {', '.join(hosts)}"
+            )
+    if export.read_only and any("(rw" in each for each in export.clients):
+        outcome.warnings.append("the export is read-only, also for clients with 'rw'; see --no-read-only")
 
 
 def _find_managed(cluster: Cluster, current: Current, path: str) -> Export:

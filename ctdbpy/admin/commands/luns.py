@@ -1,9 +1,10 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""iSCSI LUNs: list, add and remove them on all nodes."""
+"""iSCSI LUNs: list, add, grow and remove them on all nodes."""
 
 from __future__ import annotations
 
 from dataclasses import dataclass, replace
+from typing import Final
 
 from ctdbpy.admin.commands.answers import Answer, Done
 from ctdbpy.admin.commands.definition import Role, command
@@ -12,10 +13,15 @@ from ctdbpy.client.addresses import parse_address
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.config.parsing.quantities import parse_quantity
 from ctdbpy.config.parsing.values import InvalidValue
+from ctdbpy.config.services.iscsi_targets import admits_several
 from ctdbpy.errors import InvalidArgument, NotFound
 from ctdbpy.services.nas import inspection
 from ctdbpy.services.nas.entries import BLOCK_BYTES, ISCSI, Lun, Target
 from ctdbpy.services.storage.shared_directory import normalize
+
+_RESERVATIONS: Final = (
+    "the target admits several initiators, and a failover loses their persistent reservations"
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -25,6 +31,7 @@ class IscsiLun(Answer):
     Attributes:
         address: The public address at which initiators log in.
         is_managed: False if it is declared in iscsi.yaml. Such a LUN is never changed or removed.
+        size_bytes: The size that a managed LUN was given.
     """
 
     target: str
@@ -34,6 +41,7 @@ class IscsiLun(Answer):
     initiators: tuple[str, ...]
     is_read_only: bool
     is_managed: bool
+    size_bytes: int | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,6 +63,7 @@ def list_(cluster: Cluster) -> IscsiLuns:
             tuple(e["initiators"]),
             e["is_read_only"],
             e["is_managed"],
+            e.get("size_bytes"),
         )
         for e in run_here(cluster, inspection.list_luns)
     ]
@@ -94,21 +103,12 @@ def add(
         password_file: The file with that user's password, at the same path on all nodes.
         reservations_lost: Confirm for several initiators that a failover loses persistent reservations.
     """
-    try:
-        lun = Lun(
-            0,
-            normalize(file),
-            parse_quantity(size or "0", "bytes", multiple_of=BLOCK_BYTES),
-            read_only,
-            write_cache,
-            sparse,
-        )
-    except InvalidValue as error:
-        raise InvalidArgument(f"cannot use the size {size!r}: {error}") from None
+    lun = Lun(0, normalize(file), _parse_size(size or "0"), read_only, write_cache, sparse)
+    is_shared = False
     asked = Target(target, address and parse_address(address).host, [], [], user, password_file)
 
     def edit(current: Current) -> Changes:
-        nonlocal lun
+        nonlocal lun, is_shared
         old = current.document.find(asked) or asked
         if not old.address or not (old.initiators or initiator):
             raise InvalidArgument(f"cannot add {asked}: a new one needs --address and --initiator")
@@ -123,10 +123,16 @@ def add(
         )
         if same := [each for each in old.luns if lun.number == each.number or lun.file == each.file]:
             raise InvalidArgument(f"cannot add this LUN: {old} has {same[0].file!r} as LUN {same[0].number}")
+        initiators = list(dict.fromkeys([*old.initiators, *initiator]))
+        is_shared = admits_several(initiators)
+        if is_shared and not (reservations_lost or old.reservations):
+            raise InvalidArgument(
+                f"cannot add this LUN: {_RESERVATIONS}; give --reservations-lost if none relies on them"
+            )
         return put(
             replace(
                 old,
-                initiators=list(dict.fromkeys([*old.initiators, *initiator])),
+                initiators=initiators,
                 luns=sorted([*old.luns, lun], key=lambda each: each.number),
                 reservations="lost" if reservations_lost else old.reservations,
             )
@@ -134,7 +140,35 @@ def add(
 
     outcome = change(cluster, edit, scripts=[ISCSI])
     outcome.require_success(f"cannot serve {lun.file!r}")
+    outcome.warnings += [_RESERVATIONS] * is_shared
     return Done(outcome.describe(f"{lun.file!r} is LUN {lun.number} of {target!r}"), warning=outcome.warning)
+
+
+@command(
+    "Luns",
+    Role.ADMINISTER,
+    confirm="LUN {number} of '{target}' grows, and can never shrink again; all sessions at its "
+    "address log in again, and lose their reservations",
+)
+def grow(cluster: Cluster, *, target: str, number: int, size: str) -> Done:
+    """Make a LUN larger. Its data stays.
+
+    Args:
+        size: The new size of the whole LUN, as 200G.
+    """
+    if size.lstrip().startswith("+") or not (size_bytes := _parse_size(size)):
+        raise InvalidArgument(f"cannot use the size {size!r}: give that of the whole LUN")
+
+    def edit(current: Current) -> Changes:
+        old = _find_managed(current, target, number)
+        return put(
+            replace(old, luns=[replace(e, size=size_bytes) if e.number == number else e for e in old.luns])
+        )
+
+    outcome = change(cluster, edit)
+    outcome.require_success(f"cannot grow LUN {number} of {target!r}")
+    text = f"LUN {number} of {target!r} has {size}; have its initiators rescan it"
+    return Done(outcome.describe(text), warning=outcome.warning)
 
 
 @command(
@@ -147,14 +181,26 @@ def remove(cluster: Cluster, *, target: str, number: int) -> Done:
     """Remove a LUN from all nodes, and its target with the last one. No file is deleted."""
 
     def edit(current: Current) -> Changes:
-        old = current.document.find(Target(target, "", [], []))
-        if old is None or all(each.number != number for each in old.luns):
-            raise NotFound(
-                f"cannot find LUN {number} of {target!r} among those of ctdbctl; see 'ctdbctl lun list'"
-            )
+        old = _find_managed(current, target, number)
         luns = [each for each in old.luns if each.number != number]
         return put(replace(old, luns=luns)) if luns else drop(old)
 
     outcome = change(cluster, edit)
     outcome.require_success(f"cannot remove LUN {number} of {target!r}")
     return Done(f"LUN {number} of {target!r} is removed; its file stays", warning=outcome.warning)
+
+
+def _find_managed(current: Current, target: str, number: int) -> Target:
+    found = current.document.find(Target(target, "", [], []))
+    if found is None or all(each.number != number for each in found.luns):
+        raise NotFound(
+            f"cannot find LUN {number} of {target!r} among those of ctdbctl; see 'ctdbctl lun list'"
+        )
+    return found
+
+
+def _parse_size(text: str) -> int:
+    try:
+        return parse_quantity(text, "bytes", multiple_of=BLOCK_BYTES)
+    except InvalidValue as error:
+        raise InvalidArgument(f"cannot use the size {text!r}: {error}") from None

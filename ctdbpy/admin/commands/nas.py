@@ -272,6 +272,8 @@ def _refuse_if_incomplete(file: NasFile, document: Document, changes: change.Cha
                 raise EntryError(key, f"{old} would admit all users; {advice}")
             if lost := _RESTRICTIONS.intersection(old.options or ()).difference(new.options or ()):
                 raise EntryError(key, f"{old} would lose its option {min(lost)!r}; {advice}")
+        if isinstance(new, Export) and isinstance(old, Export) and "krb5" in old.sec and not new.sec:
+            raise EntryError(key, f"{old} would no longer need Kerberos; {advice}")
         if isinstance(new, Target) and isinstance(old, Target) and old.user and not new.user:
             raise EntryError(key, f"{old} would need no password; {advice}")
         if isinstance(old, Share | Export | Target | Account | Receiver) and old.KIND not in kinds:
@@ -295,7 +297,8 @@ def _with_derived(value: Value, old: Value | None) -> Value:
     if isinstance(value, Export) and isinstance(old, Export):
         is_privileged = old.privileged_port if value.privileged_port is None else value.privileged_port
         options = old.options if value.options is None else value.options
-        value = replace(value, adopted=old.adopted, options=options)
+        manage_gids = old.manage_gids if value.manage_gids is None else value.manage_gids
+        value = replace(value, adopted=old.adopted, options=options, manage_gids=manage_gids)
         return replace(value, id=value.id or old.id, fsal=old.fsal, privileged_port=is_privileged)
     if isinstance(value, Export) and value.privileged_port is None and not value.id:
         # One with an id comes from a dump, and keeps the clients that it had.

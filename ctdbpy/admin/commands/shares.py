@@ -14,10 +14,9 @@ from ctdbpy.admin.commands.serving import find_serving_node, stale_warnings
 from ctdbpy.admin.nas import grants
 from ctdbpy.admin.nas.change import Changes, Current, change, drop, put, require_ready, run_here, watch
 from ctdbpy.admin.nas.change import read as read_current
+from ctdbpy.admin.nas.file import parse_quota
 from ctdbpy.admin.nas.usage import Usage, measure
 from ctdbpy.client.nodes import Cluster, absent, active
-from ctdbpy.config.parsing.quantities import parse_quantity
-from ctdbpy.config.parsing.values import InvalidValue
 from ctdbpy.errors import ClientError, InvalidArgument, NotFound
 from ctdbpy.services.domain import steps as domain_steps
 from ctdbpy.services.nas import adoption, inspection, previous_versions
@@ -250,7 +249,7 @@ def add(
         macos=macos,
         time_machine=time_machine,
         audit=audit,
-        quota=_parse_quota(quota),
+        quota=parse_quota(quota),
         snapshots=snapshot_schedule.normalize(snapshots),
         options=options,
     )
@@ -348,7 +347,7 @@ def set_(
         "macos": macos,
         "time_machine": time_machine,
         "audit": audit,
-        "quota": None if quota is None else _parse_quota(quota),
+        "quota": None if quota is None else parse_quota(quota),
         "snapshots": snapshots and snapshot_schedule.normalize(snapshots),
     }
     settings = {name: value for name, value in settings.items() if value is not None}
@@ -615,10 +614,3 @@ def _parse_options(texts: tuple[str, ...], hosts_allow: tuple[str, ...]) -> dict
     if wrong := [each for each in texts if "=" not in each]:
         raise InvalidArgument(f"cannot use the option {wrong[0]!r}: give NAME=VALUE")
     return {option_name(name): value.strip(" ") for name, _, value in (each.partition("=") for each in texts)}
-
-
-def _parse_quota(text: str) -> int:
-    try:
-        return 0 if text.lower() in ("", "off") else parse_quantity(text, "bytes", multiple_of=1)
-    except InvalidValue as error:
-        raise InvalidArgument(f"cannot use the quota {text!r}: {error}") from None

@@ -102,7 +102,7 @@ def _scripts(paths: Paths, removed: set[str]) -> Iterator[str]:
         elif not target.is_relative_to(paths.data):
             yield f"your event script {script.stem} stays enabled, and gets ctdbpy's '{paths.etc}/functions'"
         elif script.stem == "60.nfs":
-            yield "60.nfs runs no NFS callout; read docs/how-to/nfs.md first"
+            yield "60.nfs runs no NFS callout; read docs/reference/nfs.md first"
         elif script.stem == "70.iscsi":
             yield "70.iscsi needs iscsi.yaml, and runs no start scripts; read docs/how-to/iscsi.md first"
 

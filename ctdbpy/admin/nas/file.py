@@ -31,7 +31,7 @@ from ctdbpy.services.nas.entries import (
     Target,
     Value,
 )
-from ctdbpy.services.nfs.export_table import normalize_clients
+from ctdbpy.services.nfs.client_rules import normalize_clients, normalize_sec
 from ctdbpy.services.storage import snapshot_schedule
 from ctdbpy.services.storage.shared_directory import normalize
 
@@ -139,12 +139,20 @@ def format_value(value: Value | Lun | Domain) -> list[str]:
         elif each.name == "quota":
             lines.append(f"{name}: {format_size(item)}")
         elif isinstance(item, list):
-            lines.append(f"{name}: [{', '.join(map(quoted, item))}]")
+            lines.append(f"{name}: [{', '.join(map(quoted, map(str, item)))}]")
         else:
             lines.append(
                 f"{name}: {('yes' if item else 'no') if isinstance(item, bool) else quoted(str(item))}"
             )
     return lines
+
+
+def parse_quota(text: str) -> int:
+    """0 for 'off'. Raises InvalidArgument."""
+    try:
+        return 0 if text.lower() in ("", "off") else parse_quantity(text, "bytes", multiple_of=1)
+    except InvalidValue as error:
+        raise InvalidArgument(f"cannot use the quota {text!r}: {error}") from None
 
 
 def format_size(size_bytes: int) -> str:
@@ -211,7 +219,14 @@ def _normalized(value: Value) -> Value:
         case User():
             return replace(value, groups=sorted(set(value.groups)))
         case Export():
-            return replace(value, path=normalize(value.path), clients=normalize_clients(value.clients))
+            return replace(
+                value,
+                path=normalize(value.path),
+                clients=normalize_clients(value.clients),
+                sec=normalize_sec(value.sec),
+                versions=sorted(set(value.versions)),
+                snapshots=snapshot_schedule.normalize(value.snapshots),
+            )
         case Target():
             luns = [replace(each, file=normalize(each.file)) for each in value.luns]
             luns.sort(key=lambda each: each.number)
@@ -277,7 +292,7 @@ def _fields(tree: Tree, what: str, known: tuple[str, ...]) -> dict[str, Tree]:
     if not isinstance(tree, Mapping):
         raise _Invalid(tree, f"{what} is {describe_value(tree)}; write names with values: {', '.join(known)}")
     found = dict(_named(tree, what, known))
-    for name in ("allow", "read", "write"):
+    for name in ("allow", "read", "write", "sec"):
         # A template's loop over no names leaves this, and it would admit everybody.
         if isinstance(value := found.get(name), Scalar) and value.is_null:
             raise _Invalid(value, f"'{name}' has no value; give names, or leave it out")

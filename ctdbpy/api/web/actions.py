@@ -83,12 +83,15 @@ ACTIONS: Final[Mapping[str, Action]] = {
     "alert-test": Action(alerts.test, "Test receiver", "'{receiver}'"),
     "alert-remove": Action(alerts.remove, "Remove receiver", "'{receiver}'"),
     "lun-add": Action(luns.add, "Add LUN", "'{file}'"),
+    "lun-grow": Action(luns.grow, "Grow LUN", "{number} of '{target}'"),
     "lun-remove": Action(luns.remove, "Remove LUN", "{number} of '{target}'"),
     "export-add": Action(exports.add, "Add export", "'{path}'"),
     "export-set": Action(exports.set_, "Change export", "'{path}'"),
+    "export-snapshot": Action(exports.snapshot, "Take snapshot", "'{path}'"),
     "export-remove": Action(exports.remove, "Remove export", "'{path}'"),
     "domain-join": Action(domain.join, "Join domain", "'{realm}'"),
     "domain-leave": Action(domain.leave, "Leave domain", ""),
+    "free-locks": Action(clients.free_locks, "Free NFS locks", "of {client}"),
     "close": Action(clients.close, "Close by force", "'{path}'"),
 }
 

@@ -7,7 +7,7 @@ from ctdbpy.admin.commands import luns
 from ctdbpy.cli.ctdbctl.framework.commands import Answer, group
 from ctdbpy.cli.ctdbctl.framework.derived import derive
 from ctdbpy.cli.ctdbctl.framework.session import terminal_width
-from ctdbpy.cli.ctdbctl.framework.tables import format_table
+from ctdbpy.cli.ctdbctl.framework.tables import format_size, format_table
 
 lun = group("iSCSI disks.")
 
@@ -18,6 +18,7 @@ def _format_list(answer: Answer) -> str:
             **{column: each[column] for column in ("target", "number", "file", "address", "initiators")},
             "access": "ro" if each["is_read_only"] else "rw",
             "made_by": "ctdbctl" if each["is_managed"] else "hand",
+            "size": format_size(each["size_bytes"]),
         }
         for each in answer["luns"]
     ]
@@ -26,4 +27,5 @@ def _format_list(answer: Answer) -> str:
 
 derive(lun, luns.list_, show=lambda session, result: session.show(result, _format_list, verbatim=True))
 derive(lun, luns.add)
+derive(lun, luns.grow)
 derive(lun, luns.remove)

@@ -33,10 +33,14 @@ def show_list(
 
 def format_rows(entries: list[Answer], *columns: str) -> str:
     """A table of shares or exports with these first columns, and their problems below it."""
+
+    def has_rules(entry: Answer) -> bool:
+        return any("(" in client for client in entry.get("clients", ()))
+
     rows = [
         {
             **{column: each[column] for column in columns},
-            "access": ("ro" if each["is_read_only"] else "rw")
+            "access": ("ro" if each["is_read_only"] else "by client" if has_rules(each) else "rw")
             + (", guests" if each.get("admits_guests") else "")
             + (", continuous" if each.get("is_continuous") else "")
             + "".join(f", {name}" for name in each.get("purposes", ()))
@@ -46,6 +50,8 @@ def format_rows(entries: list[Answer], *columns: str) -> str:
                 if each.get("client")
                 else ""
             )
+            + (f", {each['sec']}" if each.get("sec") else "")
+            + "".join(f", NFSv{version}" for version in each.get("versions", ()))
             + (", root" if each.get("root_squash") is False else "")
             + (", any port" if each.get("privileged_port") is False else ""),
             # Some file systems report no size. They are not full.
@@ -55,8 +61,10 @@ def format_rows(entries: list[Answer], *columns: str) -> str:
         }
         for each in entries
     ]
+    # A rule that is cut would hide rights.
+    table = format_table(rows) if any(map(has_rules, entries)) else format_table(rows, terminal_width())
     problems = (printable(f"{each[columns[0]]}: {each['problem']}") for each in entries if each["problem"])
-    return format_table(rows, terminal_width()) + "".join(f"{line}\n" for line in problems)
+    return table + "".join(f"{line}\n" for line in problems)
 
 
 def _format_list(answer: Answer) -> str:

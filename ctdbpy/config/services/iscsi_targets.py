@@ -12,7 +12,7 @@ import ipaddress
 import json
 import os
 import re
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from contextlib import suppress
 from dataclasses import asdict, dataclass
 from pathlib import Path
@@ -121,6 +121,10 @@ def find_problem(text: str, *, with_passwords: bool) -> str:
         reader.read(parse_yaml(text, ""))
         return ""
     return min(reader.problems, default=(0, "it has a character that YAML does not allow"))[1]
+
+
+def admits_several(initiators: Collection[str]) -> bool:
+    return len(initiators) > 1 or any(each == "any" or _is_network(each) for each in initiators)
 
 
 def identifier_of(target: str, lun: int) -> str:
@@ -242,8 +246,7 @@ class _Reader:
                 tree.line,
                 f"reservations cannot be '{text}': they are in tgtd's memory; write '{_LOST}', or nothing",
             )
-        is_single = len(initiators) == 1 and initiators[0] != "any" and not _is_network(initiators[0])
-        if tree is None and initiators and not is_single:
+        if tree is None and admits_several(initiators):
             self._add_error(
                 line,
                 f"several initiators may share '{name}', but persistent reservations, with which they could "

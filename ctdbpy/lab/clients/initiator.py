@@ -109,6 +109,7 @@ class Session:
         self._library.iscsi_get_error.restype = ctypes.c_char_p
         for call in ("write16", "read16", "inquiry", "modesense6", "testunitready", "synchronizecache16"):
             getattr(self._library, f"iscsi_{call}_sync").restype = ctypes.POINTER(Task)
+        self._library.iscsi_readcapacity16_sync.restype = ctypes.POINTER(Task)
         for call in ("in", "out"):
             getattr(self._library, f"iscsi_persistent_reserve_{call}_sync").restype = ctypes.POINTER(Task)
 
@@ -166,6 +167,9 @@ class Session:
 
     def inquire(self, page: int) -> bytes:
         return self._do("inquiry", 1, page, 255)
+
+    def size_bytes(self) -> int:
+        return (int.from_bytes(self._do("readcapacity16")[:8], "big") + 1) * BLOCK
 
     def has_cache(self) -> bool:
         # A header of 4 bytes, no block descriptors, then the page: WCE is a bit of its third byte.
@@ -289,6 +293,8 @@ def obey(session: Session, filling: Filling, words: list[str]) -> None:
             filling.verify()
         case ["identity"]:
             say(f"identity {(session.inquire(0x80) + session.inquire(0x83)).hex()}")
+        case ["size"]:
+            say(f"size {session.size_bytes()}")
         case ["cache"]:
             say(f"cache {session.has_cache():d}")
         case ["reserve", *flags]:

@@ -36,12 +36,12 @@ def run(event: ScriptEvent) -> None:
         last = state.read_dict(result)
         if "error" in last:
             event.conditions.append(codes.KEYTABS_FAILING(error=last["error"]))
-        if last.get("seqnum") != _secrets_seqnum(event) and not checks.is_locked(lock):
+        if last.get("seqnum") != secrets_seqnum(event) and not checks.is_locked(lock):
             commands.spawn_event("keytabs", _UPDATE_EVENT)
     elif event.name == _UPDATE_EVENT:
         with checks.locked(lock):
             try:
-                seqnum = _secrets_seqnum(event)
+                seqnum = secrets_seqnum(event)
                 _update(lock.parent)
             except (CtdbpyError, OSError) as error:
                 state.write(result, {"error": str(error)})
@@ -49,7 +49,7 @@ def run(event: ScriptEvent) -> None:
                 state.write(result, {"seqnum": seqnum})
 
 
-def _secrets_seqnum(event: ScriptEvent) -> int:
+def secrets_seqnum(event: ScriptEvent) -> int:
     """0 if it is unknown, as before Samba's first start."""
     try:
         with membership.connect(event) as connection:

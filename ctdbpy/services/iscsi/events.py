@@ -7,6 +7,7 @@ import os
 import select
 import shutil
 import time
+from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
@@ -280,16 +281,26 @@ def merge(by_hand: IscsiConfig | None, managed: IscsiConfig) -> IscsiConfig:
     return replace(managed, targets=(*own, *managed.targets))
 
 
-def wait_served(event: ScriptEvent, name: str, files: set[str]) -> None:
-    """If this node has a target's address, wait until it serves these LUNs. Raises ServiceError."""
+def wait_served(event: ScriptEvent, name: str, files: set[str], sizes: Mapping[str, int]) -> None:
+    """If this node has a target's address, wait until it serves these LUNs. Raises ServiceError.
+
+    sizes: by file, the bytes that initiators are to see. For a file that has grown, tgtd is restarted: to
+    reopen the file would drop its lock.
+    """
     directory, deadline_s = _directory(event), time.monotonic() + LOAD_TIMEOUT_S
     declared = _load(event)
     target = next((each for each in (declared.targets if declared else ()) if each.name == name), None)
+    is_restarted = False
     while target is not None:
         portal = supervisor_client.send_request(directory, "status").get(target.address, _UNKNOWN_STATUS)
         is_served = portal["phase"] == "serving" and files <= set(
             portal.get("served", portal.get("lockers", ()))
         )
+        if is_served and _has_grown(portal, sizes):
+            is_served = False
+            if not is_restarted:
+                is_restarted = True
+                supervisor_client.send_request(directory, f"restart {target.address}")
         if not portal["standing"] or (is_served and not portal["reason"]):
             return
         for file in files.intersection(portal.get("left_out", ())):
@@ -300,6 +311,15 @@ def wait_served(event: ScriptEvent, name: str, files: set[str]) -> None:
             )
         # Poll, because the supervisor tells nobody of its changes.
         select.select([], [], [], _POLL_INTERVAL_S)
+
+
+def _has_grown(portal: dict[str, Any], sizes: Mapping[str, int]) -> bool:
+    # A file that was there before its LUN may be smaller than the size that was given.
+    return any(
+        served < sizes.get(file, 0) and served < os.stat(file).st_size
+        for file, served in portal.get("sizes", {}).items()
+        if file in portal["served"]
+    )
 
 
 def _load(event: ScriptEvent) -> IscsiConfig | None:

@@ -14,6 +14,7 @@ pidfd) instead of note and argv. This process, a *locker*, then holds the locks 
 
 Lines written to `report`: `waiting PATH`, then `locked`. Or `failed REASON`, and the process exits with
 status 1. A file in REQUEST's `skips` that is missing or unfit gets `skipped [PATH, REASON]` instead.
+If REQUEST has `sizes`, each locked file gets `size [PATH, BYTES]`.
 
 After a package upgrade the old supervisor runs the new file, so its path, REQUEST and reports are fixed.
 """
@@ -45,7 +46,7 @@ def main() -> None:
         skipped = [path for path in request.get("skips", ()) if _skip(path, report_fd)]
         request["files"] = [path for path in request["files"] if path not in skipped]
         if "tgtd" in request:
-            _lock_all(request["files"], report_fd)
+            _lock_all(request, report_fd)
             # The supervisor's death sends SIGTERM, and the tgtd may still write after that.
             signal.signal(signal.SIGTERM, signal.SIG_IGN)
             _report(report_fd, "locked")
@@ -55,7 +56,7 @@ def main() -> None:
             poll.poll()
             return
         _lock_address(request["note"])
-        _lock_all(request["files"], report_fd)
+        _lock_all(request, report_fd)
         _report(report_fd, "locked")
         os.set_inheritable(report_fd, False)
         os.execvp(request["argv"][0], request["argv"])
@@ -85,14 +86,16 @@ def _skip(path: str, report_fd: int) -> bool:
     return bool(reason)
 
 
-def _lock_all(files: list[str], report_fd: int) -> None:
+def _lock_all(request: dict[str, list[str]], report_fd: int) -> None:
     seen: dict[tuple[int, int], str] = {}
-    for path in sorted(files):
+    for path in sorted(request["files"]):
         status = os.fstat(lock(path, report_fd))
         check_backing_file(path, status)
         other = seen.setdefault((status.st_dev, status.st_ino), path)
         if other != path:
             raise LaunchError(f"cannot serve '{path}': it is the same file as '{other}'; a file is one LUN")
+        if "sizes" in request:
+            _report(report_fd, f"size {json.dumps([path, status.st_size])}")
 
 
 def lock(path: str, report_fd: int) -> int:

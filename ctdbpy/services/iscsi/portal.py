@@ -70,6 +70,8 @@ class Portal:
         self.lockers: dict[str, int] = {}
         #: By backing file: why the running tgtd goes without that LUN.
         self.left_out: dict[str, str] = {}
+        #: By backing file: its size in bytes when it was locked. tgtd reads that only once.
+        self.sizes: dict[str, int] = {}
         #: The targets that the running tgtd has been given.
         self._configured = targets
         self._served: list[str] = []
@@ -282,7 +284,7 @@ class Portal:
             "-I",
             "-S",
             launch.__file__,
-            json.dumps({**request, "report": write_fd, "skips": skips}),
+            json.dumps({**request, "report": write_fd, "skips": skips, "sizes": True}),
         )
         try:
             child = children.spawn(
@@ -320,6 +322,8 @@ class Portal:
                     case "skipped":
                         path, reason = json.loads(rest)
                         self.left_out[path] = reason
+                    case "size":
+                        self.sizes.update([json.loads(rest)])
                     case "locked":
                         return
                     case _:

@@ -175,6 +175,11 @@ class Supervisor:
                         self._released.add(address)
                     self._reconcile()
                     await self._portals[address].wait_stopped()
+            case "restart":
+                # Its next tgtd starts when this one has exited, and takes the locks again.
+                if portal := self._portals.get(address):
+                    portal.set_enabled(False)
+                    self._reconcile()
             case "status":
                 return {address: self._status(portal) for address, portal in self._portals.items()}
             case _:
@@ -192,6 +197,7 @@ class Supervisor:
             "lockers": portal.lockers,
             "served": portal.served,
             "left_out": portal.left_out,
+            "sizes": portal.sizes,
         }
 
     def _on_phase_change(self, text: str) -> None:

@@ -180,6 +180,9 @@ class Document:
         found = (self.value(key) for key in sorted(self.keys(kind)))
         return [each for each in found if isinstance(each, kind)]
 
+    def with_directories(self) -> list[Share | Export]:
+        return [*self.values(Share), *self.values(Export)]
+
     def keys(self, kind: type[V]) -> list[str]:
         """The keys of a kind, also those that are being removed."""
         return [key for key in self.entries if key.startswith(f"{kind.KIND}/")]
@@ -388,7 +391,7 @@ class Document:
         }
         for path in (*exports, *continuous):
             for above in (path, *map(str, PurePosixPath(path).parents)):
-                if path in exports and above in exports and above != path:
+                if path in exports and above in exports and not _may_nest(exports[path], exports[above]):
                     # The clients of the outer one would reach the inner one's files.
                     for one, other in ((path, above), (above, path)):
                         text = f"cannot export {one!r}: it overlaps the export {other!r}"
@@ -415,6 +418,11 @@ class Document:
                 if (other_target := users.setdefault(lun.file, target)) is not target:
                     for each in (target, other_target):
                         yield entries.key_of(each), f"cannot use {lun.file!r} for {other_target} and {target}"
+
+
+def _may_nest(inner: Export, outer: Export) -> bool:
+    """Many an /etc/exports has its exports below one with `fsid=0`, and keeps its meaning."""
+    return inner is outer or all(e.adopted and "pseudo" not in (e.options or ()) for e in (inner, outer))
 
 
 def _server_of(key: str) -> str:

@@ -14,7 +14,9 @@ from typing import Any, ClassVar, Final, NoReturn, TypeVar, get_args
 
 from ctdbpy.errors import InvalidArgument
 from ctdbpy.services.accounts.model import Group, NextId, User
-from ctdbpy.services.nfs.export_table import IDS, check_fsal, check_options, normalize_clients
+from ctdbpy.services.nfs import client_rules
+from ctdbpy.services.nfs.client_rules import Rule, normalize_clients, normalize_sec
+from ctdbpy.services.nfs.export_table import IDS, check_fsal, check_options
 from ctdbpy.services.storage import locations, snapshot_schedule
 from ctdbpy.services.storage.locations import CEPH, CEPH_NEW, DIRECT_MODULES, DirectLocation
 from ctdbpy.services.storage.shared_directory import normalize, reject_control_characters
@@ -56,6 +58,8 @@ _LAST_MODULES: Final = ("io_uring", *DIRECT_MODULES)
 _NAME_MAX: Final = 80
 _COMMENT_MAX: Final = 256
 _QUOTAS: Final = range(1 << 20, 1 << 62)
+#: The IPv4 dummy address (RFC 7600). Older releases need a client in each export.
+_NO_HOST: Final = "192.0.0.8"
 
 
 @dataclass(frozen=True, slots=True)
@@ -274,10 +278,7 @@ class Share:
             refuse("the path of homes can have only letters, digits, spaces and . , + - _")
         if self.time_machine and self.read_only:
             refuse("Time Machine has to write")
-        if self.quota and self.quota not in _QUOTAS:
-            refuse(f"its quota is {self.quota} bytes; give at least 1M")
-        if snapshot_schedule.normalize(self.snapshots) != self.snapshots:
-            refuse("its schedule of snapshots is not in normal form")
+        _check_storage(self)
         if not re.fullmatch(r"(S-1(-[0-9]+)+)?", self.admins):
             refuse(f"{self.admins!r} is no SID")
 
@@ -312,6 +313,9 @@ class Export:
     if the server uses the node's mount. privileged_port: clients must call from a port below 1024. None: it
     was added before there was a choice, so the kernel's server demands that, and NFS-Ganesha does not.
     adopted: it replaces one that was made by hand, and has that one's `options`, and so its file handles.
+    clients, sec: see `client_rules.resolve`. versions: of NFS; empty for all that the server has.
+    manage_gids: the server looks up a user's groups. For a new export, None leaves the choice to the plan.
+    quota, snapshots: as for a share.
     """
 
     KIND: ClassVar = "export"
@@ -328,10 +332,42 @@ class Export:
     privileged_port: bool | None = None
     adopted: bool = False
     options: dict[str, str] | None = None
+    sec: str = ""
+    versions: list[int] = field(default_factory=list)
+    manage_gids: bool | None = None
+    quota: int = 0
+    snapshots: str = ""
 
     @property
     def identity(self) -> str:
         return self.path
+
+    @property
+    def rules(self) -> list[Rule]:
+        """In the order in which they apply."""
+        common = Rule("", self.read_only, self.root_squash, self.privileged_port, self.sec)
+        return client_rules.resolve(self.clients, common)
+
+    @property
+    def uses_kerberos(self) -> bool:
+        return any("krb5" in each.sec for each in self.rules)
+
+    @property
+    def storage_needs(self) -> list[str]:
+        return ["quota"] * bool(self.quota) + ["snapshots"] * bool(self.snapshots)
+
+    @property
+    def old_access(self) -> Fields:
+        """The three fields by which an older release admits clients. They give no client more than it has."""
+        if not (self.sec or self.versions or "(" in "".join(self.clients)):
+            return {"clients": self.clients, "read_only": self.read_only, "root_squash": self.root_squash}
+        rules = client_rules.expressible_without_options(self.rules) if len(self.versions) != 1 else []
+        rules = rules or [Rule(_NO_HOST)]
+        return {
+            "clients": [each.host for each in rules],
+            "read_only": any(each.read_only for each in rules),
+            "root_squash": any(each.root_squash for each in rules),
+        }
 
     def __str__(self) -> str:
         return f"the export {self.path!r}"
@@ -340,6 +376,13 @@ class Export:
         """Raises InvalidArgument."""
         if (normalize(self.path), normalize_clients(self.clients)) != (self.path, self.clients):
             raise InvalidArgument(f"cannot export {self.path!r}: its path or clients are not in normal form")
+        if normalize_sec(self.sec) != self.sec:
+            raise InvalidArgument(f"cannot export {self.path!r}: its flavors are not in normal form")
+        if self.versions not in ([], [3], [4], [3, 4]):
+            raise InvalidArgument(f"cannot give {self} these versions of NFS: give 3, 4 or both")
+        if not self.adopted and (names := [name for each in self.rules for name in each.further]):
+            raise InvalidArgument(f"cannot give {self} the option {names[0]!r}: only an adopted one keeps it")
+        _check_storage(self)
         check_fsal(self.fsal or {})
         check_options(self.options or {})
         if self.options and not self.adopted:
@@ -354,7 +397,7 @@ class Export:
 class Lun:
     """A disk of a target.
 
-    size: in bytes, for a file that does not exist yet. The rest is as in iscsi.yaml.
+    size: in bytes. The file is created with it, and grows if it is raised. The rest is as in iscsi.yaml.
     """
 
     number: int
@@ -550,6 +593,11 @@ def encode(value: Value | Lun) -> Fields:
             name: getattr(value, name) for name, item in whole.items() if item != getattr(value, name)
         }:
             stored |= {name: whole[name] for name in given} | {"given": given}
+    if isinstance(value, Export):
+        # Not under "given", which release 0.3 reads.
+        old = value.old_access
+        if (exact := {name: getattr(value, name) for name in old}) != old:
+            stored |= old | {"exact": exact}
     return stored
 
 
@@ -558,7 +606,7 @@ def decode(key: str, stored: Fields | None) -> Value | None:
     kind = KINDS.get(key.partition("/")[0])
     if kind is None or stored is None:
         return None
-    stored = {**stored, **stored.get("given", {})}
+    stored = {**stored, **stored.get("given", {}), **stored.get("exact", {})}
     if kind is Target:
         stored = {**stored, "luns": [Lun(**_known(Lun, lun)) for lun in stored["luns"]]}
     return kind(**_known(kind, stored))
@@ -609,6 +657,13 @@ def declare(targets: list[Target]) -> str:
         }
 
     return json.dumps({"targets": [spelled(encode(each)) for each in targets]}, indent=1, ensure_ascii=False)
+
+
+def _check_storage(value: Share | Export) -> None:
+    if value.quota and value.quota not in _QUOTAS:
+        raise InvalidArgument(f"cannot use {value}: its quota is {value.quota} bytes; give at least 1M")
+    if snapshot_schedule.normalize(value.snapshots) != value.snapshots:
+        raise InvalidArgument(f"cannot use {value}: its schedule of snapshots is not in normal form")
 
 
 def _known(kind: type[Any], stored: Fields) -> Fields:

@@ -3,8 +3,10 @@
 
 from __future__ import annotations
 
-from ctdbpy.errors import CheckError
-from ctdbpy.services.nas import entries, store
+from contextlib import suppress
+
+from ctdbpy.errors import CheckError, ServiceError
+from ctdbpy.services.nas import entries, shares, store
 from ctdbpy.services.nas.document import Document
 from ctdbpy.services.nas.entries import NFS, Export
 from ctdbpy.services.nas.needs import Needs
@@ -33,7 +35,23 @@ def render(export: Export) -> export_table.Export:
         row["privileged_port"] = export.privileged_port
     if export.adopted:
         row["options"] = export.options or {}
+    if export.sec:
+        row["sec"] = export.sec
+    if export.versions:
+        row["versions"] = export.versions
+    if export.manage_gids is not None:
+        row["manage_gids"] = export.manage_gids
+    if export.quota:
+        row["quota"] = export.quota
+    if export.snapshots:
+        row["snapshots"] = export.snapshots
     return row
+
+
+def from_row(row: export_table.Export) -> Export:
+    """The opposite of `render`."""
+    fields: entries.Fields = dict(row)
+    return Export(id=fields.pop("export_id"), adopted="options" in row, **fields)
 
 
 def write_file(run: Run) -> None:
@@ -45,9 +63,15 @@ def load(run: Run) -> None:
     """Update the running server, and read it back. Its script does the same at each health check."""
     due, gone = run.due(Export), run.gone(Export)
     refused = {}
-    if (due or gone) and run.event.is_enabled(NFS) and run.has_started:
-        refused = managed_exports.apply(run.event)
-    for export in (*due, *gone):
+    if run.event.is_enabled(NFS) and run.has_started:
+        with suppress(ServiceError):  # The health check retries, and reports it.
+            managed_exports.follow_accounts(run.event)
+        refused = managed_exports.apply(run.event) if due or gone else {}
+    for export in due:
+        with run.refusing(export):
+            if (quota := shares.changed_quota(run, export)) is not None:
+                shares.store_mounted_quota(run, export.path, quota)
+    for export in (each for each in (*due, *gone) if entries.key_of(each) not in run.refused):
         if export.path not in refused:
             run.record(export)
         elif export in due:

@@ -17,7 +17,7 @@ from typing import Any, Final, NotRequired, TypedDict
 from ctdbpy.config.schema import mounts
 from ctdbpy.errors import CtdbpyError, InvalidArgument, ServiceError
 from ctdbpy.services.iscsi import events as iscsi
-from ctdbpy.services.nas import services, shares, store, targets
+from ctdbpy.services.nas import continuous, services, shares, store, targets
 from ctdbpy.services.nas.commit import Refusal, decode_changes
 from ctdbpy.services.nas.document import Document
 from ctdbpy.services.nas.entries import (
@@ -32,13 +32,14 @@ from ctdbpy.services.nas.entries import (
     Target,
     decode,
 )
-from ctdbpy.services.nfs import managed_exports
+from ctdbpy.services.nfs import kerberos, managed_exports
 from ctdbpy.services.nfs.managed_exports import NfsState
+from ctdbpy.services.nfs.servers.selection import configured_server
 from ctdbpy.services.runtime import addresses
 from ctdbpy.services.runtime.actions import action, script_options
 from ctdbpy.services.runtime.directories import probe_in_child
 from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.smb import accounts, continuous, file_ids, open_ids, setup, share_options
+from ctdbpy.services.smb import accounts, file_ids, open_ids, setup, share_options
 from ctdbpy.services.smb.setup import SambaState
 from ctdbpy.services.storage import direct_directory, shared_directory
 from ctdbpy.services.storage.cephfs_sessions import Sessions
@@ -101,6 +102,7 @@ class ListedLun(TypedDict):
     file: str
     is_read_only: bool
     is_managed: bool
+    size_bytes: int | None
 
 
 @action("inspection.shares", script=SAMBA)
@@ -136,6 +138,7 @@ def read_document(event: ScriptEvent) -> dict[str, Any]:
 @action("inspection.luns", script=ISCSI, needs_trust=False)
 def list_luns(event: ScriptEvent) -> list[ListedLun]:
     """This works in an outage, too."""
+    sizes = {lun.file: lun.size for each in store.last_applied(event).values(Target) for lun in each.luns}
     return [
         ListedLun(
             target=target.name,
@@ -145,6 +148,7 @@ def list_luns(event: ScriptEvent) -> list[ListedLun]:
             file=lun.file,
             is_read_only=lun.read_only,
             is_managed=is_managed,
+            size_bytes=sizes.get(lun.file) or None,
         )
         for is_managed, declared in ((True, iscsi.load_managed(event)), (False, iscsi.load_by_hand(event)))
         for target in (declared.targets if declared else ())
@@ -261,7 +265,8 @@ def _describe_servers(event: ScriptEvent, servers: list[str], result: NodeCheck)
         result["samba"] = setup.inspect.function(event)
     if NFS in result["enabled"]:
         with script_options(NFS, event.name) as nfs_event:
-            result["nfs"] = managed_exports.inspect.function(nfs_event)
+            result["nfs"] = nfs = managed_exports.inspect.function(nfs_event)
+            nfs["has_kerberos"] = kerberos.is_available(configured_server(nfs_event))
 
 
 @action("inspection.directories", script="00.ctdb")

@@ -43,14 +43,36 @@ def create(lun: Lun) -> None:
         file = os.open(part, os.O_RDWR | os.O_CREAT | os.O_EXCL, 0o600)
         stack.callback(os.unlink, part)
         stack.callback(os.close, file)
-        if not lun.sparse:
-            # Not posix_fallocate: where the file system cannot allocate, it writes to each block for hours.
-            argv = ["fallocate", "--length", str(lun.size), part]
-            result = commands.run(argv, timeout_s=_ALLOCATE_TIMEOUT_S, check=False, environ={"LC_ALL": "C"})
-            if result.status and "not supported" not in result.errors:
-                raise ServiceError(f"cannot create {lun.file!r}: {result.last_line}")
+        _allocate(lun, part, 0)
         os.truncate(file, lun.size)
         with suppress(OSError):  # The file system may have no attributes.
             os.setxattr(file, _IDENTIFIER_XATTR, lun.identifier.encode())
         os.fsync(file)
         os.link(part, lun.file)
+
+
+def grow(lun: Lun) -> None:
+    """Extend the file to the LUN's size. This touches no byte that tgtd may be writing."""
+    with open(os.open(lun.file, os.O_RDWR | os.O_NOFOLLOW), "r+b", buffering=0) as file:
+        if (size := os.fstat(file.fileno()).st_size) < lun.size:
+            _allocate(lun, lun.file, size)
+        # If that took long, another node may have done this step, and a later one.
+        if os.fstat(file.fileno()).st_size < lun.size:
+            file.truncate(lun.size)
+            os.fsync(file)
+
+
+def _allocate(lun: Lun, path: str, offset: int) -> None:
+    """Reserve the space from an offset on. A file in use keeps its size, in case the space runs out."""
+    if lun.sparse:
+        return
+    # Not posix_fallocate: where the file system cannot allocate, it writes to each block for hours.
+    argv = [
+        "fallocate",
+        *["--keep-size"] * bool(offset),
+        f"--offset={offset}",
+        f"--length={lun.size - offset}",
+    ]
+    result = commands.run([*argv, path], timeout_s=_ALLOCATE_TIMEOUT_S, check=False, environ={"LC_ALL": "C"})
+    if result.status and not re.search("not supported|unsupported", result.errors):
+        raise ServiceError(f"cannot {'grow' if offset else 'create'} {lun.file!r}: {result.last_line}")

@@ -182,8 +182,8 @@ def _apply_and_report(
         for each in document.failures[-1:]
         if each.node == pnn
     ]
-    has_schedules = any(each.snapshots for each in document.values(entries.Share))
-    previous_versions.follow(event, is_needed=has_schedules and event.is_enabled(entries.SAMBA))
+    with_schedules = {each.script for each in document.with_directories() if each.snapshots}
+    previous_versions.follow(event, is_needed=any(map(event.is_enabled, with_schedules)))
     record = domain.finish.function(event)
     is_settled = all(each.is_settled for each in store.read(event).entries.values())
     return is_settled and not (unknown or lasting) and (record is None or record["is_complete"])

@@ -73,6 +73,8 @@ def _carry_out(step: Step, value: Value | None, sessions: Sessions) -> None:
             ganesha_acls.complete(path)
         case Operation.CREATE_LUN, Target() as target if "location" not in step:
             lun_files.create(next(each for each in target.luns if each.file == path))
+        case Operation.GROW_LUN, Target() as target if "location" not in step:
+            lun_files.grow(next(each for each in target.luns if each.file == path))
         case Operation.RESTORE, _:
             with _opened(step, sessions, creates=False) as directory:
                 share_storage.restore_permissions(directory, step["before"])

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The snapshots of managed shares: by their schedules, and by command.
+"""The snapshots of managed shares and exports: by their schedules, and by command.
 
 `monitor` starts a process for the schedules about once a minute, because the file system may hang. The next
 `monitor` reports what has gone wrong.
@@ -49,10 +49,10 @@ def monitor(event: ScriptEvent) -> None:
 
 
 def run(event: ScriptEvent) -> None:
-    """Follow the schedule of each share."""
+    """Follow the schedule of each share and export."""
     # Imported here, so that a health check does not pay for them.
     from ctdbpy.services.nas import store
-    from ctdbpy.services.nas.entries import Share, key_of
+    from ctdbpy.services.nas.entries import Export, Share, key_of
     from ctdbpy.services.storage import snapshot_schedule, snapshots
 
     errors, future = {}, {}
@@ -61,19 +61,20 @@ def run(event: ScriptEvent) -> None:
         if not store.is_current(event):
             return
         document, now = store.read(event), _cluster_time(event)
-        # Snapshots belong to a directory, which several shares may serve.
-        by_path: dict[str, list[Share]] = {}
-        for share in document.values(Share):
+        # Snapshots belong to a directory, which several entries may serve.
+        by_path: dict[str, list[Share | Export]] = {}
+        for share in document.with_directories():
             by_path.setdefault(share.path, []).append(share)
         for path, shares in by_path.items():
             scheduled = [each for each in shares if each.snapshots]
             if scheduled and all(document.entries[key_of(each)].is_settled for each in shares):
+                subject = scheduled[0].name if isinstance(scheduled[0], Share) else path
                 try:
                     schedule = snapshot_schedule.merge([each.snapshots for each in scheduled])
                     for name in snapshots.follow_schedule(path, schedule, now)[:1]:
-                        future[scheduled[0].name] = f"{path}/{snapshots.DIRECTORY}/{name}"
+                        future[subject] = f"{path}/{snapshots.DIRECTORY}/{name}"
                 except CtdbpyError as error:
-                    errors[scheduled[0].name] = str(error)
+                    errors[subject] = str(error)
         before = state.read_dict(_result_file(event)).get("errors", {})
         state.write(_result_file(event), {"at_s": time.monotonic(), "errors": errors, "future": future})
         if errors != before:
@@ -82,20 +83,20 @@ def run(event: ScriptEvent) -> None:
 
 @action("snapshots.take", script="00.ctdb")
 def take(event: ScriptEvent, *, share: str) -> str:
-    """Take a snapshot of a share now. Returns its time."""
+    """Take a snapshot of a share, or of the export with this path, now. Returns its time."""
     from ctdbpy.services.nas import store
-    from ctdbpy.services.nas.entries import Share
+    from ctdbpy.services.nas.entries import Export, Share
     from ctdbpy.services.storage import snapshot_schedule, snapshots
 
     document, now = store.read(event), _cluster_time(event)
-    found = document.find(Share(share, ""))
-    if found and found.client:
+    found = document.find(Share(share, "")) or document.find(Export(share, []))
+    if isinstance(found, Share) and found.client:
         raise ServiceError(
             f"cannot take a snapshot of {share!r}: that needs a mount, and it uses vfs_{found.client}"
         )
     if found is None or not found.snapshots:
         raise ServiceError(f"cannot take a snapshot of {share!r}: give it a schedule first, with --snapshots")
-    schedules = [each.snapshots for each in document.values(Share) if each.path == found.path]
+    schedules = [each.snapshots for each in document.with_directories() if each.path == found.path]
     snapshots.take(found.path, snapshot_schedule.merge(schedules), now)
     return now.strftime("%Y-%m-%d %H:%M:%S UTC")
 

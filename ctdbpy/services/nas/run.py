@@ -42,9 +42,18 @@ class Run:
     applied: dict[str, Applied] = field(init=False)
     refused: dict[str, str] = field(default_factory=dict)
     conditions: list[Condition] = field(default_factory=list)
+    _quotas: dict[str, int] | None = None
 
     def __post_init__(self) -> None:
         self.applied = state.read_dict(self._file)
+
+    @property
+    def quotas(self) -> dict[str, int]:
+        """By `entries.directory_key`, the least quota that an entry asks for."""
+        if self._quotas is None:
+            values = sorted(self.document.with_directories(), key=lambda each: -each.quota)
+            self._quotas = {entries.directory_key(each): each.quota for each in values if each.quota}
+        return self._quotas
 
     def due(self, kind: type[V]) -> list[V]:
         """The wanted values of a kind that this node has not applied in their present revision."""

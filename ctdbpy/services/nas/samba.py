@@ -9,12 +9,12 @@ from dataclasses import replace
 from functools import partial
 
 from ctdbpy.services.domain import winbind
-from ctdbpy.services.nas import adoption, entries, services, shares, store
+from ctdbpy.services.nas import adoption, continuous, entries, services, shares, store
 from ctdbpy.services.nas.document import Phase
 from ctdbpy.services.nas.entries import SAMBA, WINBIND, Continuous, LocalOpenIds, SambaSetup
 from ctdbpy.services.nas.run import Run
 from ctdbpy.services.runtime import script_setup
-from ctdbpy.services.smb import continuous, dcerpcd, setup, smbd, standalone
+from ctdbpy.services.smb import dcerpcd, setup, smbd, standalone
 
 #: What `_set_up` has changed.
 _FILE, _FILE_AND_SERVER = "smb.conf", "smb.conf and smbd"

@@ -12,15 +12,15 @@ from ctdbpy.client.quorum import profiles_of
 from ctdbpy.client.transactions import ClusterMutex
 from ctdbpy.conditions import codes
 from ctdbpy.errors import CheckError, ServiceError
-from ctdbpy.services.nas import entries, services, share_lists, store
+from ctdbpy.services.nas import continuous, entries, services, share_lists, store
 from ctdbpy.services.nas.document import Document
-from ctdbpy.services.nas.entries import SAMBA, Continuous, SambaSetup, Share
+from ctdbpy.services.nas.entries import SAMBA, Continuous, Export, SambaSetup, Share
 from ctdbpy.services.nas.needs import Needs
 from ctdbpy.services.nas.registry_shares import DERIVED, RegistryShares, describe_drift
 from ctdbpy.services.nas.run import Run
 from ctdbpy.services.runtime import state
 from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.smb import continuous, registry, setup, smbd
+from ctdbpy.services.smb import registry, setup, smbd
 from ctdbpy.services.smb.smb_conf import (
     MANAGED,
     MODULES,
@@ -188,17 +188,30 @@ def locked(event: ScriptEvent) -> Iterator[None]:
         yield
 
 
+def changed_quota(run: Run, value: Share | Export) -> int | None:
+    """The quota to give an entry's directory: the least of all that serve it.
+
+    None if the entry does not change it, so that one that was set by hand stays.
+    """
+    old, directory = run.last_applied(value) or Share("", ""), entries.directory_key(value)
+    if not (value.quota or old.quota) or (value.quota, directory) == (old.quota, entries.directory_key(old)):
+        return None
+    return run.quotas.get(directory, 0)
+
+
+def store_mounted_quota(run: Run, path: str, quota: int) -> None:
+    with locked(run.event):  # glusterd takes one command at a time.
+        quotas.store(path, quota)
+
+
 def _store_quota(run: Run, share: Share, configuration: SambaConfiguration) -> None:
-    """A quota that was set by hand stays, unless the share has or had one."""
-    old = run.last_applied(share) or Share("", "")
-    if not (share.quota or old.quota) or (share.quota, share.directory) == (old.quota, old.directory):
+    if (quota := changed_quota(run, share)) is None:
         return
     if location := share.location(configuration.sections["global"]):
         with Sessions() as sessions:
-            direct_directory.store_quota(sessions, location, share.quota)
+            direct_directory.store_quota(sessions, location, quota)
     else:
-        with locked(run.event):  # glusterd takes one command at a time.
-            quotas.store(share.path, share.quota)
+        store_mounted_quota(run, share.path, quota)
 
 
 def _needs_new_connections(old: Share, new: Share) -> bool:

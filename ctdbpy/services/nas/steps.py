@@ -19,6 +19,7 @@ class Operation(StrEnum):
     #: See `ganesha_acls.complete`.
     COMPLETE_ACL = "complete acl"
     CREATE_LUN = "create lun"
+    GROW_LUN = "grow lun"
     #: Put the permissions of `before` back.
     RESTORE = "restore"
 

@@ -154,12 +154,13 @@ def _has_samba(document: Document) -> bool:
 def _old_exports(document: Document) -> list[export_table.Export]:
     found = []
     for each in sorted(document.prepared().values(Export), key=lambda each: each.id):
+        access = each.old_access
         row = export_table.Export(
             path=each.path,
             export_id=each.id,
-            clients=each.clients,
-            read_only=each.read_only,
-            root_squash=each.root_squash,
+            clients=access["clients"],
+            read_only=access["read_only"],
+            root_squash=access["root_squash"],
         )
         if each.fsal:
             row["fsal"] = each.fsal

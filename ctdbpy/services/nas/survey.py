@@ -260,12 +260,15 @@ def _inspect_here(facts: Facts, document: Document, changes: _Changes, sessions:
                 _inspect_share(facts, value, old, probes, sessions)
                 if value.client and old is None:
                     _inspect_neighbours(facts, value, [*document.values(Export), *changes.values()])
-            elif isinstance(value, Export) and (key, value.path) in facts.views:
-                _inspect_export(facts.directories[value.path], value.path)
+            elif isinstance(value, Export):
+                _inspect_export(facts, value, document.find(value), probes)
             elif isinstance(value, Target):
                 facts.files |= {
                     each.file: found for each in value.luns if (found := lun_files.inspect(each.file))
                 }
+                for lun in value.luns:
+                    if lun.file in facts.files and lun.size > facts.files[lun.file].size_bytes:
+                        _directory(facts, entries.directory_of(lun.file))
 
 
 def _directory(facts: Facts, path: str) -> DirectoryFacts:
@@ -302,14 +305,18 @@ def _inspect_share(
         _inspect_direct(facts, share, sessions, needs_quota="quota" in needs)
         return
     directory = _directory(facts, share.path)
-    directory.unsupported |= {need: probes.why_unsupported(need, share.path) for need in needs}
+    _probe(directory, share.path, needs, probes)
     directory.has_windows_acls = bool(directory.permissions) and share_storage.has_windows_acls(
         shared_directory.walk(share.path), shared_directory.attribute
     )
-    if "snapshots" in needs and not directory.unsupported["snapshots"]:
-        directory.has_open_snapshots = probes.has_open_snapshots(share.path)
     if is_new_for_backups:
         directory.exported_as = _export_by_hand(share.path)
+
+
+def _probe(directory: DirectoryFacts, path: str, needs: set[str], probes: share_storage.Probes) -> None:
+    directory.unsupported |= {need: probes.why_unsupported(need, path) for need in needs}
+    if "snapshots" in needs and not directory.unsupported["snapshots"]:
+        directory.has_open_snapshots = probes.has_open_snapshots(path)
 
 
 def _inspect_direct(facts: Facts, share: Share, sessions: Sessions, *, needs_quota: bool) -> None:
@@ -371,8 +378,11 @@ def _exports_by_hand() -> list[ConfiguredExport]:
         return managed_exports.inspect.function(event)["by_hand"]
 
 
-def _inspect_export(directory: DirectoryFacts, path: str) -> None:
-    if directory.kind:
+def _inspect_export(facts: Facts, export: Export, old: Export | None, probes: share_storage.Probes) -> None:
+    path = export.path
+    if needs := set(export.storage_needs).difference(old.storage_needs if old else ()):
+        _probe(_directory(facts, path), path, needs, probes)
+    if old is None and (directory := facts.directories[path]).kind:
         with suppress(ServiceError):
             directory.location = locations.locate(path)
         if directory.permissions:

@@ -66,7 +66,7 @@ def load(run: Run) -> None:
             if entries.key_of(target) not in run.refused:
                 with run.refusing(target):
                     new = set(entries.paths_of(target)).difference(entries.paths_of(run.last_applied(target)))
-                    events.wait_served(run.event, target.name, new)
+                    events.wait_served(run.event, target.name, new, {e.file: e.size for e in target.luns})
     for target in (*due, *gone):
         if entries.key_of(target) not in run.refused:
             run.record(target)

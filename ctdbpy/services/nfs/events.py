@@ -70,13 +70,16 @@ def _handle(event: ScriptEvent) -> None:
 
 def _start(event: ScriptEvent, server: NfsServer) -> None:
     # Imported here, because it would delay the events of a failover.
-    from ctdbpy.services.nfs import managed_exports
+    from ctdbpy.services.nfs import kerberos, managed_exports
 
     _remove_disabled_forwarding(event, server)
     rpc_checks.reset_counters(state_dir(event))
     event.warnings.extend(_option_warnings(event, server))
     event.warnings.extend(map(format_advice, server.configuration_warnings()))
     managed_exports.write_file(event, server)
+    with tolerate_check_errors(event):
+        kerberos.update(event, registers=False)
+    managed_exports.write_file(event, server)  # The mapping of users depends on whose keys there are.
     shares.before_start(event, _file_server(server))
     server.stop()
     server.start()
@@ -157,7 +160,7 @@ def _supervised(event: ScriptEvent) -> supervisor.SupervisedService | None:
 
 
 def _monitor(event: ScriptEvent, server: NfsServer) -> None:
-    from ctdbpy.services.nfs import managed_exports
+    from ctdbpy.services.nfs import kerberos, managed_exports
 
     file_server = _file_server(server)
 
@@ -172,7 +175,9 @@ def _monitor(event: ScriptEvent, server: NfsServer) -> None:
     managed_exports.write_file(event, server)
     with tolerate_check_errors(event):
         shares.enforce_mounts(event, file_server)
-    check_exports()
+    if limited := managed_exports.with_quotas(event, without_mounted=check_exports()):
+        with tolerate_check_errors(event):
+            shares.check_quotas(event, file_server, limited)
     # If the configuration cannot be read, only check that the server answers some version of NFS.
     profile = ServerProfile()
     enabled_checks = [check for check in rpc_checks.DEFAULTS if check.program == "nfs"]
@@ -190,6 +195,7 @@ def _monitor(event: ScriptEvent, server: NfsServer) -> None:
     with tolerate_check_errors(event):
         server.check_grace()
     managed_exports.monitor(event, server)
+    kerberos.check(server)
     _remove_disabled_forwarding(event, server)
 
 

@@ -3,13 +3,16 @@
 
 from __future__ import annotations
 
-import ipaddress
 import json
 import re
 from collections.abc import Iterable, Mapping
+from dataclasses import replace
+from functools import partial
+from itertools import groupby
 from typing import Final, NotRequired, TypedDict
 
 from ctdbpy.errors import CheckError, InvalidArgument
+from ctdbpy.services.nfs.client_rules import KERNEL_OPTIONS, NOBODY, Rule, normalize_clients, resolve
 from ctdbpy.services.storage.shared_directory import normalize
 
 KEY: Final = b"exports"
@@ -20,24 +23,18 @@ IDS: Final = range(1000, 1 << 16)
 _HEADER: Final = (
     "# Written from the cluster's database. Use 'ctdbctl export': changes here are overwritten.\n"
 )
-#: A host name, also with wildcards, or a netgroup.
-_NAME: Final = re.compile(r"[A-Za-z*?][\w.*?-]{0,252}|@[A-Za-z][\w.-]{0,252}", re.ASCII)
 FSAL_PARAMETERS: Final = ("Name", "Path", "User_Id", "Filesystem", "Hostname", "Volume")
 #: What an adopted export can keep beside its fields. None of these says who is admitted.
 _GANESHA_OPTIONS: Final = (
-    *("pseudo", "tag", "filesystem_id", "protocols", "transports", "sectype", "disable_acl", "delegations"),
-    *("anonymous_uid", "anonymous_gid", "manage_gids", "maxread", "maxwrite", "prefread", "prefwrite"),
-)
-_KERNEL_OPTIONS: Final = (
-    *("fsid", "async", "subtree_check", "no_wdelay", "nohide", "crossmnt", "no_acl", "insecure_locks"),
-    *("anonuid", "anongid", "mountpoint"),
+    *("pseudo", "tag", "filesystem_id", "protocols", "transports", "disable_acl", "delegations"),
+    *("maxread", "maxwrite", "prefread", "prefwrite"),
 )
 
 
 class Export(TypedDict):
     """An export. export_id: part of each file handle, so it is the same on all nodes and never reused.
 
-    fsal, privileged_port, options: as in `nas.entries.Export`.
+    The other fields are as in `nas.entries.Export`.
     """
 
     path: str
@@ -48,6 +45,11 @@ class Export(TypedDict):
     fsal: NotRequired[dict[str, str]]
     privileged_port: NotRequired[bool]
     options: NotRequired[dict[str, str]]
+    sec: NotRequired[str]
+    versions: NotRequired[list[int]]
+    manage_gids: NotRequired[bool]
+    quota: NotRequired[int]
+    snapshots: NotRequired[str]
 
 
 class ExportTable(TypedDict):
@@ -76,26 +78,42 @@ def decode(record: bytes, ports_record: bytes = b"") -> ExportTable:
     return table
 
 
-def normalize_clients(clients: Iterable[str]) -> list[str]:
-    """Clients in a form that both servers read alike. Raises InvalidArgument."""
-    found = []
-    for client in clients:
-        try:
-            network = ipaddress.ip_network(client)
-        except ValueError:
-            network = None
-        if network is not None and "%" not in client and not network.network_address.is_unspecified:
-            found.append(str(network.network_address if network.num_addresses == 1 else network))
-        elif _NAME.fullmatch(client):
-            found.append(client)
-        else:
-            raise InvalidArgument(
-                f"cannot export to {client!r}: give an address, a network such as 192.0.2.0/24, "
-                "a host name, @NETGROUP, or '*' for all"
-            )
-    if not found:
-        raise InvalidArgument("cannot export to no client: give a network such as 192.0.2.0/24")
-    return list(dict.fromkeys(found))
+def rules_of(export: Export) -> list[Rule]:
+    """In the order in which they apply."""
+    options = export.get("options", {"fsid": str(export["export_id"])})
+    common = Rule(
+        read_only=export["read_only"],
+        root_squash=export["root_squash"],
+        privileged_port=export.get("privileged_port"),
+        sec=export.get("sec", ""),
+        further={name: value for name, value in options.items() if name in KERNEL_OPTIONS},
+    )
+    return resolve(export["clients"], common)
+
+
+def from_rules(path: str, rules: list[Rule]) -> Export:
+    """An export without an id. Its clients have options only if they need some. Raises InvalidArgument."""
+    hosts, first = normalize_clients(each.host for each in rules), rules[0]
+    common = {n: v for n, v in first.further.items() if all(each.further.get(n) == v for each in rules)}
+    found = Export(
+        path=path,
+        export_id=0,
+        clients=hosts,
+        read_only=False,
+        root_squash=True,
+        privileged_port=True,
+        options=common,
+    )
+    plain = Rule("", first.read_only, first.root_squash, first.privileged_port, first.sec, further=common)
+    if all(replace(each, host="") == plain for each in rules):
+        found["read_only"], found["root_squash"] = first.read_only, first.root_squash
+        found["privileged_port"] = bool(first.privileged_port)
+        if first.sec:
+            found["sec"] = first.sec
+    else:
+        own = (replace(e, further={n: v for n, v in e.further.items() if n not in common}) for e in rules)
+        found["clients"] = normalize_clients(map(str, own))
+    return found
 
 
 def check_fsal(parameters: Mapping[str, str]) -> None:
@@ -110,20 +128,17 @@ def check_fsal(parameters: Mapping[str, str]) -> None:
 def check_options(options: Mapping[str, str]) -> None:
     """Raises InvalidArgument."""
     for name, value in options.items():
-        pattern = (
-            "(?i)sys" if name == "sectype" else r"[\w./:-]*" if name in _KERNEL_OPTIONS else r"[\w./,-]+"
-        )
-        if name not in (*_GANESHA_OPTIONS, *_KERNEL_OPTIONS) or not re.fullmatch(pattern, value):
+        pattern = r"[\w./:-]*" if name in KERNEL_OPTIONS else r"[\w./,-]+"
+        if name not in (*_GANESHA_OPTIONS, *KERNEL_OPTIONS) or not re.fullmatch(pattern, value):
             raise InvalidArgument(f"a managed export cannot have {f'{name}={value}'.rstrip('=')!r}")
 
 
-def format_for_ganesha(exports: Iterable[Export]) -> str:
-    """EXPORT blocks. Source: ganesha-export-config(8)."""
+def format_for_ganesha(exports: Iterable[Export], *, default_port: bool | None = None) -> str:
+    """EXPORT blocks. default_port: for those without `privileged_port`. Source: ganesha-export-config(8)."""
     text = _HEADER
     for each in exports:
-        number, path, clients = each["export_id"], each["path"], ", ".join(each["clients"])
+        number, path = each["export_id"], each["path"]
         squash = "Root_Squash" if each["root_squash"] else "No_Root_Squash"
-        access = "RO" if each["read_only"] else "RW"
         fsal = dict(each.get("fsal") or {"Name": "VFS", "Path": path})
         name, inner_path = fsal.pop("Name"), fsal.pop("Path")
         lines = [
@@ -140,8 +155,8 @@ def format_for_ganesha(exports: Iterable[Export]) -> str:
             # With a cached size, a client appends over what a client of another node has written.
             "Attr_Expiration_Time = 0;",
         ]
-        if "privileged_port" in each:
-            lines.append(f"PrivilegedPort = {str(each['privileged_port']).lower()};")
+        if (is_privileged := each.get("privileged_port", default_port)) is not None:
+            lines.append(f"PrivilegedPort = {str(is_privileged).lower()};")
         if name == "GLUSTER":
             # With NFSv4, clients of two nodes could get the same lock.
             lines.append("Protocols = 3;")
@@ -149,13 +164,13 @@ def format_for_ganesha(exports: Iterable[Export]) -> str:
         if admits_own_node(each):
             # Of the node's own users, only root has such a port.
             rights = "Access_Type = RW; Squash = No_Root_Squash; PrivilegedPort = true;"
+            rights += " Protocols = 3;" * ("versions" in each)
             lines.append(f"CLIENT {{ Clients = 127.0.0.1; {rights} }}")
         parameters = "".join(f' {key} = "{value}";' for key, value in fsal.items())
         # The server tells only the options that a block CLIENT has itself.
-        lines += [
-            f"CLIENT {{ Clients = {clients}; Access_Type = {access}; Squash = {squash}; }}",
-            f"FSAL {{ Name = {name};{parameters} }}",
-        ]
+        for rights, rules in groupby(rules_of(each), partial(_ganesha_rights, each)):
+            lines.append(f"CLIENT {{ Clients = {', '.join(rule.host for rule in rules)}; {rights} }}")
+        lines.append(f"FSAL {{ Name = {name};{parameters} }}")
         text += "EXPORT {\n" + "".join(f"    {line}\n" for line in lines) + "}\n"
     return text
 
@@ -165,24 +180,47 @@ def format_for_kernel(exports: Iterable[Export]) -> str:
     text = _HEADER
     for each in exports:
         path = re.sub(rb"[^\w/.-]", lambda found: b"\\%03o" % found[0][0], each["path"].encode()).decode()
-        options = ",".join(e for e in kernel_options(each) if e != "secure")
-        text += " ".join([path, *(f"{client}({options})" for client in each["clients"])]) + "\n"
+        text += " ".join([path, *(f"{e.host}({','.join(kernel_options(e))})" for e in rules_of(each))]) + "\n"
     return text
 
 
 def admits_own_node(export: Export) -> bool:
     """Whether NFS-Ganesha needs a rule for the sentinel lock and `qualify`."""
-    return bool(export.get("fsal") or export.get("privileged_port")) and not export["read_only"]
+    is_writable = not all(each.read_only for each in rules_of(export))
+    return bool(export.get("fsal") or export.get("privileged_port")) and is_writable
 
 
-def kernel_options(export: Export) -> list[str]:
-    """The options of each client, as exportfs spells them."""
-    further = export.get("options", {"fsid": str(export["export_id"])})
+def kernel_options(rule: Rule) -> list[str]:
+    """With the defaults that exportfs wants to be told."""
+    access, *others = rule.options
     return [
-        "ro" if export["read_only"] else "rw",
-        *["sync"] * ("async" not in further),
-        *["no_subtree_check"] * ("subtree_check" not in further),
-        "root_squash" if export["root_squash"] else "no_root_squash",
-        *(f"{name}={value}".rstrip("=") for name, value in further.items() if name in _KERNEL_OPTIONS),
-        "secure" if export.get("privileged_port", True) else "insecure",
+        access,
+        *["sync"] * ("async" not in rule.further),
+        *["no_subtree_check"] * ("subtree_check" not in rule.further),
+        *["root_squash"] * rule.root_squash,
+        *others,
     ]
+
+
+def _ganesha_rights(export: Export, rule: Rule) -> str:
+    # NFS-Ganesha's own default is -2. Files of adopted exports, and of plain clients, may belong to that.
+    nobody = None if "options" in export or rule.host in export["clients"] else NOBODY
+    values = {
+        "Access_Type": "RO" if rule.read_only else "RW",
+        "Squash": "All_Squash"
+        if rule.all_squash
+        else "Root_Squash"
+        if rule.root_squash
+        else "No_Root_Squash",
+        "Anonymous_Uid": nobody if rule.anonuid is None else rule.anonuid,
+        "Anonymous_Gid": nobody if rule.anongid is None else rule.anongid,
+        "PrivilegedPort": rule.privileged_port,
+        "SecType": rule.sec.replace(":", ", ") or None,
+        "Protocols": ", ".join(map(str, export.get("versions", ()))) or None,
+        "Manage_Gids": export.get("manage_gids"),
+    }
+    return " ".join(
+        f"{name} = {str(value).lower() if isinstance(value, bool) else value};"
+        for name, value in values.items()
+        if value is not None
+    )

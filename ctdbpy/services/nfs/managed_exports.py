@@ -11,17 +11,18 @@ import shutil
 from collections.abc import Collection
 from contextlib import suppress
 from pathlib import Path
-from typing import Final, TypedDict
+from typing import Final, NotRequired, TypedDict
 
 from ctdbpy.conditions import codes
 from ctdbpy.errors import CtdbpyError, ServiceError
-from ctdbpy.services.nfs import setup
+from ctdbpy.services.nfs import kerberos, setup
 from ctdbpy.services.nfs.export_table import Export
 from ctdbpy.services.nfs.local_state import is_forwarding, state_dir
 from ctdbpy.services.nfs.locking import nlm_forwarding
 from ctdbpy.services.nfs.servers import ganesha_acls, ganesha_cache
 from ctdbpy.services.nfs.servers.base import ConfiguredExport, NfsServer
 from ctdbpy.services.nfs.servers.ganesha import Ganesha
+from ctdbpy.services.nfs.servers.kernel import KernelServer
 from ctdbpy.services.nfs.servers.selection import configured_server
 from ctdbpy.services.runtime import addresses, checks, script_setup, state, supervisor
 from ctdbpy.services.runtime.actions import action
@@ -38,7 +39,9 @@ class NfsState(TypedDict):
 
     fsals: those that NFS-Ganesha has. mounts_by_pseudo: its NFSv3 clients mount the same paths as NFSv4's.
     why_not_forward: why 61.nlm-forward must not be enabled without being asked for, or "".
-    acl_faults: see `ganesha_acls.faults`.
+    acl_faults: see `ganesha_acls.faults`. versions: of NFS. has_kerberos: it has keys, or can get them.
+    keeps_unknown_users: with `Manage_Gids`, a user that the node does not know keeps the client's groups.
+    manages_gids: the setting of the kernel's server.
     """
 
     is_ganesha: bool
@@ -54,6 +57,10 @@ class NfsState(TypedDict):
     mounts_by_pseudo: bool
     is_forwarding: bool
     why_not_forward: str
+    versions: list[int]
+    has_kerberos: NotRequired[bool]
+    keeps_unknown_users: bool
+    manages_gids: bool | None
     refused: dict[str, str]
     managed: list[Export]
     by_hand: list[ConfiguredExport]
@@ -83,6 +90,9 @@ def inspect(event: ScriptEvent, *, cached: bool = False) -> NfsState:
         mounts_by_pseudo=is_new or bool(ganesha and ganesha.configuration().is_on("mount_path_pseudo")),
         is_forwarding=is_forwarding(event),
         why_not_forward=nlm_forwarding.why_not_on_host() if is_ours else _NOT_NEW,
+        versions=[3] if is_new and not ganesha else list(server.profile().versions if is_installed else ()),
+        keeps_unknown_users=bool(ganesha and setup.keeps_unknown_users(ganesha, is_new=is_new)),
+        manages_gids=server.manages_gids if isinstance(server, KernelServer) else None,
         refused=state.read_dict(state_dir(event) / "exports.refused"),
         managed=managed,
         by_hand=server.exports_by_hand() if is_installed else [],
@@ -104,7 +114,28 @@ def apply(event: ScriptEvent) -> dict[str, str]:
         # It may have been started a moment ago. `_apply` reports a server that does not answer.
         with suppress(ServiceError):
             supervisor.wait_ready(event, service)
-    return _apply(event, server)
+    refused = _apply(event, server)
+    if error := kerberos.update(event):
+        return {
+            each["path"]: error for each in _read_wanted(event) or () if kerberos.is_used_by(each)
+        } | refused
+    kerberos.start_helper(server)
+    return refused
+
+
+def follow_accounts(event: ScriptEvent) -> None:
+    """After a change of the node's users or groups, have the server look them up again."""
+    changed_ns = [Path("/etc", name).stat().st_ctime_ns for name in ("passwd", "group")]
+    if state.read(file := state_dir(event) / "accounts") != changed_ns and _read_wanted(event):
+        if _is_running(server := configured_server(event)):
+            server.forget_groups()
+        state.write(file, changed_ns)
+
+
+def with_quotas(event: ScriptEvent, *, without_mounted: bool) -> list[str]:
+    """The directories with a quota. without_mounted: only those that the server reaches by an FSAL."""
+    limited = (each for each in _read_wanted(event) or () if each.get("quota"))
+    return [each["path"] for each in limited if each.get("fsal") or not without_mounted]
 
 
 def write_file(event: ScriptEvent, server: NfsServer) -> None:
@@ -118,6 +149,7 @@ def monitor(event: ScriptEvent, server: NfsServer) -> None:
     try:
         for path, reason in _apply(event, server).items():
             event.conditions.append(codes.EXPORT_REFUSED(path=path, error=reason))
+        follow_accounts(event)
         if isinstance(server, Ganesha):
             event.conditions.extend(ganesha_cache.conditions(server))
             exports = state.read(state_dir(event) / "exports.written") or []
@@ -175,6 +207,7 @@ def _write_file(event: ScriptEvent, server: NfsServer) -> list[Export] | None:
         }
         state.write(_pending_file(event), state.read_dict(_pending_file(event)) | changed)
         state.write(written_file, exports)
+    kerberos.configure(server, exports)
     server.write_exports(exports)
     return exports
 

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """Configures an NFS server that is as its package has installed it, so that locks survive a failover.
 
-docs/how-to/nfs.md explains each setting.
+docs/reference/nfs.md explains each setting.
 """
 
 from __future__ import annotations
@@ -26,10 +26,15 @@ NFS_CORE_PARAM {{
     Protocols = 3, 4; mount_path_pseudo = true;
     Enable_NLM = true; NLM_Port = {lock_port}; MNT_Port = 597;{newer}
 }}
-NFSv4 {{ Server_Scope = "ctdbpy"; RecoveryBackend = fs; Grace_Period = 5;{expiry} }}
+NFSv4 {{
+    Server_Scope = "ctdbpy"; RecoveryBackend = fs; Grace_Period = 5;
+    Only_Numeric_Owners = true;{expiry}
+}}
 """
-#: Release 4 refuses the second one.
-_SINCE_6: Final = "\n    Enable_UDP = false; Allow_Set_Io_Flusher_Fail = true;"
+#: Release 4 refuses the last two.
+_SINCE_6: Final = (
+    "\n    Enable_UDP = false; Allow_Set_Io_Flusher_Fail = true; Enable_RPC_Cred_Fallback = true;"
+)
 #: Since release 6, a dead client keeps its locks for a day unless a client of the same node wants them.
 _EXPIRY: Final = " Max_Alive_Time_For_Expired_Client = 120;"
 _EPOCH: Final = b'EPOCH_EXEC="/usr/bin/shuf -i 1-2147483647 -n 1"\n'
@@ -73,6 +78,11 @@ def is_ours_to_start(server: NfsServer) -> bool:
         and server.config_file.exists()
         and _MARKER.encode() in server.config_file.read_bytes()
     )
+
+
+def keeps_unknown_users(server: Ganesha, *, is_new: bool) -> bool:
+    """Whether it takes a user's groups from the client if it cannot look them up."""
+    return server.major_version >= 6 if is_new else server.configuration().is_on("Enable_RPC_Cred_Fallback")
 
 
 def configure_if_new(event: ScriptEvent, *, has_old_clients: bool) -> None:

@@ -18,7 +18,7 @@ SERVICES: Final[dict[str, str]] = {
     "alerts": "ctdbpy.services.alerts.node",
     "backup": "ctdbpy.services.system.backup",
     "database": "ctdbpy.services.system.database",
-    "continuous": "ctdbpy.services.smb.continuous",
+    "continuous": "ctdbpy.services.nas.continuous",
     "dcerpcd": "ctdbpy.services.smb.dcerpcd",
     "domain": "ctdbpy.services.domain.node",
     "functions": "ctdbpy.services.functions",

@@ -66,8 +66,19 @@ async function searchFiles() {
       file.opened_at && timeElement(file.opened_at),
       h("button", { type: "button", "data-file": file.path }, lockOf(file) ? "Why locked…" : "Details…"),
     ] }))),
-    note(`${pluralize(found.total, "open file")} at ${formatClock(now())}.`, found.total > found.files.length && ` These are the first ${found.files.length}.`,
-      " Files of NFS clients are not known."));
+    note(`${pluralize(found.total, "open file")} at ${formatClock(now())}.`, found.total > found.files.length && ` These are the first ${found.files.length}.`),
+    found.nfs_clients.length > 0 && cardTable(["NFS client", "Opens", "Locks", "Files", ""], found.nfs_clients.map(nfsRow)));
+}
+
+function nfsRow(each) {
+  const free = () => openForm("free-locks", { subject: each.client, values: { client: each.client }, onDone: searchFiles });
+  return { cells: [
+    [each.client, h("small", {}, `NFSv${each.version} on ${nodeName(each)}`)],
+    `${each.opens ?? "unknown"}`,
+    `${each.locks ?? "unknown"}`,
+    each.files.join(", ") || "the server does not tell",
+    actionOf("free-locks") && Object.assign(h("button", { type: "button" }, "Free locks…"), { onclick: free }),
+  ] };
 }
 
 export async function explainFile(path) {

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-3.0-or-later
-// iSCSI LUNs, and the forms that add and remove them.
+// iSCSI LUNs, and the forms that add, grow and remove them.
 
 import { formButton, openForm } from "./actions.js";
-import { byId, cardTable, h, note, show, withNodeNames } from "./dom.js";
+import { byId, cardTable, formatBytes, h, note, show, withNodeNames } from "./dom.js";
 import { suggestDirectories } from "./shares.js";
 
 // After an error, the rows of the last good answer stay.
@@ -17,10 +17,10 @@ const nameOf = (lun) => `LUN ${lun.number} of ${lun.target}`;
 export function showLuns() {
   show(byId("lun-list"),
     list.luns.length > 0 && cardTable(["LUN", "Address", "Access", ""], list.luns.map((lun) => ({ key: nameOf(lun), cells: [
-      [nameOf(lun), h("span", { class: "badge" }, "iSCSI"), h("small", {}, lun.file)],
+      [nameOf(lun), h("span", { class: "badge" }, "iSCSI"), h("small", {}, lun.file, lun.size_bytes && ` · ${formatBytes(lun.size_bytes)}`)],
       lun.address,
       [lun.is_read_only ? "read-only" : "read, write", h("small", {}, lun.initiators.join(", "))],
-      lun.is_managed ? formButton("lun-remove", "Remove…", nameOf(lun)) : h("small", { title: "Change it in iscsi.yaml" }, "made by hand"),
+      lun.is_managed ? [formButton("lun-grow", "Grow…", nameOf(lun)), " ", formButton("lun-remove", "Remove…", nameOf(lun))] : h("small", { title: "Change it in iscsi.yaml" }, "made by hand"),
     ] }))),
     list.error && note(`The LUNs are unknown: ${withNodeNames(list.error)}`));
 }
@@ -36,6 +36,10 @@ export const FORMS = {
     { name: "sparse", label: "Do not reserve its space", value: false },
     { name: "reservations_lost", label: "Accept that a failover loses persistent reservations", value: false, help: "A target with several initiators needs this." },
   ] }),
+  "lun-grow": (name) => {
+    const { target, number } = list.luns.find((lun) => nameOf(lun) === name);
+    openForm("lun-grow", { staysOpen: true, values: { target, number }, fields: [{ name: "size", label: "New size", required: true, help: "Of the whole LUN, such as 200G." }] });
+  },
   "lun-remove": (name) => {
     const { target, number } = list.luns.find((lun) => nameOf(lun) === name);
     openForm("lun-remove", { values: { target, number } });

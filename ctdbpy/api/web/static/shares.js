@@ -81,16 +81,16 @@ function renderRow(row, status) {
     [accessOf(row), row.share && row.is_managed && !row.purposes.includes("homes")
       && h("div", {}, formButton("share-grant", "Grant…", name), " ", formButton("share-revoke", "Revoke…", name))],
     row.is_managed
-      ? [formButton(`${kind}-set`, "Change…", name), " ", row.snapshots ? formButton("share-snapshot", "Snapshot…", name) : null, " ",
+      ? [formButton(`${kind}-set`, "Change…", name), " ", row.snapshots ? formButton(`${kind}-snapshot`, "Snapshot…", name) : null, " ",
         row.share ? formButton("share-continuous", "Availability…", name) : null, " ", formButton(`${kind}-remove`, "Remove…", name)]
       : [h("small", {}, "made by hand"), row.share && row.is_checked ? formButton("share-adopt", "Adopt…", name) : null],
   ] };
 }
 
-const featuresOf = (row) => [row.admits_guests && "guests", row.is_continuous && "continuous", ...(row.purposes ?? []), row.snapshots && "snapshots", row.quota_bytes && "quota"].filter(Boolean);
+const featuresOf = (row) => [row.admits_guests && "guests", row.is_continuous && "continuous", ...(row.purposes ?? []), row.sec, row.snapshots && "snapshots", row.quota_bytes && "quota"].filter(Boolean);
 
 function accessOf(row) {
-  const access = row.is_read_only ? "read-only" : "read, write";
+  const access = row.is_read_only ? "read-only" : row.clients?.some((each) => each.includes("(")) ? "by client" : "read, write";
   const lines = [["may connect", row.allow], [row.is_read_only ? "read" : "write", row.write], ["read", row.read]].filter(([, names]) => names?.length);
   if (!row.read?.length && !row.write?.length) return [access, h("small", {}, (row.allow ?? row.clients).join(", ") || (row.share ? "all users" : ""))];
   return lines.map(([what, names]) => h("small", {}, `${what}: ${names.join(", ")}`));
@@ -110,6 +110,10 @@ const OWNERS = [
 ];
 const ACCOUNT = { name: "account", label: "User or @group", required: true };
 const NEW_SHARE = { admits_guests: false, hosts_allow: [], allow: [], read: [], write: [], purposes: [], is_read_only: false, is_browseable: true, has_acls: true, snapshots: "" };
+const storageFields = (row) => [
+  { name: "quota", label: "Quota", value: row.quota_bytes ? formatBytes(row.quota_bytes) : "", help: "Such as 500G. Needs CephFS or GlusterFS." },
+  { name: "snapshots", label: "Snapshots to keep", value: row.snapshots, help: "Such as hourly=24,daily=7. A lower count deletes some. Needs CephFS." },
+];
 const shareFields = (row) => [
   { name: "comment", label: "Description (optional)", value: row.comment },
   { name: "write", label: "Who may write", value: row.write, suggest: suggestNames, help: "Users and @groups, with commas between them." },
@@ -120,10 +124,7 @@ const shareFields = (row) => [
     { name: "time_machine", label: "For Time Machine", value: row.purposes.includes("time machine") },
     { name: "audit", label: "Keep an audit log", value: row.purposes.includes("audit") },
   ] },
-  { title: "Quota and Previous Versions", fields: [
-    { name: "quota", label: "Quota", value: row.quota_bytes ? formatBytes(row.quota_bytes) : "", help: "Such as 500G. Needs CephFS or GlusterFS." },
-    { name: "snapshots", label: "Snapshots to keep", value: row.snapshots, help: "Such as hourly=24,daily=7. A lower count deletes some. Needs CephFS." },
-  ] },
+  { title: "Quota and Previous Versions", fields: storageFields(row) },
   { title: "More", fields: [
     ...(row.share ? [] : OWNERS),
     { name: "allow", label: "Who else may connect", value: row.allow, suggest: suggestNames, help: "This grants no access to files." },
@@ -138,10 +139,16 @@ const shareEntries = ({ hidden, no_acls, ...entries }) =>
   ({ ...entries, ...(hidden !== undefined && { browseable: !hidden }), ...(no_acls !== undefined && { acls: !no_acls }) });
 const shareOf = (name) => lists.shares.rows.find((row) => row.share === name);
 const exportFields = (row) => [
-  { name: "clients", label: "Clients", value: row.clients, required: true, help: "Hosts or networks, such as 192.0.2.0/24, with commas between them." },
+  { name: "clients", label: "Clients", value: row.clients, required: true, help: "Hosts or networks, such as 192.0.2.0/24, with commas between them. One may have the options of /etc/exports instead of those below: backup(ro,no_root_squash)." },
   { name: "read_only", label: "Read-only", value: row.is_read_only },
   { name: "root_squash", label: "Treat root on the clients as nobody (root squash)", value: row.root_squash },
   { name: "privileged_port", label: "Admit only ports below 1024, so that users cannot claim to be others", value: row.privileged_port ?? false },
+  { title: "Kerberos, versions and groups", fields: [
+    { name: "sec", label: "Security", value: row.sec, suggest: () => ["sys", "krb5", "krb5i", "krb5p"], help: "krb5p encrypts, and needs a domain. sys turns Kerberos off." },
+    { name: "versions", label: "Version of NFS", value: row.versions?.join(","), help: "3, 4 or all." },
+    ...(row.path ? [{ name: "manage_gids", label: "The nodes look up each user's groups", value: row.manage_gids ?? false }] : []),
+  ] },
+  { title: "Quota and snapshots", fields: storageFields(row) },
 ];
 
 export const FORMS = {
@@ -178,5 +185,6 @@ export const FORMS = {
     staysOpen: true, subject: path, values: { path },
     fields: exportFields(lists.exports.rows.find((row) => row.is_managed && row.path === path)),
   }),
+  "export-snapshot": (path) => openForm("export-snapshot", { subject: path, values: { path } }),
   "export-remove": (path) => openForm("export-remove", { subject: path, values: { path } }),
 };

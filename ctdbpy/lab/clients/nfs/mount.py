@@ -30,6 +30,7 @@ _owners = itertools.count(1)
 class Status(IntEnum):
     """Errors of NFS that are no errno values of Linux. Source: RFC 8881, 15.1."""
 
+    DQUOT = 69
     STALE = 70
     SERVERFAULT = 10006
     DELAY = 10008

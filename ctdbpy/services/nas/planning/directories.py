@@ -17,7 +17,9 @@ def require_shared(plan: Plan, key: str, path: str) -> None:
     pnn, views, value = plan.facts.pnn, plan.facts.views[key, path], plan.changes[key]
     own = views[pnn]
     is_marked = own["has_marker"]
-    is_read_only = value.read_only if isinstance(value, Share | Export) else True
+    is_read_only = value.read_only if isinstance(value, Share) else True
+    if isinstance(value, Export):
+        is_read_only = all(each.read_only for each in value.rules)
     why_read_only = "its file system is read-only"
     repair = "mount the cluster file system at the same place on all nodes, and give a path on it"
     if isinstance(value, Share) and value.client:

@@ -8,6 +8,7 @@ from dataclasses import replace
 from pathlib import PurePosixPath
 from typing import Final
 
+from ctdbpy.conditions import codes
 from ctdbpy.config.schema.storage import CEPHFS, GLUSTERFS
 from ctdbpy.errors import InvalidArgument, ServiceError
 from ctdbpy.services.nas import entries
@@ -37,6 +38,9 @@ def plan_exports(plan: Plan) -> None:
             with blaming(key):
                 plan.changes[key] = _plan_export(plan, export, states, unlocked)
         _plan_servers(plan, new.values(), states.values())
+    for key, export in plan.wanted(Export).items():
+        with blaming(key):
+            plan.changes[key] = _plan_settings(plan, export, states)
     _note_common_files(plan)
 
 
@@ -102,6 +106,45 @@ def _plan_export(
         plan.directory_notes.append(directories.KEPT)
     _plan_acls(plan, export, states.values())
     return export
+
+
+def _plan_settings(plan: Plan, export: Export, states: Mapping[int, NfsState]) -> Export:
+    """Check the fields that change against the servers and the file system."""
+    old = plan.document.find(export) or Export("", [])
+    for pnn, state in states.items():
+        if reason := _why_not_set(export, old, state):
+            raise ServiceError(f"cannot export {export.path!r} in this way: on node {pnn}, {reason}")
+    if directory := plan.facts.directories.get(export.path):
+        for reason in filter(None, (directory.unsupported.get(each, "") for each in export.storage_needs)):
+            raise ServiceError(f"cannot export {export.path!r} in this way: {reason}")
+        if export.snapshots and directory.has_open_snapshots:
+            plan.warn(format_advice(codes.SNAPSHOTS_UNPROTECTED(mount_point=directory.mount)))
+    is_ganesha = any(each["is_ganesha"] for each in states.values())
+    is_safe = all(each.get("keeps_unknown_users") for each in states.values())
+    # One with an id is in use, or comes from a dump.
+    if is_ganesha and is_safe and not export.id and export.manage_gids is None:
+        return replace(export, manage_gids=True)
+    if is_ganesha and not is_safe and export.manage_gids and not old.manage_gids:
+        plan.warn("users whose uid the nodes do not know lose their groups; NFS-Ganesha 4 refuses them")
+    return export
+
+
+def _why_not_set(export: Export, old: Export, state: NfsState) -> str:
+    if export.uses_kerberos and not old.uses_kerberos and not state.get("has_kerberos"):
+        return "Kerberos needs a domain; see 'ctdbctl domain join'"
+    if export.versions and export.versions != old.versions:
+        served = [3] if (export.fsal or {}).get("Name") == _FSALS[GLUSTERFS] else state["versions"]
+        if missing := set(export.versions).difference(served):
+            return f"the server cannot offer it by NFSv{min(missing)}"
+        if not state["is_ganesha"] and export.versions != served:
+            return "the kernel's server has the same versions for all exports; see [nfsd] in nfs.conf"
+    if not state["is_ganesha"] and export.manage_gids not in (
+        None,
+        old.manage_gids,
+        state.get("manages_gids"),
+    ):
+        return "the kernel's server looks up groups for all exports or none; see 'manage-gids' in nfs.conf"
+    return ""
 
 
 def _choose_fsal(directory: DirectoryFacts, states: Collection[NfsState]) -> dict[str, str] | None:

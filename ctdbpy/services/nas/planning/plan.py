@@ -76,7 +76,7 @@ class Plan:
             self.warnings.append(text)
 
     def add_step(self, value: Value, operation: Operation, path: str, *ids: int) -> None:
-        is_file = operation is Operation.CREATE_LUN
+        is_file = operation in (Operation.CREATE_LUN, Operation.GROW_LUN)
         key = value.directory if isinstance(value, Share) else path
         directory = self.facts.directories[entries.directory_of(path) if is_file else key]
         step = Step(operation=operation, path=path, node=self.facts.pnn, mount=directory.mount)

@@ -52,10 +52,9 @@ class _Luns:
         found = self._plan.facts.files.get(lun.file)
         if old := self._served.get(lun.file):
             # If its file is missing, it stays so: an empty one would look like a disk that has lost its data.
-            if lun.size not in (0, old.size, found and found.size_bytes):
-                raise ServiceError(
-                    f"cannot change the size of {lun.file!r}: a LUN keeps the size of its file"
-                )
+            # `lun grow` repeats an entry whose size was never that of its file.
+            if lun.size not in (0, old.size) or self._plan.document.find(target) == target:
+                self._resize(target, lun, is_changed=lun.size != old.size)
             size, identifier = old.size, old.identifier
         elif found is None and lun.size:
             self._create(target, lun)
@@ -82,22 +81,39 @@ class _Luns:
             raise ServiceError(
                 f"cannot put an empty disk in the place of LUN {lun.number}: remove that one first"
             )
-        if directory.is_read_only:
-            raise ServiceError(f"cannot create {lun.file!r}: its file system is read-only")
-        # CephFS cannot reserve space, so all its files are sparse.
-        if not lun.sparse and directory.free_bytes is not None and directory.kind != CEPHFS:
-            if lun.size > (left := directory.free_bytes - self._reserved_bytes[directory.mount]):
-                raise ServiceError(
-                    f"cannot create {lun.file!r}: its file system has only {left >> 20} MiB left"
-                )
-            self._reserved_bytes[directory.mount] += lun.size
-        elif not lun.sparse:
-            plan.note(f"the file system cannot reserve the space of {lun.file!r}")
+        self._reserve(lun, lun.size, "create")
         if lun.identifier:
             plan.warn(f"{lun.file!r} is a new and empty disk, with the identifier that was given")
         if directory.permissions is None and parent not in plan.prepared:
             plan.add_step(target, Operation.SET_OWNER, parent, 0, -1)
         plan.add_step(target, Operation.CREATE_LUN, lun.file)
+
+    def _resize(self, target: Target, lun: Lun, *, is_changed: bool) -> None:
+        found = self._plan.facts.files.get(lun.file)
+        if found and found.is_plain and lun.size > found.size_bytes:
+            self._reserve(lun, lun.size - found.size_bytes, "grow")
+            self._plan.add_step(target, Operation.GROW_LUN, lun.file)
+            self._plan.note(f"all sessions at {target.address} log in again")
+        elif is_changed and not (found and found.is_plain):
+            raise ServiceError(f"cannot change the size of {lun.file!r}: there is no such file")
+        elif is_changed and found and lun.size < found.size_bytes:
+            raise ServiceError(
+                f"cannot change the size of {lun.file!r}: it has {found.size_bytes} bytes, and never shrinks"
+            )
+
+    def _reserve(self, lun: Lun, size_bytes: int, verb: str) -> None:
+        directory = self._plan.facts.directories[entries.directory_of(lun.file)]
+        if directory.is_read_only:
+            raise ServiceError(f"cannot {verb} {lun.file!r}: its file system is read-only")
+        # CephFS cannot reserve space, so all its files are sparse.
+        if not lun.sparse and directory.free_bytes is not None and directory.kind != CEPHFS:
+            if size_bytes > (left := directory.free_bytes - self._reserved_bytes[directory.mount]):
+                raise ServiceError(
+                    f"cannot {verb} {lun.file!r}: its file system has only {left >> 20} MiB left"
+                )
+            self._reserved_bytes[directory.mount] += size_bytes
+        elif not lun.sparse:
+            self._plan.note(f"the file system cannot reserve the space of {lun.file!r}")
 
     def _earlier_identifier(self, target: Target, lun: Lun) -> str:
         """The identifier by which initiators may know a file that exists, or ""."""

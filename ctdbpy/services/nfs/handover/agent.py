@@ -28,11 +28,12 @@ from typing import Any, Final
 from ctdbpy.config.schema.script_variables import VARIABLES
 from ctdbpy.errors import CtdbpyError
 from ctdbpy.host.ip import nftables
-from ctdbpy.services.nfs import agent_client
+from ctdbpy.services.nfs import agent_client, kerberos
+from ctdbpy.services.nfs.client_names import host_of
 from ctdbpy.services.nfs.handover import database, firewall, notices, sentinels
 from ctdbpy.services.nfs.handover.core import effects, inputs
 from ctdbpy.services.nfs.handover.core.machine import Handover
-from ctdbpy.services.nfs.handover.core.model import LOCK_NODE, host_of, is_address
+from ctdbpy.services.nfs.handover.core.model import LOCK_NODE, is_address
 from ctdbpy.services.nfs.handover.daemon_link import DaemonLink
 from ctdbpy.services.nfs.handover.local_server import LocalServer
 from ctdbpy.services.nfs.locking.status_relay import StatusRelay
@@ -116,6 +117,7 @@ class Agent:
             self._spawn(source)
         for source in (self._local.watch, self._accept_requests, relay.serve_forever):
             self._spawn(source)
+        self._spawn(partial(kerberos.watch, self._event))  # No other process of NFS lives as long.
         while self._step() and self._is_in_use():
             pass
         self._sentinel_roles = None

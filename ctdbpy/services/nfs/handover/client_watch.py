@@ -71,7 +71,7 @@ class ClientWatch:
         hosts, problem = dict(self._hosts), ""
         for name in listed - hosts.keys():
             try:
-                hosts[name] = _resolve(name)
+                hosts[name] = resolve(name)
             except (OSError, UnicodeError) as error:
                 problem = f"cannot find the address of the NFSv3 client {name!r}: {error}"
         with self._lock:
@@ -106,7 +106,7 @@ class ClientWatch:
         self._markers = wanted
 
 
-def _resolve(name: str) -> str:
+def resolve(name: str) -> str:
     """The address of a client that rpc.statd calls by `name`. Raises OSError."""
     # One socket type is enough. Without it each address is listed three times.
     found = ipaddress.ip_address(socket.getaddrinfo(name, None, type=socket.SOCK_DGRAM)[0][4][0])

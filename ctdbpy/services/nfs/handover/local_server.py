@@ -19,10 +19,11 @@ from ctdbpy.errors import CtdbpyError
 from ctdbpy.host.ip import connections
 from ctdbpy.host.ip.netlink import Netlink
 from ctdbpy.net.rpc import oncrpc
+from ctdbpy.services.nfs.client_names import owner_of
 from ctdbpy.services.nfs.handover import ceph_connections, dlm_waits, notices
 from ctdbpy.services.nfs.handover.client_watch import ClientWatch
 from ctdbpy.services.nfs.handover.core import effects, inputs
-from ctdbpy.services.nfs.handover.core.model import Reclaims, Traits, home_role, owner_of
+from ctdbpy.services.nfs.handover.core.model import Reclaims, Traits, home_role
 from ctdbpy.services.nfs.handover.daemon_link import DaemonLink
 from ctdbpy.services.nfs.handover.lock_calls import LockCalls
 from ctdbpy.services.nfs.local_state import is_forwarding

@@ -12,8 +12,8 @@ from ctdbpy.errors import ServiceError
 from ctdbpy.host.ip import raw_packets
 from ctdbpy.host.ip.announcements import pack_address
 from ctdbpy.host.ip.connections import RawSender
+from ctdbpy.services.nfs import nsm
 from ctdbpy.services.nfs.handover.core.effects import Notify
-from ctdbpy.services.nfs.locking import nsm
 from ctdbpy.services.runtime import addresses, state
 from ctdbpy.services.runtime.event import ScriptEvent
 

@@ -70,11 +70,22 @@ class ConfiguredExport(TypedDict):
     location: NotRequired[list[str]]
 
 
+class Holder(TypedDict):
+    """A host for which the server keeps state. A count is None if the server does not tell it."""
+
+    client: str
+    version: int
+    opens: int | None
+    locks: int | None
+    files: list[str]
+
+
 class NfsServer(ABC):
     """One NFS server on this node, with its helpers (rpcbind, rpc.statd)."""
 
     def __init__(self, event: ScriptEvent) -> None:
         self.event = event
+        self.etc = Path(event.option("CTDB_SYS_ETCDIR", "/etc"))
         self._lock_port = event.option_int("CTDB_NFS_LOCK_PORT", 599, minimum=1, maximum=65535)
         self.status_port = event.option_int("CTDB_NFS_STATUS_PORT", 595, minimum=1, maximum=65535)
         state = event.option("CTDB_NFS_STATD_DIR", "/var/lib/ctdb/nfs/statd")
@@ -294,6 +305,28 @@ class NfsServer(ABC):
     @abstractmethod
     def profile(self) -> ServerProfile:
         """What it is configured to serve."""
+
+    # -- users and clients -------------------------------------------------------------------
+
+    @property
+    def keytab(self) -> Path:
+        return self.etc / "krb5.keytab"
+
+    @abstractmethod
+    def forget_groups(self) -> None:
+        """Empty its cache of users' groups. Raises ServiceError."""
+
+    @abstractmethod
+    def v4_holders(self) -> list[Holder]:
+        """The hosts that have mounted it by NFSv4."""
+
+    @abstractmethod
+    def free_v4_state(self, host: str) -> str:
+        """End a host's opens and locks. Returns why it cannot, or ""."""
+
+    @abstractmethod
+    def free_v3_locks(self, names: list[str]) -> None:
+        """End the locks of the clients with these names, and no others."""
 
     # -- exports of `ctdbctl export` -----------------------------------------------------------
 

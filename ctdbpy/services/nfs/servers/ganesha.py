@@ -10,7 +10,8 @@ from collections import Counter
 from collections.abc import Collection
 from contextlib import suppress
 from dataclasses import replace
-from functools import cached_property
+from functools import cached_property, partial
+from operator import add
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -20,18 +21,20 @@ from ctdbpy.host.files.atomic import rewrite_file
 from ctdbpy.net.rpc import oncrpc
 from ctdbpy.net.rpc.oncrpc import RpcService
 from ctdbpy.programs import ProgramResult
-from ctdbpy.services.nfs.export_table import Export, format_for_ganesha
+from ctdbpy.services.nfs.client_names import host_of, owner_of
+from ctdbpy.services.nfs.export_table import Export, format_for_ganesha, rules_of
 from ctdbpy.services.nfs.local_state import is_forwarding
 from ctdbpy.services.nfs.servers import base, ganesha_risks, hand_made, read_back
 from ctdbpy.services.nfs.servers.base import (
     LOCALHOST,
     NLM_SM_NOTIFY,
     ConfiguredExport,
+    Holder,
     NfsServer,
     ServerProfile,
 )
 from ctdbpy.services.nfs.servers.ganesha_clients import TAKEOVER_ADDRESS, ClientList
-from ctdbpy.services.nfs.servers.ganesha_configuration import GaneshaConfiguration
+from ctdbpy.services.nfs.servers.ganesha_configuration import GaneshaConfiguration, with_port_default
 from ctdbpy.services.runtime import commands, service_control
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.service_control import Daemon
@@ -161,13 +164,60 @@ class Ganesha(NfsServer):
             self._client_list.remove(clients)
 
     def stateless_hosts(self) -> frozenset[str]:
-        # Release 4 does not have these counters, and so proves nothing.
+        return frozenset(host for host, counts in self._state_counts().items() if not any(counts))
+
+    def _state_counts(self) -> dict[str, list[int]]:
+        """By host: its NFSv4 opens, locks and delegations. Release 4 does not have these counters."""
         reply = " ".join(self._call("ClientMgr", "clientmgr.ShowClients").split())
         _, *parts = re.split(r'string "(?:::ffff:)?([\da-f]*[.:][\da-f.:]+)"', reply)
-        nothing = 'string "Open" uint64 0 string "Lock" uint64 0 string "Delegation" uint64 0 '
-        return frozenset(parts[::2]) - {
-            h for h, text in zip(parts[::2], parts[1::2], strict=True) if nothing not in text
-        }
+        pattern = r'string "Open" uint64 (\d+) string "Lock" uint64 (\d+) string "Delegation" uint64 (\d+) '
+        counts: dict[str, list[int]] = {}
+        for host, text in zip(parts[::2], parts[1::2], strict=True):
+            if found := re.search(pattern, text):
+                counts[host] = list(map(add, counts.get(host, [0, 0, 0]), map(int, found.groups())))
+        return counts
+
+    def v4_holders(self) -> list[Holder]:
+        counts = self._state_counts()
+        # The list has a host without state, too. Other backends of recovery have no list.
+        hosts = {*map(host_of, self.v4_clients() or ()), *(h for h in counts if any(counts[h]))} - {""}
+        return [
+            Holder(client=host, version=4, opens=known[0], locks=known[1], files=[])
+            for host in sorted(hosts)
+            for known in [counts.get(host, (None, None))]
+        ]
+
+    def free_v4_state(self, host: str) -> str:
+        clients = self.v4_clients() or set()
+        own = {each for each in clients if host_of(each) == host}
+        owners = sorted(map(owner_of, own))
+        # The server releases each client that has the given text in its name.
+        is_ambiguous = any(each in owner_of(other) for each in owners for other in clients - own)
+        if self.releases_by_address or not (owners and all(owners)) or is_ambiguous:
+            return (
+                "NFS-Ganesha cannot end the state of this NFSv4 client alone; if the client is dead, "
+                f"that expires {self._expiry_s:g} s after its last call"
+            )
+        self.release_v4_clients("", owners)
+        self.unlist_v4_clients(own)
+        return ""
+
+    @property
+    def _expiry_s(self) -> float:
+        delay = self.configuration().value("Max_Alive_Time_For_Expired_Client", "86400")
+        return self.lease_s + (int(delay) if self.major_version >= 6 and delay.isdecimal() else 0)
+
+    def free_v3_locks(self, names: list[str]) -> None:
+        self.drop_locks(names)
+
+    @property
+    def keytab(self) -> Path:
+        return Path(self.configuration().value("KeytabPath") or super().keytab)
+
+    def forget_groups(self) -> None:
+        self._call("admin", "admin.purge_gids")
+        with suppress(ServiceError):  # Releases without this method do not remember unknown uids.
+            self._call("admin", "admin.purge_idmapper_negative_cache")
 
     def count_reclaims(self) -> tuple[int, int]:
         reply = self._call("ExportMgr", "exportstats.GetFULLV4Stats")
@@ -335,16 +385,26 @@ class Ganesha(NfsServer):
 
     def write_exports(self, exports: list[Export]) -> None:
         cache_block = self.configuration_by_hand().turn_directory_cache_off()
-        base.write_if_changed(self._exports_file, format_for_ganesha(exports) + cache_block)
+        base.write_if_changed(self._exports_file, self._format(exports) + cache_block)
         if not self.configuration().includes(self._exports_file):
             include = f'\n%include "{self._exports_file}"\n'.encode()
             rewrite_file(self.config_file.resolve(), self.config_file.read_bytes() + include)
         if adopted := {each["export_id"] for each in exports if "options" in each}:
             files = self.configuration_by_hand().files
             base.edit_files(files, lambda text: hand_made.retire_ganesha(text, adopted))
+        is_wanted = self._needs_port_default(exports)
+        base.edit_files([self.config_file], partial(with_port_default, is_wanted=is_wanted))
 
     def has_written(self, exports: list[Export]) -> bool:
-        return base.read_optional(self._exports_file).startswith(format_for_ganesha(exports))
+        return base.read_optional(self._exports_file).startswith(self._format(exports))
+
+    def _format(self, exports: list[Export]) -> str:
+        return format_for_ganesha(exports, default_port=False if self._needs_port_default(exports) else None)
+
+    def _needs_port_default(self, exports: list[Export]) -> bool:
+        """See `with_port_default`. It must not change what was configured by hand."""
+        is_wanted = any(rule.privileged_port for each in exports for rule in rules_of(each))
+        return is_wanted and not self.configuration_by_hand().has_export_settings
 
     def read_back(self, exports: list[Export]) -> dict[int, str]:
         found = {}

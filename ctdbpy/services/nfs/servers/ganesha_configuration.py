@@ -34,6 +34,7 @@ _LOCAL_FSALS: Final = frozenset({"VFS", "XFS", "GPFS", "LUSTRE"})
 #: These FSALs need no storage, so they never wait for one.
 _MEMORY_FSALS: Final = frozenset({"MEM", "PSEUDO"})
 _CACHE_BLOCK: Final = "(?:MDCACHE|CacheInode)"
+_PORT_DEFAULT: Final = "EXPORT_DEFAULTS { PrivilegedPort = true; }  # For going back to ctdbpy 0.3."
 
 
 class GaneshaConfiguration:
@@ -90,6 +91,11 @@ class GaneshaConfiguration:
     def is_empty(self) -> bool:
         """Whether it has nothing but comments."""
         return not self._text.strip()
+
+    @property
+    def has_export_settings(self) -> bool:
+        """Whether it has exports or defaults for them. `%url` can hide both."""
+        return "%url" in self._text or bool(list(_blocks(self._text, "EXPORT(?:_DEFAULTS)?")))
 
     @property
     def text(self) -> str:
@@ -245,7 +251,7 @@ class GaneshaConfiguration:
             files = [target] if found[1] == "include" else _files(target)
             return "\n".join(self._include(file, (*outer, os.path.realpath(path))) for file in files)
 
-        return _INCLUDE.sub(expand, _COMMENT.sub(r"\1", text))
+        return _INCLUDE.sub(expand, _COMMENT.sub(r"\1", text.replace(_PORT_DEFAULT, "")))
 
     def _include(self, path: Path, outer: tuple[str, ...]) -> str:
         self._includes += 1
@@ -253,6 +259,13 @@ class GaneshaConfiguration:
             return ""
         self._included.add(os.path.realpath(path))
         return self._read(path, outer)
+
+
+def with_port_default(text: str, *, is_wanted: bool) -> str:
+    """Add or remove a line of ganesha.conf, without which release 0.3 would admit calls from any port."""
+    if not is_wanted:
+        return re.sub(rf"{re.escape(_PORT_DEFAULT)}\r?\n?", "", text)
+    return text if _PORT_DEFAULT in text else f"{text.rstrip()}\n{_PORT_DEFAULT}\n"
 
 
 def _files(target: Path) -> list[Path]:

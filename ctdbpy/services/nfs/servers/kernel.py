@@ -5,7 +5,8 @@ from __future__ import annotations
 
 import re
 import shutil
-from collections.abc import Collection
+import time
+from collections.abc import Collection, Iterator
 from contextlib import AbstractContextManager, suppress
 from pathlib import Path
 from typing import Final
@@ -13,12 +14,14 @@ from typing import Final
 from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition
 from ctdbpy.config.schema import mounts
-from ctdbpy.errors import ServiceError
-from ctdbpy.services.nfs.export_table import Export, format_for_kernel
-from ctdbpy.services.nfs.servers import hand_made, read_back
+from ctdbpy.errors import InvalidArgument, ServiceError
+from ctdbpy.services.nfs.export_table import Export, format_for_kernel, from_rules
+from ctdbpy.services.nfs.servers import exports_file, read_back
 from ctdbpy.services.nfs.servers.base import (
     COMMAND_TIMEOUT_S,
+    LOCALHOST,
     ConfiguredExport,
+    Holder,
     NfsServer,
     ServerProfile,
     edit_files,
@@ -49,7 +52,6 @@ class KernelServer(NfsServer):
     def __init__(self, event: ScriptEvent) -> None:
         super().__init__(event)
         self._threads = str(event.option_int("CTDB_NFS_THREADS", 8, minimum=1, maximum=10000))
-        self.etc = Path(event.option("CTDB_SYS_ETCDIR", "/etc"))
         self._exports_file = self.etc / "exports.d" / "ctdbpy.exports"
         self.mount_port = event.option_int("CTDB_NFS_MOUNT_PORT", 597, minimum=1, maximum=65535)
         # The systemd unit runs exportfs and rpc.mountd as well. The server's threads belong to the kernel.
@@ -158,6 +160,46 @@ class KernelServer(NfsServer):
     def has_quotas(self) -> bool:
         return shutil.which("rpc.rquotad") is not None
 
+    @property
+    def manages_gids(self) -> bool:
+        files = [self.etc / "nfs.conf", *sorted(self.etc.glob("nfs.conf.d/*.conf"))]
+        values = re.findall(r"(?im)^\s*manage-gids\s*=\s*(\w+)", "\n".join(map(read_optional, files)))
+        return bool(values) and values[-1].lower() in ("1", "t", "true", "y", "yes", "on")
+
+    def forget_groups(self) -> None:
+        commands.run(["exportfs", "-f"], timeout_s=COMMAND_TIMEOUT_S)
+
+    def v4_holders(self) -> list[Holder]:
+        return [
+            Holder(
+                client=host,
+                version=4,
+                opens=len(re.findall(r"(?m)^- \w+: \{ type: open", states)),
+                locks=len(re.findall(r"(?m)^- \w+: \{ type: lock", states)),
+                files=sorted(set(re.findall(r'filename: "(.*?)"(?:, owner| \})', states))),
+            )
+            for host, directory in self._v4_directories()
+            for states in [read_optional(directory / "states")]
+        ]
+
+    def free_v4_state(self, host: str) -> str:
+        for directory in [directory for each, directory in self._v4_directories() if each == host]:
+            (directory / "ctl").write_text("expire\n", encoding="ascii")
+        return ""
+
+    def free_v3_locks(self, names: list[str]) -> None:
+        """Tell rpc.statd that they have restarted."""
+        from ctdbpy.services.nfs import nsm
+
+        notices = [nsm.SmNotify(LOCALHOST, LOCALHOST, each) for each in names]
+        if nsm.send(notices, int(time.time()), timeout_s=COMMAND_TIMEOUT_S):
+            raise ServiceError("cannot free NFSv3 locks: rpc.statd does not answer")
+
+    def _v4_directories(self) -> Iterator[tuple[str, Path]]:
+        for file in self._VERSIONS.parent.glob("clients/*/info"):
+            if found := re.search(r'(?m)^address: "\[?(.*?)\]?:\d+"', read_optional(file)):
+                yield found[1], file.parent
+
     def exports(self) -> list[Share]:
         return list(dict.fromkeys(Share(each["path"], not each["read_only"]) for each in self.all_exports()))
 
@@ -167,15 +209,25 @@ class KernelServer(NfsServer):
         return served or self.exports_by_hand() + _parse(read_optional(self._exports_file))
 
     def exports_by_hand(self) -> list[ConfiguredExport]:
-        return _parse("\n".join(map(read_optional, self._files_by_hand())))
+        return _parse(self._text_by_hand())
 
     def read_by_hand(self, export: ConfiguredExport, path: str) -> Export:
-        return hand_made.read_kernel("\n".join(map(read_optional, self._files_by_hand())), path)
+        lines = exports_file.lines(self._text_by_hand())
+        found = from_rules(path, [rule for each in lines if each.path == path for rule in each.rules()])
+        # exportfs stops at its first error, so a line may never have been in force.
+        for how in self.read_back([found]).values():
+            raise InvalidArgument(
+                f"{how}; run 'exportfs -ra', and remove any byte-order mark and CRLF, which that misreads"
+            )
+        return found
 
     def write_exports(self, exports: list[Export]) -> None:
         write_if_changed(self._exports_file, format_for_kernel(exports))
         if adopted := {each["path"] for each in exports if "options" in each}:
-            edit_files(self._files_by_hand(), lambda text: hand_made.retire_kernel(text, adopted))
+            edit_files(self._files_by_hand(), lambda text: exports_file.retire(text, adopted))
+
+    def _text_by_hand(self) -> str:
+        return "\n".join(read_optional(each).removeprefix("\ufeff") for each in self._files_by_hand())
 
     def _files_by_hand(self) -> list[Path]:
         files = [self.etc / "exports", *sorted(self.etc.glob("exports.d/*.exports"))]
@@ -187,7 +239,7 @@ class KernelServer(NfsServer):
     def read_back(self, exports: list[Export]) -> dict[int, str]:
         served: dict[str, dict[str, str]] = {}
         for path, client, options in re.findall(r"(?m)^(\S+)\t(\S*?)\((.*)\)$", read_optional(self._ETAB)):
-            served.setdefault(hand_made.unescape(path), {})[client or "*"] = options
+            served.setdefault(exports_file.unescape(path), {})[client or "*"] = options
         found = {e["export_id"]: read_back.compare_kernel(e, served.get(e["path"], {})) for e in exports}
         return {number: how for number, how in found.items() if how}
 
@@ -249,14 +301,14 @@ def _boot_id() -> str:
 
 def _parse(text: str) -> list[ConfiguredExport]:
     """Parse exports(5)."""
-    lines = re.findall(r'^[ \t]*(?:"(/[^"]*)"|(/\S*))([^#\n]*)', text.replace("\\\n", " "), re.MULTILINE)
     return [
         ConfiguredExport(
-            path=hand_made.unescape(quoted or plain),
-            export_id=next(map(int, re.findall(r"fsid=(\d{1,9})(?![\w:-])", rest)), None),
-            clients=[word.partition("(")[0] or "*" for word in rest.split() if word[0] != "-"] or ["*"],
-            read_only=not re.search(r"[(,-]rw\b", rest),
+            path=line.path,
+            export_id=next(map(int, re.findall(r"fsid=(\d{1,9})(?![\w:-])", " ".join(line.words))), None),
+            clients=[word.partition("(")[0] or "*" for word in line.words if word[:1] != "-"] or ["*"],
+            read_only=not re.search(r"[(,-]rw\b", " ".join(line.words)),
             is_mounted=True,
         )
-        for quoted, plain, rest in lines
+        for line in exports_file.lines(text)
+        if line.path.startswith("/")
     ]

@@ -9,16 +9,23 @@ from __future__ import annotations
 
 import ipaddress
 import re
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Mapping
 from contextlib import suppress
-from typing import Final
+from functools import partial
+from typing import Final, TypeVar
 
-from ctdbpy.services.nfs.export_table import Export, admits_own_node, kernel_options
+from ctdbpy.services.nfs.client_rules import NOBODY, Rule
+from ctdbpy.services.nfs.export_table import Export, admits_own_node, kernel_options, rules_of
 
 #: Bits of a client's options. Source: nfs-ganesha's src/include/nfs_exports.h.
-_SQUASH_KINDS, _ROOT_SQUASH, _READ, _WRITE = 0x7, 0x2, 0x20, 0x40
-#: A client's name, and the last two of its numbers: the options, and which of them are set.
-_CLIENT: Final = re.compile(r'struct \{\s+string "(.*)"\n[^}]*uint32 (\d+)\s+uint32 (\d+)\s+\}')
+_SQUASH_KINDS, _ROOT_SQUASH, _ALL_SQUASH, _READ, _WRITE = 0x7, 0x2, 0x4, 0x20, 0x40
+_PRIVILEGED_PORT, _MANAGE_GIDS = 0x200, 0x40000000
+_FLAVORS: Final = {"none": 0x1000, "sys": 0x2000, "krb5": 0x4000, "krb5i": 0x8000, "krb5p": 0x10000}
+_VERSIONS: Final = {3: 0x100000, 4: 0x200000}
+#: A client's name, its anonymous uid and gid, the time to cache, its options, and which of them are set.
+_CLIENT: Final = re.compile(r'struct \{\s+string "(.*)"\n[^}]*' + r"uint32 (\d+)\s+" * 5 + r"\}")
+
+_Rights = TypeVar("_Rights")
 
 
 def compare_ganesha(export: Export, reply: str) -> str:
@@ -26,41 +33,74 @@ def compare_ganesha(export: Export, reply: str) -> str:
     paths = re.findall(r'(?m)^ *string "(.*)"$', reply)
     if paths and paths[0] != export.get("fsal", {}).get("Path", export["path"]):
         return f"the server has {paths[0]!r} under its id"
-    clients = [(_plain(name), int(options) & int(known)) for name, options, known in _CLIENT.findall(reply)]
+    clients = [(_plain(name), list(map(int, numbers))) for name, *numbers in _CLIENT.findall(reply)]
     if "struct" in reply and not clients:
         return ""  # A later release may have another format.
     if admits_own_node(export) and [name for name, _ in clients[:1]] == ["127.0.0.1"]:
         del clients[0]
-    wanted = _READ | (0 if export["read_only"] else _WRITE) | (_ROOT_SQUASH if export["root_squash"] else 0)
-    if wrong := [name for name, options in clients if options & (_SQUASH_KINDS | _READ | _WRITE) != wanted]:
-        return f"the server gives {wrong[0]!r} other rights"
-    return _compare_clients(export, [name for name, _ in clients], r"[\d.]+|[\da-f]*:[\da-f:.]+")
+    return _compare(export, clients, partial(_ganesha_follows, export), r"[\d.]+|[\da-f]*:[\da-f:.]+")
 
 
 def compare_kernel(export: Export, options: Mapping[str, str]) -> str:
     """options: by client, those in exportfs's table."""
-    wanted = {*kernel_options(export), "no_all_squash"}
-    if wrong := [name for name, text in options.items() if not wanted <= set(text.split(","))]:
-        return f"the server gives {wrong[0]!r} other rights"
     if len(options) > len(export["clients"]):
         return "the server admits further clients"
-    return _compare_clients(export, list(map(_plain, options)), r"[\w.:-]+")
+    clients = [(_plain(name), text) for name, text in options.items()]
+    return _compare(export, clients, _kernel_follows, r"[\w.:-]+")
 
 
-def _compare_clients(export: Export, served: Collection[str], host_pattern: str) -> str:
-    hosts = [each for each in export["clients"] if re.fullmatch(r"[A-Za-z][\w.-]*", each)]
-    literal = {_plain(each) for each in export["clients"] if each not in hosts}
-    if missing := sorted(literal.difference(served)) or ([] if served else hosts):
-        return f"the server does not admit {missing[0]!r}"
-    if further := [
-        each for each in served if each not in literal and not (hosts and re.fullmatch(host_pattern, each))
-    ]:
-        return f"the server also admits {further[0]!r}"
+def _compare(
+    export: Export,
+    served: list[tuple[str, _Rights]],
+    follows: Callable[[Rule, _Rights], bool],
+    host_pattern: str,
+) -> str:
+    rules = {_plain(each.host): each for each in rules_of(export)}
+    hosts = {name: each for name, each in rules.items() if re.fullmatch(r"[A-Za-z][\w.-]*", each.host)}
+    if missing := rules.keys() - {name for name, _ in served} - set(hosts if served else ()):
+        return f"the server does not admit {min(missing)!r}"
+    for name, rights in served:
+        possible = [rules[name]] if name in rules else []
+        possible += hosts.values() if name not in hosts and re.fullmatch(host_pattern, name) else ()
+        if not possible:
+            return f"the server also admits {name!r}"
+        if not any(follows(each, rights) for each in possible):
+            return f"the server gives {name!r} other rights"
     return ""
+
+
+def _ganesha_follows(export: Export, rule: Rule, numbers: list[int]) -> bool:
+    uid, gid, _, options, known = numbers
+    wanted = {
+        _READ | _WRITE: _READ | _WRITE * (not rule.read_only),
+        _SQUASH_KINDS: _ALL_SQUASH if rule.all_squash else _ROOT_SQUASH * rule.root_squash,
+    }
+    for bit, is_on in ((_PRIVILEGED_PORT, rule.privileged_port), (_MANAGE_GIDS, export.get("manage_gids"))):
+        if is_on is not None:
+            wanted[bit] = bit * is_on
+    if rule.sec:
+        wanted[sum(_FLAVORS.values())] = sum(_FLAVORS[each] for each in rule.sec.split(":"))
+    if "versions" in export:
+        wanted[sum(_VERSIONS.values())] = sum(_VERSIONS[each] for each in export["versions"])
+    has_ids = rule.anonuid in (None, uid) and rule.anongid in (None, gid)
+    return has_ids and all(options & known & mask == bits for mask, bits in wanted.items())
+
+
+def _kernel_follows(rule: Rule, text: str) -> bool:
+    # The table has all defaults, too, and prints ids with a sign.
+    defaults = {
+        "no_all_squash": not rule.all_squash,
+        "secure": rule.privileged_port is not False,
+        "sec=sys": not rule.sec,
+        f"anonuid={NOBODY}": rule.anonuid is None,
+        f"anongid={NOBODY}": rule.anongid is None,
+    }
+    served = re.sub(r"(?<=id=)-\d+", lambda found: str(int(found[0]) % (1 << 32)), text).split(",")
+    return {*kernel_options(rule), *filter(defaults.get, defaults)} <= set(served)
 
 
 def _plain(client: str) -> str:
     with suppress(ValueError):
-        network = ipaddress.ip_network(client)
+        network = ipaddress.ip_network(client, strict=False)
         return str(network.network_address if network.num_addresses == 1 else network)
     return client.removeprefix("@").lower()

@@ -135,13 +135,16 @@ def serve(document, *luns, files=None):
     return [TARGET.identifier_of(each) for each in document.find(TARGET).luns]
 
 
-def test_the_missing_file_of_a_lun_is_not_created_and_its_size_is_fixed():
+def test_the_missing_file_of_a_lun_is_not_created_and_it_only_grows():
     document = settled(replace(TARGET, luns=[ONE]))
     assert [each["path"] for each in plan(document, TARGET, directory=existing()).steps[key_of(TARGET)]] == [
         TWO.file
     ]
-    with pytest.raises(Refused, match="cannot change the size"):
-        serve(document, replace(ONE, size=2 * MIB))
+    grown, files = replace(TARGET, luns=[replace(ONE, size=2 * MIB)]), {ONE.file: FileFacts(MIB)}
+    assert operations(plan(document, grown, directory=existing(), files=files)) == ["grow lun"]
+    for cause, files in (("no such file", {}), ("never shrinks", {ONE.file: FileFacts(3 * MIB)})):
+        with pytest.raises(Refused, match=cause):
+            plan(document, grown, directory=existing(), files=files)
     with pytest.raises(Refused, match="in the place of LUN 1"):
         serve(document, replace(TWO, number=1), files={})
 

@@ -16,32 +16,14 @@ def block(text, fsal="Name = vfs"):
     return f'# {{\nexport\n{{\n Export_ID = 7; Path = "/srv/a"; # }}\n {text}\n FSAL {{ {fsal}; }} }} {OTHER}'
 
 
-@pytest.mark.parametrize(
-    ("text", "managed"),
-    [
-        ('"/srv/a b"', "*(ro,sync,no_subtree_check,root_squash)"),
-        ("/srv/a\\040b/\t(rw,async,insecure) # x", "*(rw,no_subtree_check,root_squash,async,insecure)"),
-        (
-            '"/srv/a b" -rw,fsid=root one(ro) \\\n two(ro,sec=sys)',
-            " ".join(f"{each}(ro,sync,no_subtree_check,root_squash,fsid=0)" for each in ("one", "two")),
-        ),
-    ],
-)
-def test_a_line_of_the_kernel_keeps_its_meaning(text, managed):
-    text = f"/srv/a x(rw)\n{text}\n/srv/c y\n"
-    found = hand_made.read_kernel(text, "/srv/a b")
-    assert export_table.format_for_kernel([found]).splitlines()[1] == f"/srv/a\\040b {managed}"
-    left = hand_made.retire_kernel(text, ["/srv/a b"]).splitlines()
-    assert [each for each in left if each[0] != "#"] == ["/srv/a x(rw)", "/srv/c y"]
-
-
-@pytest.mark.parametrize(
-    ("options", "named"),
-    [(" (rw)", r"'\*' differ in 'rw'"), ("(all_squash)", "all_squash"), ("(sec=krb5)", "krb5")],
-)
-def test_a_line_that_says_more_is_refused(options, named):
-    with pytest.raises(InvalidArgument, match=named):
-        export_table.check_options(hand_made.read_kernel(f"/srv/a one{options}", "/srv/a")["options"])
+def test_clients_keep_their_own_rights():
+    text = block(
+        "Access_Type = RO; Protocols = 4; Manage_Gids = yes; "
+        "CLIENT { Clients = one; Access_Type = RW; Squash = All; Anonymous_Uid = -2; SecType = krb5i,krb5p; }"
+    )
+    found = hand_made.read_ganesha(f"EXPORT_DEFAULTS {{ PrivilegedPort = true; }}\n{text}", 7, "/srv/a")
+    assert found["clients"] == ["one(rw,all_squash,anonuid=4294967294,sec=krb5i:krb5p)", "*(ro)"]
+    assert (found["versions"], found["manage_gids"], found["options"]) == ([4], True, {})
 
 
 def test_a_block_inherits_its_defaults_and_only_it_becomes_a_comment():
@@ -61,9 +43,13 @@ def test_a_block_inherits_its_defaults_and_only_it_becomes_a_comment():
     ("text", "named"),
     [
         (block(""), "no client"),
-        (block("Access_Type = RW; CLIENT { Clients = one; Access_Type = None; }"), "differ in 'access_type'"),
-        (block("Access_Type = RW; Squash = All;"), "Squash = All"),
-        (block("Access_Type = RW; SecType = krb5p;"), "krb5p"),
+        (block("Access_Type = RW; CLIENT { Clients = one; Access_Type = None; }"), "Access_Type = None"),
+        (block("Access_Type = RW; Squash = RootId;"), "Squash = RootId"),
+        (block("Access_Type = RW; SecType = none;"), "'none'"),
+        (
+            block("Access_Type = RO; CLIENT { Clients = @a; } CLIENT { Clients = b; Squash = None; }"),
+            "hides 'b'",
+        ),
         (block("Access_Type = RW;", "Name = CEPH; Secret_Access_Key = 'k'"), "has 'secret_access_key'$"),
     ],
 )

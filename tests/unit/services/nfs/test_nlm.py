@@ -13,7 +13,8 @@ from pathlib import Path
 import pytest
 
 from ctdbpy.errors import ServiceError
-from ctdbpy.services.nfs.locking import nlm_forwarding, nsm
+from ctdbpy.services.nfs import nsm
+from ctdbpy.services.nfs.locking import nlm_forwarding
 from ctdbpy.services.nfs.locking.nlm_forwarding import LockRouting
 from tests.unit.services.stand import ROOT, Ended, Stand
 

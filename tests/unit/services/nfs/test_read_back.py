@@ -12,9 +12,8 @@ READ_ONLY, WRITABLE = 0x33030A2, 0x33031E2
 
 
 def reply(clients, options=READ_ONLY, path="/a"):
-    rows = (
-        f'struct {{\n string "{each}"\n uint32 0\n uint32 {options}\n uint32 487\n }}\n' for each in clients
-    )
+    numbers = "".join(f" uint32 {each}\n" for each in (7, 8, 0, options, 0x1F3E7))
+    rows = (f'struct {{\n string "{each}"\n{numbers} }}\n' for each in clients)
     return f' uint16 1000\n string "{path}"\n string "/a"\n string ""\n array [\n{"".join(rows)}]'
 
 
@@ -30,6 +29,11 @@ def reply(clients, options=READ_ONLY, path="/a"):
         (["host"], reply(["*"]), "the server also admits '*'"),
         (["10.0.0.7", "*"], reply(["*"]), "the server does not admit '10.0.0.7'"),
         (["*"], reply(["*"], WRITABLE), "the server gives '*' other rights"),
+        (["*(insecure,anonuid=7,anongid=8)"], reply(["*"]), ""),
+        *(
+            ([f"*(insecure,{option})"], reply(["*"]), "the server gives '*' other rights")
+            for option in ("secure", "anonuid=8", "all_squash", "sec=krb5p")
+        ),
         (["*"], reply(["*"], path="/b"), "the server has '/b' under its id"),
     ],
 )
@@ -40,5 +44,6 @@ def test_ganesha_has_to_serve_the_path_clients_and_rights(clients, answer, words
 def test_the_kernel_has_to_have_each_option():
     export = EXPORT | {"clients": ["*"]}
     options = "ro,sync,wdelay,secure,root_squash,no_all_squash,no_subtree_check,fsid=1000"
+    options += ",anonuid=65534,anongid=65534,sec=sys"
     assert not compare_kernel(export, {"*": options})
     assert compare_kernel(export, {"*": options.replace("secure", "insecure")}) and compare_kernel(export, {})

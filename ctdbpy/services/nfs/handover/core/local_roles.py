@@ -8,18 +8,11 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, replace
 from typing import Final
 
+from ctdbpy.services.nfs.client_names import host_of, owner_of
 from ctdbpy.services.nfs.handover.core import effects, grace, peers
 from ctdbpy.services.nfs.handover.core.inputs import ClientsObserved
 from ctdbpy.services.nfs.handover.core.lock_node import LockManager
-from ctdbpy.services.nfs.handover.core.model import (
-    LOCK_NODE,
-    Record,
-    SentinelStatus,
-    host_of,
-    is_address,
-    is_home,
-    owner_of,
-)
+from ctdbpy.services.nfs.handover.core.model import LOCK_NODE, Record, SentinelStatus, is_address, is_home
 from ctdbpy.services.nfs.handover.core.roles import DEPARTING, OPEN, Phase, Role
 from ctdbpy.services.nfs.handover.core.stalls import Stalls
 from ctdbpy.services.nfs.handover.core.state import NEVER, State

@@ -39,23 +39,6 @@ def is_address(role: str) -> bool:
     return role != LOCK_NODE and not is_home(role)
 
 
-def host_of(client: str) -> str:
-    """The address in the name of an NFSv4 client: `::ffff:192.0.2.1-(18:Linux NFSv4.2 host)`, or ""."""
-    address, separator, _ = client.partition("-(")
-    return address.removeprefix("::ffff:") if separator else ""
-
-
-def owner_of(client: str) -> str:
-    """What an NFSv4 client calls itself. NFS-Ganesha writes that in hex if it has a slash."""
-    name = client.replace("/", "").partition("(")[2].partition(":")[2].removesuffix(")")
-    if not name.startswith("0x"):
-        return name
-    try:
-        return bytes.fromhex(name[2:]).partition(b"\0")[0].decode(errors="replace")
-    except ValueError:
-        return name
-
-
 @dataclass(frozen=True, slots=True)
 class Traits:
     """How this node's server is configured, and what it can do.

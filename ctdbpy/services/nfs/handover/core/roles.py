@@ -12,8 +12,9 @@ from dataclasses import dataclass, field
 from enum import Enum, auto
 from typing import Final
 
+from ctdbpy.services.nfs.client_names import host_of
 from ctdbpy.services.nfs.handover.core.inputs import ClientsObserved
-from ctdbpy.services.nfs.handover.core.model import Record, host_of
+from ctdbpy.services.nfs.handover.core.model import Record
 from ctdbpy.services.nfs.handover.core.state import NEVER, State
 
 #: A client has unmounted if its entry and its connection end within this time.

@@ -13,10 +13,11 @@ import itertools
 import random
 from dataclasses import dataclass, field
 
+from ctdbpy.services.nfs.client_names import owner_of
 from ctdbpy.services.nfs.handover import database
 from ctdbpy.services.nfs.handover.core import effects, inputs
 from ctdbpy.services.nfs.handover.core.machine import Handover
-from ctdbpy.services.nfs.handover.core.model import LOCK_NODE, Reclaims, Traits, owner_of
+from ctdbpy.services.nfs.handover.core.model import LOCK_NODE, Reclaims, Traits
 
 A, B, C = ADDRESSES = ("192.0.2.1", "192.0.2.2", "192.0.2.3")
 SHIPPED = Traits(is_forwarding=True, grace_s=5)

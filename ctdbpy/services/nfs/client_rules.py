@@ -1,0 +1,229 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""What each client of an export may do, in the spelling of /etc/exports: `HOST` or `HOST(OPTION,…)`.
+
+This module does no I/O. Its functions raise InvalidArgument.
+
+Source: exports(5), and support/nfs/exports.c of nfs-utils 2.8.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
+from ipaddress import IPv4Network, IPv6Network, ip_network
+from typing import Final, Self
+
+from ctdbpy.errors import InvalidArgument
+
+FLAVORS: Final = ("sys", "krb5", "krb5i", "krb5p")
+#: The uid and gid of a squashed user.
+NOBODY: Final = 65534
+#: The options that only the kernel's server has. None of these says who is admitted.
+KERNEL_OPTIONS: Final = (
+    *("fsid", "async", "subtree_check", "no_wdelay", "nohide", "crossmnt", "no_acl", "insecure_locks"),
+    "mountpoint",
+)
+#: For each switch: its field of a rule, and the value.
+_RIGHTS: Final = {
+    "ro": ("read_only", True),
+    "rw": ("read_only", False),
+    "root_squash": ("root_squash", True),
+    "no_root_squash": ("root_squash", False),
+    "all_squash": ("all_squash", True),
+    "no_all_squash": ("all_squash", False),
+    "secure": ("privileged_port", True),
+    "insecure": ("privileged_port", False),
+}
+#: The defaults of the kernel's server, each with the option that it cancels.
+_DEFAULTS: Final = {
+    "sync": "async",
+    "no_subtree_check": "subtree_check",
+    "wdelay": "no_wdelay",
+    "hide": "nohide",
+    "acl": "no_acl",
+    "nocrossmnt": "crossmnt",
+    "secure_locks": "insecure_locks",
+    "no_pnfs": "pnfs",
+}
+_ALIASES: Final = {"mp": "mountpoint", "auth_nlm": "secure_locks", "no_auth_nlm": "insecure_locks"}
+#: A host name, also with wildcards, or a netgroup.
+_NAME: Final = re.compile(r"[A-Za-z*?][\w.*?-]{0,252}|@[A-Za-z][\w.-]{0,252}", re.ASCII)
+#: Servers try the rules one by one for each request.
+_RULES_MAX: Final = 500
+
+
+@dataclass(frozen=True, slots=True)
+class Rule:
+    """The defaults are those of /etc/exports. None and "" leave the choice to the server.
+
+    sec: flavors, with colons between them. further: those of `KERNEL_OPTIONS`, each with its value or "".
+    """
+
+    host: str = "*"
+    read_only: bool = True
+    root_squash: bool = True
+    privileged_port: bool | None = True
+    sec: str = ""
+    all_squash: bool = False
+    anonuid: int | None = None
+    anongid: int | None = None
+    further: dict[str, str] = field(default_factory=dict)
+
+    def __str__(self) -> str:
+        return f"{self.host}({','.join(self.options)})"
+
+    @property
+    def options(self) -> list[str]:
+        """`ro` or `rw`, and what differs from the defaults."""
+        values = {"anonuid": self.anonuid, "anongid": self.anongid, "sec": self.sec or None, **self.further}
+        return [
+            "ro" if self.read_only else "rw",
+            *["no_root_squash"] * (not self.root_squash),
+            *["all_squash"] * self.all_squash,
+            *(f"{name}={value}".rstrip("=") for name, value in values.items() if value is not None),
+            *["insecure"] * (self.privileged_port is False),
+        ]
+
+    @property
+    def precedence(self) -> int:
+        """Of the rules that match a client, the first one with the lowest number applies."""
+        if self.host == "*":
+            return 4
+        return 3 if "@" in self.host else 2 if set(self.host) & set("*?") else int("/" in self.host)
+
+    def may_overlap(self, other: Rule) -> bool:
+        """Whether a client could match both. A name may stand for any address."""
+        own, others = _network(self.host), _network(other.host)
+        return not (own and others) or own.overlaps(others)
+
+    def with_options(self, text: str) -> Self:
+        """The last of two opposite options wins."""
+        rule = self
+        if text.count("sec=") > 1:
+            raise InvalidArgument("cannot use 'sec=' twice for a client: its flavors get the same rights")
+        for word in filter(None, text.split(",")):
+            name, _, value = word.partition("=")
+            name = _ALIASES.get(name, name)
+            if word in _RIGHTS:
+                rule = replace(rule, **dict([_RIGHTS[word]]))  # type: ignore[arg-type]
+            elif name in ("anonuid", "anongid"):
+                rule = replace(rule, **{name: parse_id(value)})  # type: ignore[arg-type]
+            elif name == "sec" and value:
+                rule = replace(rule, sec=normalize_sec(value))
+            elif name in _DEFAULTS and not value:
+                rule = replace(rule, further={n: v for n, v in rule.further.items() if n != _DEFAULTS[name]})
+            elif name in KERNEL_OPTIONS and re.fullmatch(r"[\w./:-]*", value):
+                further = rule.further | {name: "0" if word == "fsid=root" else value}
+                rule = replace(rule, further=dict(sorted(further.items())))
+            else:
+                raise InvalidArgument(f"a managed export cannot have the option {word!r}")
+        return rule
+
+
+def split(client: str) -> tuple[str, str]:
+    """The host and the options. Either may be empty."""
+    if not (found := re.fullmatch(r"([^()]*)(?:\(([^()]*)\))?", client)):
+        raise InvalidArgument(f"cannot export to {client!r}: write HOST(OPTION,OPTION), without blanks")
+    return found[1], found[2] or ""
+
+
+def resolve(clients: Iterable[str], export: Rule) -> list[Rule]:
+    """The rules in the order in which they apply. export: the rights of a client without options.
+
+    A client with options has those of /etc/exports instead. It only inherits `sec` and `further`, and cannot
+    write to an export that is read-only.
+    """
+    found = []
+    for host, options in map(split, clients):
+        rule = replace(export, host=host)
+        if options:
+            rule = Rule(host, sec=export.sec, further=export.further).with_options(options)
+        found.append(replace(rule, read_only=rule.read_only or export.read_only))
+    return sorted(found, key=lambda each: each.precedence)
+
+
+def normalize_clients(clients: Iterable[str]) -> list[str]:
+    """Clients in a form that both servers read alike."""
+    found: dict[str, str] = {}
+    networks = []
+    for client in _rejoined(clients):
+        given, text = split(client)
+        if given != given.strip() or (text and not given):
+            raise InvalidArgument(f"cannot export to {client!r}: put the host right before the parenthesis")
+        options = str(Rule("").with_options(text)) if "(" in client else ""
+        if found.setdefault(host := _normalize_host(given), options) != options:
+            raise InvalidArgument(f"cannot export to {host!r} twice, with different options")
+        networks += [(ip_network(host), options)] if "/" in given else []
+    if not found:
+        raise InvalidArgument("cannot export to no client: give a network such as 192.0.2.0/24")
+    if any(found.values()):
+        if (count := max(len(found), len(networks))) > _RULES_MAX:
+            raise InvalidArgument(f"cannot have {count} rules in an export: the most is {_RULES_MAX}")
+        _require_reachable(networks)
+    return [host + options for host, options in found.items()]
+
+
+def normalize_sec(text: str) -> str:
+    flavors = re.split("[:,]", text.lower().replace(" ", "")) if text else []
+    if unknown := [each for each in flavors if each not in FLAVORS]:
+        raise InvalidArgument(f"cannot use the security flavor {unknown[0]!r}: give {', '.join(FLAVORS)}")
+    return ":".join(dict.fromkeys(flavors))
+
+
+def parse_id(text: str) -> int:
+    """Old files have -2 for nobody. -1 is no id."""
+    if text != "-2" and not (re.fullmatch("[0-9]{1,10}", text) and int(text) < (1 << 32) - 1):
+        raise InvalidArgument(f"cannot use {text!r} as an anonymous uid or gid: give a number")
+    return int(text) % (1 << 32)
+
+
+def expressible_without_options(rules: Iterable[Rule]) -> list[Rule]:
+    """The rules whose hosts gain nothing if they only get the least of their rights to write and of root."""
+    kept: list[Rule] = []
+    dropped: list[Rule] = []
+    for each in rules:
+        is_plain = not each.all_squash and "sys" in (each.sec or "sys")
+        # The hosts of a dropped rule would match a later one instead.
+        (kept if is_plain and not any(map(each.may_overlap, dropped)) else dropped).append(each)
+    return kept
+
+
+def _require_reachable(networks: list[tuple[IPv4Network | IPv6Network, str]]) -> None:
+    for index, (inner, options) in enumerate(networks):
+        for outer, others in networks[:index]:
+            if options != others and outer.prefixlen < inner.prefixlen and outer.overlaps(inner):
+                raise InvalidArgument(
+                    f"cannot give '{inner}' other options than '{outer}': the first network that "
+                    "matches applies, so put the smaller one first"
+                )
+
+
+def _rejoined(clients: Iterable[str]) -> Iterator[str]:
+    """A list in YAML or in a form is split at the commas between options, too."""
+    parts: list[str] = []
+    for each in clients:
+        parts.append(each)
+        if "(" not in parts[0] or ")" in each:
+            yield ",".join(parts)
+            parts = []
+    if parts:
+        yield ",".join(parts)
+
+
+def _normalize_host(host: str) -> str:
+    if (network := _network(host)) and "%" not in host and not network.network_address.is_unspecified:
+        return str(network.network_address if network.num_addresses == 1 else network)
+    if _NAME.fullmatch(host):
+        return host
+    raise InvalidArgument(
+        f"cannot export to {host!r}: give an address, a network such as 192.0.2.0/24, "
+        "a host name, @NETGROUP, or '*' for all"
+    )
+
+
+def _network(host: str) -> IPv4Network | IPv6Network | None:
+    with suppress(ValueError):
+        return ip_network(host)
+    return None

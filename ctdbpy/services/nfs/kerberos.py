@@ -1,0 +1,163 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Gives this node's NFS server the Kerberos keys of the cluster's computer account.
+
+A domain controller uses a new machine password at once, whichever node has changed it. So the keytab follows
+secrets.tdb within a second, and not only at a health check. The servers read it again for each ticket.
+"""
+
+from __future__ import annotations
+
+import re
+import time
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from ctdbpy.conditions import codes
+from ctdbpy.errors import CtdbpyError, ServiceError
+from ctdbpy.services.domain import keytab_file
+from ctdbpy.services.nfs.export_table import Export, rules_of
+from ctdbpy.services.nfs.local_state import state_dir
+from ctdbpy.services.nfs.servers.base import NfsServer, read_optional, write_if_changed
+from ctdbpy.services.nfs.servers.kernel import KernelServer
+from ctdbpy.services.runtime import checks, service_control, state
+from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.services.runtime.service_control import Daemon
+
+_SERVICE: Final = "nfs"
+_POLL_S, _RETRY_S = 0.5, 10.0
+#: Checks the tickets for the kernel's server.
+_SVCGSSD: Final = Daemon(("rpc-svcgssd",), ("rpc.svcgssd",), "rpc.svcgssd")
+_HEADER: Final = (
+    "# Written by ctdbpy. A domain's user must not become the node's own user of the same name.\n"
+)
+#: For a realm that is not local, NFS-Ganesha passes the ticket's PAC to winbindd, as smbd does.
+_BY_PAC: Final = f"{_HEADER}[General]\nLocal-Realms = NONE.INVALID\n"
+#: winbindd knows a user by the whole principal.
+_BY_NAME: Final = (
+    f"{_HEADER}[Translation]\nGSS-Methods = regex\n[Regex]\nUser-Regex = (.+)\nGroup-Regex = (.+)\n"
+)
+_OWN_MAPPING: Final = re.compile(r"(?im)^\s*(Local-Realms|GSS-Methods|Method(?!\s*=\s*nsswitch\s*$))\s*=")
+
+
+def is_used_by(export: Export) -> bool:
+    return any("krb5" in each.sec for each in rules_of(export))
+
+
+def is_available(server: NfsServer) -> bool:
+    """Whether the server has keys, or can get them."""
+    from ctdbpy.services.domain import machine_account
+
+    with suppress(ServiceError):
+        return bool(_entries(server.keytab)) or machine_account.is_member()
+    return False
+
+
+def configure(server: NfsServer, exports: list[Export]) -> None:
+    """Decide whether the cluster provides Kerberos. A set-up by hand stays as it is for adopted exports."""
+    entries, secured = _entries(keytab := server.keytab), list(filter(is_used_by, exports))
+    has_own = any(each.is_own for each in entries)
+    # Keys outlast their exports: a Linux client uses them for its NFSv4 lease with any export.
+    if is_wanted := has_own or any("options" not in each or not entries for each in secured):
+        state.write(_wanted_file(server.event), {"keytab": str(keytab), "is_needed": bool(secured)})
+    else:
+        state.delete(_wanted_file(server.event))
+    # NFS-Ganesha reads this only when it starts, so it gets it before the first export needs it.
+    mapping = _BY_NAME * is_wanted if isinstance(server, KernelServer) else _BY_PAC
+    file = server.etc / "idmapd.conf.d/ctdbpy.conf"
+    is_by_hand = (entries and not has_own) or _OWN_MAPPING.search(read_optional(server.etc / "idmapd.conf"))
+    if mapping and not is_by_hand:
+        write_if_changed(file, mapping)
+    else:
+        file.unlink(missing_ok=True)
+
+
+def update(event: ScriptEvent, *, registers: bool = True) -> str:
+    """Update the keytab if needed. Returns what has failed, or "".
+
+    registers: also register the principal after each join, which needs a domain controller.
+    """
+    if not (wanted := state.read_dict(_wanted_file(event))):
+        return ""
+    from ctdbpy.services.domain import keytabs
+
+    keytab = Path(wanted["keytab"])
+    with checks.locked(state_dir(event) / "kerberos.lock"):
+        seqnum = keytabs.secrets_seqnum(event)
+        if state.read_dict(_result_file(event)).get("inputs") == [wanted, seqnum, _changed_ns(keytab)]:
+            return ""
+        try:
+            written_ns = _update(event, keytab, is_needed=wanted["is_needed"], registers=registers)
+        except (CtdbpyError, OSError) as error:
+            state.write(_result_file(event), {"error": str(error)})
+            return str(error)
+        state.write(_result_file(event), {"inputs": [wanted, seqnum, written_ns] if registers else None})
+    return ""
+
+
+def watch(event: ScriptEvent) -> None:
+    """Call `update` for ever. It polls, because Samba tells no other node of a new password."""
+    while True:
+        pause_s = _RETRY_S
+        with suppress(CtdbpyError, OSError):
+            pause_s = _RETRY_S if update(event) else _POLL_S
+        time.sleep(pause_s)
+
+
+def check(server: NfsServer) -> None:
+    """Report a failed update. Raises ServiceError if the server would refuse all tickets."""
+    event = server.event
+    if not state.read_dict(_wanted_file(event)).get("is_needed"):
+        return
+    if error := state.read_dict(_result_file(event)).get("error"):
+        if not _entries(server.keytab):
+            raise ServiceError(codes.NFS_KERBEROS_FAILING(error=error))
+        event.conditions.append(codes.NFS_KERBEROS_FAILING(error=error))
+    start_helper(server)
+
+
+def start_helper(server: NfsServer) -> None:
+    """Start rpc.svcgssd if the cluster's keys need it. Raises ServiceError."""
+    is_needed = isinstance(server, KernelServer) and any(each.is_own for each in _entries(server.keytab))
+    if is_needed and not service_control.is_running(server.event, _SVCGSSD):
+        service_control.start(server.event, _SVCGSSD)
+
+
+def _update(event: ScriptEvent, keytab: Path, *, is_needed: bool, registers: bool) -> int:
+    """Returns the keytab's time of change."""
+    from ctdbpy.services.domain import machine_account
+
+    if (account := machine_account.read()) is None:
+        if any(each.is_own for each in _entries(keytab)):
+            keytab_file.replace_own(keytab, [])
+        if is_needed and not _entries(keytab):
+            raise ServiceError("the cluster is in no domain")
+        return _changed_ns(keytab)
+    principals = [f"{each}@{account.realm}" for each in account.principals(_SERVICE)]
+    keytab_file.replace_own(
+        keytab, [keytab_file.own_entry(each, *key) for each in principals for key in account.keys]
+    )
+    written_ns, registered = _changed_ns(keytab), state.persistent_path(event, "nfs-principal.json")
+    if registers and state.read(registered) != [principals, account.joined]:
+        account.register(_SERVICE)
+        state.write(registered, [principals, account.joined])
+    return written_ns
+
+
+def _entries(keytab: Path) -> list[keytab_file.Entry]:
+    """Those for NFS. `update` reports a file that cannot be read."""
+    with suppress(ServiceError, OSError):
+        return [each for each in keytab_file.read(keytab) if each.service == _SERVICE.encode()]
+    return []
+
+
+def _changed_ns(keytab: Path) -> int:
+    return keytab.stat().st_ctime_ns if keytab.exists() else 0
+
+
+def _wanted_file(event: ScriptEvent) -> Path:
+    return state_dir(event) / "kerberos.wanted"
+
+
+def _result_file(event: ScriptEvent) -> Path:
+    return state_dir(event) / "kerberos.result"

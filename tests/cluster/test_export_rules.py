@@ -1,0 +1,153 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Who can do what under each rule of an export, with each NFS server, as clients find it."""
+
+from __future__ import annotations
+
+import json
+import shlex
+from contextlib import ExitStack, suppress
+
+import pytest
+
+from ctdbpy.lab import wait_until
+from ctdbpy.lab.bed import CLIENT_NETWORK, Bed
+from ctdbpy.lab.clients.nfs import MOUNTS, Caller, NfsError, NfsHost
+from ctdbpy.lab.stack import StackSpec
+from tests.cluster.sambas import NEWEST, OLDEST
+
+pytestmark = [pytest.mark.release(large=True), pytest.mark.timeout(1800)]
+
+LIMIT_S = 120
+#: The widest comes first, as in many an /etc/exports. By rule: the last byte of a client's address, and what
+#: its user, its root, and a user at an unprivileged port can do. A number is the owner of a new file.
+RULES = {
+    "10.78.0.64/27(ro)": (70, "r r -"),
+    "10.78.0.71(rw)": (71, "2000:2000 65534:65534 -"),
+    "10.78.0.72(rw,no_root_squash)": (72, "2000:2000 0:0 -"),
+    "10.78.0.73(rw,all_squash,anonuid=3000,anongid=3001)": (73, "3000:3001 3000:3001 -"),
+    "10.78.0.74(rw,insecure,anonuid=-2)": (74, "2000:2000 4294967294:65534 2000:2000"),
+    "10.78.0.75(insecure)": (75, "r r r"),
+    "10.78.0.96/30(rw)": (60, "- - -"),
+}
+CALLERS = (Caller(), Caller(0, 0), Caller(is_privileged=False))
+
+
+def attempt(shell, host, version, address, path, caller):
+    found = "-"
+    with suppress(NfsError), ExitStack() as stack:
+        mount = MOUNTS[version](host, address, path, caller=caller)
+        stack.callback(mount.unmount)
+        assert mount.read(mount.open("old", create=False, write=False)) == b"old\n"
+        found = "r"
+        name = f"{host.name}-{version}-{caller.uid}-{caller.is_privileged}"
+        mount.write(mount.open(name), 0, b"new")
+        found = shell(f"stat -c %u:%g {path}/{name}").strip()
+    return found
+
+
+def who_can_do_what(lab, shell, address, path, version):
+    found = {}
+    for rule, (number, _) in RULES.items():
+        with NfsHost(lab, address=f"10.78.0.{number}", patience_s=LIMIT_S) as host:
+            found[rule] = number, " ".join(attempt(shell, host, version, address, path, e) for e in CALLERS)
+    return found
+
+
+def make_directory(shell, path):
+    shell(f"mkdir -m 777 {path}; echo old >{path}/old")
+
+
+def check_many_groups(lab, shell, address, path, version):
+    """A client can name only 16 groups. This one names none."""
+    names = [f"g{version}x{number}" for number in range(20)]
+    user = {"name": f"many{version}", "groups": names}
+    state = json.dumps({"groups": [{"name": each} for each in names], "users": [user]})
+    shell(f"echo '{state}' | ctdbctl apply -")
+    shell(f"install -m 660 -g {names[-1]} /dev/null {path}/group{version}")
+    caller = Caller(int(shell(f"id -u many{version}")), 100)
+    with NfsHost(lab, address="10.78.0.71", patience_s=LIMIT_S) as host:
+        mount = MOUNTS[version](host, address, path, caller=caller)
+        mount.write(file := mount.open(f"group{version}", create=False), 0, b"x")
+        mount.close(file)
+        shell(f"ctdbctl user set many{version} --remove-group {names[-1]}")
+        with pytest.raises(NfsError):
+            mount.write(mount.open(f"group{version}", create=False), 0, b"x")
+        mount.unmount()
+
+
+def check_dead_client(lab, shell, addresses, path, version):
+    """Returns what `close` has said."""
+    with ExitStack() as stack:
+        dead, living = (stack.enter_context(NfsHost(lab, address=f"10.78.0.{n}")) for n in (71, 72))
+        holder, other = (MOUNTS[version](each, addresses[0], path) for each in (dead, living))
+        rival = MOUNTS[3](living, addresses[-1], path)
+        assert holder.lock(holder.open(f"dead{version}")) and other.lock(other.open("living"))
+        dead.close()
+        wanted = rival.open(f"dead{version}")
+        assert not rival.lock(wanted)
+        for command in ("clients", "files --locked"):
+            assert f"NFSv{version}" in shell(f"ctdbctl {command} --client {dead.address}")
+        said = shell(f"ctdbctl close --client {dead.address} --yes 2>&1 || :")
+        timeout_s = 20 if "are free" in said else 240
+        wait_until(f"the lock is free: {said}", lambda: rival.lock(wanted), timeout_s=timeout_s, pause_s=1)
+        assert not rival.lock(rival.open("living"))
+        other.unmount()
+        rival.unmount()
+    return said
+
+
+@pytest.fixture(scope="module", params=[OLDEST, NEWEST])
+def bed(request):
+    with Bed(StackSpec(2, request.param), []) as bed:
+        bed.shell = lambda script: bed.lab.shell("n0", script)
+        make_directory(bed.shell, "/cluster/rules")
+        bed.ctl(f"export add /cluster/rules {shlex.join(RULES)}")
+        bed.wait_no_grace()
+        yield bed
+
+
+@pytest.mark.parametrize("version", [3, 4])
+def test_each_client_has_the_rights_of_its_rule(bed, version):
+    for address in bed.addresses:
+        assert who_can_do_what(bed.lab, bed.shell, address, "/cluster/rules", version) == RULES
+    assert "nothing to change" in bed.shell("ctdbctl dump | ctdbctl apply -")
+
+
+def test_the_file_of_another_server_is_adopted_and_gets_one_version(bed):
+    def rights(version):
+        return who_can_do_what(bed.lab, bed.shell, bed.addresses[1], "/cluster/file", version)
+
+    make_directory(bed.shell, "/cluster/file")
+    text = '\ufeff# old\r\n\r\n"/cluster/file/"\t-async ' + " \\\r\n\t".join(RULES) + " # end\r\n"
+    bed.lab.path("n0", "/tmp/exports").write_text(f"{text}/cluster/more one (rw)")
+    assert "exports:10', nothing was changed: the blank" in bed.ctl(
+        "export adopt --file /tmp/exports", check=False
+    )
+    bed.lab.path("n0", "/tmp/exports").write_text(text)
+    assert "adopted 1 export" in bed.ctl("export adopt --file /tmp/exports")
+    for offered, other in ((4, 3), (3, 4)):
+        bed.ctl(f"export set /cluster/file --versions {offered}")
+        assert rights(offered) == RULES and {each for _, each in rights(other).values()} == {"- - -"}
+    bed.ctl("export set /cluster/file --read-only --versions all")
+    assert ":" not in "".join(each for _, each in rights(4).values())
+    assert "needs a domain" in bed.ctl("export set /cluster/file --sec krb5p", check=False)
+
+
+@pytest.mark.parametrize("version", [3, 4])
+def test_a_user_has_all_her_groups_until_she_loses_one(bed, version):
+    make_directory(bed.shell, path := f"/cluster/groups{version}")
+    bed.ctl(f"export add {path} {CLIENT_NETWORK}" + " --manage-gids" * (bed.spec.samba == OLDEST))
+    check_many_groups(bed.lab, bed.shell, bed.addresses[1], path, version)
+
+
+def test_a_user_that_the_nodes_do_not_know_keeps_the_groups_of_her_client(bed):
+    bed.shell("install -m 660 -g 4001 /dev/null /cluster/rules/theirs")
+    with NfsHost(bed.lab, address="10.78.0.71") as host:
+        mount = MOUNTS[3](host, bed.addresses[0], "/cluster/rules", caller=Caller(4000, 4000, (4001,)))
+        mount.write(mount.open("theirs", create=False), 0, b"x")
+
+
+@pytest.mark.parametrize("version", [3, 4])
+def test_the_locks_of_a_dead_client_are_freed_and_no_others(bed, version):
+    said = check_dead_client(bed.lab, bed.shell, bed.addresses, "/cluster/rules", version)
+    assert ("expires 180 s after" if (version, bed.spec.samba) == (4, NEWEST) else "are free") in said

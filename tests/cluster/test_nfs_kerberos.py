@@ -1,0 +1,185 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""A Linux client of a cluster in a domain, on CephFS: Kerberos, a user's identity, quotas and snapshots."""
+
+from __future__ import annotations
+
+import shlex
+from contextlib import closing
+
+import pytest
+
+from ctdbpy.lab import wait_until
+from ctdbpy.lab.bed import CLIENT_NETWORK, EXPORT, Bed
+from ctdbpy.lab.clients.nfs import MOUNTS, Caller, NfsError, NfsHost
+from ctdbpy.lab.services import PASSWORD, USER
+from ctdbpy.lab.stack import StackSpec, domain
+from ctdbpy.lab.stack.stack import NAME
+from ctdbpy.lab.uml.guest import UmlGuest
+from tests.cluster.linux_lockers import BOTH, Locker
+from tests.cluster.people import by_smb, wait_for_status
+from tests.cluster.sambas import NEWEST, OLDEST
+
+pytestmark = [pytest.mark.long, pytest.mark.timeout(2400)]
+
+LIMIT_S = 240
+SERVER = f"{NAME}.{domain.REALM}".lower()
+#: Only this host needs no ticket. It asks for the locks of the Linux client.
+RIVAL = "10.78.0.70"
+GROUPS = f"""
+for number in $(seq 20); do
+    printf '%s\\n' "dn: CN=team$number,CN=Users,DC=lab,DC=test" 'objectClass: group' \\
+        "sAMAccountName: team$number" 'member: CN={USER},CN=Users,DC=lab,DC=test' ''
+done | /usr/bin/python3 -c 'import sys, samba.auth, samba.param, samba.samdb
+parameters = samba.param.LoadParm(); parameters.load_default()
+samba.samdb.SamDB(session_info=samba.auth.system_session(), lp=parameters).add_ldif(sys.stdin.read())'
+"""
+
+
+class Workstation(Locker):
+    """A guest with a computer account. The domain's user has the uid there that she has on the nodes."""
+
+    def __init__(self, lab, uid, versions=BOTH):
+        super().__init__("hold", SERVER, versions, LIMIT_S)
+        self.guest, self.uid = UmlGuest(lab, "c0", "10.78.0.140"), uid
+        account = f"{self.guest.name.upper()}$"
+        keytab = lab.shell(
+            domain.CONTROLLER,
+            f"""{{ {GROUPS}
+            samba-tool computer add {account[:-1]} --prepare-oldjoin
+            samba-tool domain exportkeytab /tmp/keytab --principal '{account}'; }} >&2; base64 /tmp/keytab""",
+        )
+        self.run(
+            f"""set -e; echo '{keytab}' | base64 -d >/etc/krb5.keytab
+            echo nameserver {lab.address(domain.CONTROLLER)} >/etc/resolv.conf
+            echo 10.78.0.140 {self.guest.name} >>/etc/hosts
+            echo {USER}:x:{uid}:100::/:/bin/sh >>/etc/passwd
+            modprobe -a nfs rpcsec_gss_krb5; mkdir /run/rpc_pipefs; mount -t rpc_pipefs none /run/rpc_pipefs
+            rpcbind; rpc.statd --no-notify"""
+        )
+        self.guest.start("rpc.gssd -fvv", "gssd")
+
+    def as_user(self, script):
+        return self.run(f"setpriv --reuid {self.uid} --regid 100 --clear-groups sh -ec {shlex.quote(script)}")
+
+    def log_in(self):
+        """This drops her tickets for the server."""
+        self.as_user(f"echo {PASSWORD} | kinit {USER}")
+
+    def mount(self, sec):
+        """Returns what has failed."""
+        script = "mkdir -p /mnt/$v; mount -t nfs -o vers=$v,retry=0"
+        return self.run(
+            f"for v in {' '.join(self.versions)}; do {script},sec={sec} {SERVER}:{EXPORT} /mnt/$v; done; :"
+        )
+
+    def unmount(self):
+        self.run("umount -a -t nfs,nfs4")
+
+    def close(self):
+        print(self.guest.console()[-1000:], (self.guest.logs / "gssd").read_text()[-3000:])
+        self.guest.close()
+
+
+def check_tickets(client, shell):
+    """The export needs krb5p. shell: of a node."""
+    lists = "for each in /mnt/*; do ls $each/ 2>/dev/null || :; done"
+    shell(f"install -m 660 -g '{domain.WORKGROUP}\\team20' /dev/null {EXPORT}/team")
+    client.log_in()
+    for weaker in ("sys", "krb5i"):
+        client.mount(weaker)
+        assert not client.as_user(lists)
+        client.unmount()
+    client.as_user("kdestroy")
+    assert not client.mount("krb5p") and not client.as_user(lists)
+    client.log_in()
+    for version in client.versions:
+        script = f"cd /mnt/{version}; echo x >>team; touch new{version}; stat -c %u new{version}"
+        assert client.as_user(script) == shell(f"stat -c %u {EXPORT}/new{version}").strip() == str(client.uid)
+    client.unmount()
+
+
+@pytest.fixture(scope="module", params=[OLDEST, "4.22", NEWEST])
+def bed(request):
+    with Bed(StackSpec(3, request.param, "cephfs", domain=True), ["nfs"]) as bed:
+        # The domain's user must not become this one.
+        bed.on_all_nodes(lambda host: bed.lab.shell(host, f"useradd -M -u 2500 {USER}"))
+        bed.lab.shell("n0", f"chown '{bed.user}' {EXPORT}; chmod 755 {EXPORT}")
+        bed.ctl(f"export set {EXPORT} --sec krb5p {CLIENT_NETWORK} '{RIVAL}(rw,sec=sys)'")
+        yield bed
+
+
+@pytest.fixture(scope="module")
+def client(bed):
+    with closing(Workstation(bed.lab, int(bed.lab.shell("n0", f"id -u '{bed.user}'")))) as client:
+        yield client
+
+
+def test_only_a_ticket_admits_a_user_and_she_is_the_same_as_by_smb(bed, client):
+    check_tickets(client, lambda script: bed.lab.shell("n0", script))
+    bed.ctl(f"share add same {EXPORT}")
+    assert by_smb(bed, bed.addresses[0], "same", bed.user, "team") == "rw"
+    put = (
+        f"smbclient //{SERVER}/same -s /dev/null -U '{bed.user}%{PASSWORD}' -c 'put /etc/hostname new-by-smb'"
+    )
+    bed.lab.shell("c0", put)
+    assert len(set(bed.lab.shell("n0", f"stat -c %u:%g {EXPORT}/new*").split())) == 1
+    assert "needs Kerberos" in bed.lab.shell(
+        "n0", "echo x | ctdbctl domain leave -y --password-file - 2>&1 || :"
+    )
+
+
+def test_a_lock_survives_a_new_machine_password_and_a_power_loss(bed, client):
+    def check_locks():
+        def is_writing():
+            assert not client.problems()
+            return all(client.attempts(version) > count + 1 for version, count in before.items())
+
+        before = {version: client.attempts(version) for version in BOTH}
+        wait_until("the client writes", is_writing, timeout_s=LIMIT_S, pause_s=0.5)
+        with NfsHost(bed.lab, address=RIVAL, patience_s=LIMIT_S) as host:
+            rival = MOUNTS[4](
+                host, next(e for e in bed.addresses if e != address), EXPORT, caller=Caller(client.uid)
+            )
+            assert not any(rival.lock(rival.open(f"held-{version}")) for version in BOTH)
+            rival.unmount()
+
+    client.log_in()
+    assert not client.mount("krb5p")
+    address = client.run(r"findmnt -no options /mnt/4.2 | grep -oP ',addr=\K[\d.]+'")
+    client.start("held")
+    check_locks()
+    lost, ticket = bed.host_of(address), client.as_user(f"kvno nfs/{SERVER}")
+    bed.lab.shell(lost, "wbinfo --change-secret")
+    # The user's next ticket has the new key, and the workstation's has the old one.
+    client.log_in()
+    bed.lab.power_off(lost)
+    check_locks()
+    assert client.as_user(f"kvno nfs/{SERVER}") != ticket
+
+    # The node misses another change, and comes back without a keytab, as a new one would.
+    bed.lab.shell(bed.host_of(address), "wbinfo --change-secret")
+    client.log_in()
+    bed.lab.path(lost, "/etc/krb5.keytab").unlink()
+    bed.boot(lost)
+    bed.wait_balanced()
+    bed.ctl(f"ip move {address} {lost}")
+    check_locks()
+    client.run("kill $(</run/locker)")
+
+
+def test_an_export_has_a_quota_and_snapshots(bed):
+    path = "/cluster/small"
+    bed.ctl(f"export add {path} {CLIENT_NETWORK} --owner 2000 --quota 2M --snapshots daily=7")
+    with NfsHost(bed.lab, patience_s=LIMIT_S) as host:
+        mount = MOUNTS[3](host, bed.addresses[1], path)
+        mount.write(file := mount.open("file"), 0, b"first")
+        bed.ctl(f"export snapshot {path}")
+        name = max(bed.lab.shell("n0", f"ls {path}/.snap").split())
+        mount.write(file, 0, b"later")
+        assert mount.read(mount.open(f".snap/{name}/file", create=False, write=False)) == b"first"
+        mount.write(file, (2 << 20) - 1, b"x")
+        with pytest.raises(NfsError, match="DQUOT"):
+            mount.write(file, 3 << 20, b"x")
+        wait_for_status(bed, f"quota of the export directory '{path}'")
+        bed.ctl(f"export set {path} --quota off")
+        mount.write(file, 3 << 20, b"x")
