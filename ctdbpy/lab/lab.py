@@ -8,7 +8,6 @@ import contextlib
 import itertools
 import json
 import os
-import select
 import shutil
 import signal
 import socket
@@ -27,6 +26,7 @@ from ctdbpy.errors import LabError
 from ctdbpy.lab.namespaces import host_init, kernel, state_dirs
 from ctdbpy.lab.namespaces.state_dirs import ClusterMount, DiskKind, Layout, StateDir
 from ctdbpy.lab.waiting import read_to_end
+from ctdbpy.waiting import readable
 
 _BUILD_TIMEOUT_S = 60.0
 _SEND_NETWORK = (
@@ -56,14 +56,14 @@ class HostProcess:
 
     def poll(self) -> int | None:
         """Return the exit code if the command has exited, else None."""
-        if self.returncode is None and select.select([self._connection], [], [], 0)[0]:
+        if self.returncode is None and readable([self._connection], 0):
             self._read_status()
         return self.returncode
 
     def wait(self, *, timeout_s: float) -> int:
         """Wait for the command's end. Raises `LabError` if it does not come within `timeout_s`."""
         if self.returncode is None:
-            if not select.select([self._connection], [], [], timeout_s)[0]:
+            if not readable([self._connection], timeout_s):
                 raise LabError(f"cannot wait longer for {self}: it still runs after {timeout_s:g} s")
             self._read_status()
         assert self.returncode is not None, "a status was read"

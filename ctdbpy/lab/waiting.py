@@ -4,12 +4,12 @@
 from __future__ import annotations
 
 import os
-import select
 import time
 from collections.abc import Callable
 from typing import TypeVar
 
 from ctdbpy.errors import LabError
+from ctdbpy.waiting import readable
 
 _T = TypeVar("_T")
 
@@ -35,7 +35,7 @@ def read_to_end(descriptor: int, *, timeout_s: float) -> str | None:
     deadline_s = time.monotonic() + timeout_s
     report = b""
     with os.fdopen(descriptor, "rb", buffering=0) as pipe:
-        while select.select([pipe], [], [], max(0.0, deadline_s - time.monotonic()))[0]:
+        while readable([pipe], max(0.0, deadline_s - time.monotonic())):
             part = pipe.read(4096)
             if not part:
                 return report.decode(errors="replace")

@@ -15,7 +15,6 @@ from __future__ import annotations
 import getopt
 import importlib
 import os
-import select
 import signal
 import sys
 import threading
@@ -25,6 +24,7 @@ from contextlib import contextmanager
 from typing import Any, Final
 
 from ctdbpy.daemon.helpers import lock_helper
+from ctdbpy.waiting import readable
 
 HELD: Final = "0"
 CONTENDED: Final = "1"
@@ -158,7 +158,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     try:
         with _lock_from_args(list(sys.argv[1:] if argv is None else argv)) as (interval_s, renew):
             _write_status(HELD)
-            while not select.select([parent_pidfd, wakeup_read], [], [], interval_s)[0]:
+            while not readable([parent_pidfd, wakeup_read], interval_s):
                 renew()
     except Contended:
         _write_status(CONTENDED)

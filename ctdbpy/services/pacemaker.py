@@ -19,7 +19,6 @@ from __future__ import annotations
 
 import os
 import re
-import select
 import socket
 import sys
 import time
@@ -35,6 +34,7 @@ from ctdbpy.client.names import node_names
 from ctdbpy.config.paths import Paths
 from ctdbpy.errors import CtdbpyError, ServiceError
 from ctdbpy.services.runtime import commands
+from ctdbpy.waiting import attempts
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.controls import Control, decode_reply
 from ctdbpy.wire.extensions import ReasonReport
@@ -201,8 +201,9 @@ def _wait(name: str, pnn: int) -> None:
     """Wait until Pacemaker has fenced the node. The daemon kills this program when it takes too long."""
     began_s = time.time()
     # The daemon is asked last, and each time: it may hear the node again, from a boot after the fence.
-    while not was_fenced(query_status(), name, _query_last_heard_s(pnn) or began_s):
-        select.select([], [], [], _POLL_INTERVAL_S)
+    for _ in attempts(_POLL_INTERVAL_S):
+        if was_fenced(query_status(), name, _query_last_heard_s(pnn) or began_s):
+            return
 
 
 def _query_last_heard_s(pnn: int) -> float | None:

@@ -175,7 +175,9 @@ def test_a_tree_that_has_only_default_acls_is_served_or_reported(bed, host):
     )
     if not opens(bed, host, EXPORT, "tree/a/file", Caller()):
         wait_for_status(bed, "nfs_acl_misread")
-        command = re.search(r"find /clusterfs/builds (.*\n.*)", (ROOT / "docs/troubleshooting/known-issues.md").read_text())[1]
+        command = re.search(
+            r"find /clusterfs/builds (.*\n.*)", (ROOT / "docs/troubleshooting/known-issues.md").read_text()
+        )[1]
         bed.lab.shell("n0", f"find {tree} {command}")
         assert opens(bed, host, EXPORT, "tree/a/file", Caller())
     wait_for_status(bed, "nfs_acl_misread", is_shown=False)

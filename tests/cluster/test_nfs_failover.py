@@ -79,9 +79,7 @@ def test_qualify_sees_the_locks_of_a_lost_node_become_free(release, fs):
         assert len(result.figures) == 4
 
 
-@pytest.mark.xfail(
-    raises=StolenLock, strict=True, reason="faults of the FSAL GLUSTER; see the known issues"
-)
+@pytest.mark.xfail(raises=StolenLock, strict=True, reason="faults of the FSAL GLUSTER; see the known issues")
 @pytest.mark.parametrize("release", [4, 6])
 def test_on_glusterfs_an_nfsv4_lock_counts_on_other_nodes(release):
     with ganesha_nas(release, "gluster", TUNABLES) as nas:

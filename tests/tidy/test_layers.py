@@ -163,7 +163,7 @@ def test_core_packages_do_not_import_each_other() -> None:
     assert not found
 
 
-def test_code_waits_for_events_instead_of_sleeping() -> None:
+def test_code_waits_for_events_or_polls_with_the_one_helper() -> None:
     def sleeps(path: Path) -> Iterator[str]:
         for name, call, _ in _calls(path):
             yielding = bool(call.args) and isinstance(call.args[0], ast.Constant) and call.args[0].value == 0
@@ -172,18 +172,41 @@ def test_code_waits_for_events_instead_of_sleeping() -> None:
             ):
                 yield f"{path}:{call.lineno}: {name}"
 
-    may_wait = {("ctdbpy", "lab"), ("tests", "cluster"), ("tests", "interop")}
-    # A rate is the difference between two samples of a counter.
-    samplers = {"ctdbpy/services/clients/actions.py", "ctdbpy/api/traffic_metrics.py"}
-    # Nothing tells a node that another one has changed the machine password.
-    samplers.add("ctdbpy/services/nfs/kerberos.py")
+    may_sleep = (
+        *("ctdbpy/waiting.py", "ctdbpy/lab/", "tests/cluster/", "tests/interop/"),
+        # These sample, or keep a pace. They wait for nothing.
+        *(
+            "ctdbpy/services/clients/actions.py",
+            "ctdbpy/api/traffic_metrics.py",
+            "ctdbpy/admin/qualify/actions/",
+        ),
+        *(
+            "ctdbpy/cli/ctdbctl/top/",
+            "ctdbpy/cli/ctdbctl/framework/watch.py",
+            "ctdbpy/admin/migration/agent.py",
+        ),
+    )
     found = [
         line
         for path in tree.modules("ctdbpy", "tests")
-        if path.parts[:2] not in may_wait and str(path) not in samplers and "sleep" in tree.text(path)
+        if not str(path).startswith(may_sleep) and "sleep" in tree.text(path)
         for line in sleeps(path)
     ]
     assert not found
+
+
+def test_select_neither_sleeps_nor_gets_a_high_descriptor() -> None:
+    # These have few descriptors. They need timeouts below a millisecond, or run without the package.
+    small = (
+        "ctdbpy/admin/qualify/",
+        "ctdbpy/lab/clients/initiator",
+        "ctdbpy/lab/namespaces/guest_agent",
+        "ctdbpy/lab/unit",
+    )
+    for path in tree.modules("ctdbpy", "tests", "benchmarks"):
+        text = tree.text(path)
+        assert not re.search(r"(select|readable)\(\[\](, \[\], \[\]|, \w)", text), path
+        assert "select.select(" not in text or path.parts[0] != "ctdbpy" or str(path).startswith(small), path
 
 
 def test_only_spawn_creates_tasks() -> None:

@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import base64
 import os
-import select
 import sys
 from collections.abc import Sequence
 from contextlib import suppress
@@ -41,6 +40,7 @@ from ctdbpy.services.runtime import script_setup
 from ctdbpy.services.runtime.actions import REGISTRY, action
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.system.host import UNITS
+from ctdbpy.waiting import readable
 from ctdbpy.wire.cluster_keys import parse_keys
 from ctdbpy.wire.controls import Control
 
@@ -218,7 +218,7 @@ def _stop(paths: Paths) -> None:
     except (NoDaemon, ProcessLookupError):
         return
     with open(process, "rb", buffering=0):
-        if not select.select([process], [], [], _STOP_TIMEOUT_S)[0]:
+        if not readable([process], _STOP_TIMEOUT_S):
             raise ClientError(
                 f"the daemon does not exit within {_STOP_TIMEOUT_S:g} s; stop it, and try again"
             )

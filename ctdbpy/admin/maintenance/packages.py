@@ -9,7 +9,6 @@ from __future__ import annotations
 import hashlib
 import json
 import re
-import select
 import subprocess
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
@@ -20,6 +19,7 @@ from typing import Final
 from ctdbpy.admin import ssh
 from ctdbpy.errors import ClientError, ProgramError
 from ctdbpy.programs import run_program
+from ctdbpy.waiting import readable
 
 _STAGE: Final = "/var/cache/ctdbpy-upgrade"
 _APT_LOG: Final = "/var/log/ctdb/upgrade.log"
@@ -146,7 +146,7 @@ class Host:
             assert process.stdout and process.stderr
             line = None
             while line != b"ready\n":  # The login may print other lines first.
-                if not select.select([process.stdout], [], [], ssh.QUERY_TIMEOUT_S)[0]:
+                if not readable([process.stdout], ssh.QUERY_TIMEOUT_S):
                     raise ClientError(f"cannot log in on {self.title}: it does not answer")
                 if not (line := process.stdout.readline()):
                     why = ssh.extract_error(process.stderr.read().decode(errors="replace"), self.address)

@@ -22,7 +22,6 @@ import importlib
 import json
 import os
 import re
-import select
 import shutil
 import sys
 import syslog
@@ -40,9 +39,9 @@ from ctdbpy.admin.migration.programs import (
     succeeds,
     why_unhealthy,
 )
-from ctdbpy.admin.qualify.actions.state import wait_until
 from ctdbpy.errors import ClientError, CtdbpyError
 from ctdbpy.programs import run_program
+from ctdbpy.waiting import readable, sleep_until
 
 #: The name in the journal, and of the unit. It also begins each answer, because a login may print lines, too.
 NAME: Final = "ctdbpy-migrate"
@@ -333,12 +332,12 @@ def recover() -> None:
         start_s = time.monotonic() + (_PEER_GRACE_S if _REPLACED.exists() else 0)
         _lock_dpkg(wait=True)
         restore_package()
-        wait_until(start_s)
+        sleep_until(start_s)
         start_ctdbd()
         while "error" in (answer := _answer("resume_samba")):
             if time.monotonic() > start_s + _RESUME_TIMEOUT_S:
                 raise ClientError(str(answer["error"]))
-            wait_until(time.monotonic() + 1)
+            time.sleep(1)
         finish_rollback()
     shutil.rmtree("tree" if _REPLACED.exists() else Path.cwd())
 
@@ -359,7 +358,7 @@ _STEPS: Final[dict[str, Callable[..., object]]] = {
 def serve() -> None:
     """Do steps until the coordinator is gone. An empty line is a heartbeat."""
     with open(0, "rb", buffering=0) as requests:
-        while select.select([requests], [], [], _SILENCE_TIMEOUT_S if _is_armed() else None)[0]:
+        while readable([requests], _SILENCE_TIMEOUT_S if _is_armed() else None):
             if not (line := requests.readline()):
                 return
             if step := line.decode().strip():

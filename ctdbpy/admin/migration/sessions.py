@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import json
 import os
-import select
 import subprocess
 import time
 from collections.abc import Callable, Sequence
@@ -22,6 +21,7 @@ from ctdbpy.admin.ssh import extract_error, memory_file, ssh_argv
 from ctdbpy.config.parsing.addresses import is_local_address
 from ctdbpy.errors import ClientError, ProgramError
 from ctdbpy.programs import run_program
+from ctdbpy.waiting import readable
 
 Step = Callable[..., object]
 
@@ -105,7 +105,7 @@ class AgentSession:
 
 def receive(sessions: Sequence[AgentSession], timeout_s: float) -> None:
     """Wait until a node answers or is lost."""
-    for session in select.select([each for each in sessions if each.is_connected], [], [], timeout_s)[0]:
+    for session in readable([each for each in sessions if each.is_connected], timeout_s):
         session.receive()
 
 

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import json
 import os
-import select
 import subprocess
 import tempfile
 import time
@@ -21,6 +20,7 @@ from typing import IO, Any, Final
 from ctdbpy.admin.qualify.protocol import HEARTBEAT_INTERVAL_S, PROTOCOL_VERSION
 from ctdbpy.errors import ClientError
 from ctdbpy.programs import kill_program
+from ctdbpy.waiting import readable
 
 #: How long an answer may take, besides the time that the action needs by itself.
 REPLY_TIMEOUT_S: Final = 20.0
@@ -278,7 +278,7 @@ class WorkerPool:
             for node in self.alive():
                 self._send(node, {"beat": 1})
         by_fd = {node.process.stdout.fileno(): node for node in self.alive() if node.process.stdout}
-        for ready in select.select(list(by_fd), [], [], min(timeout_s, HEARTBEAT_INTERVAL_S))[0]:
+        for ready in readable(list(by_fd), min(timeout_s, HEARTBEAT_INTERVAL_S)):
             self._handle_output(by_fd[ready], os.read(ready, _CHUNK_BYTES))
         now_s = time.monotonic()
         for node in self.alive():

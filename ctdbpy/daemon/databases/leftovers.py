@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import logging
 import os
-import select
 import signal
 import time
 from contextlib import suppress
@@ -21,6 +20,7 @@ from ctdbpy.errors import StoreError
 from ctdbpy.host.process.descriptions import describe_process
 from ctdbpy.store.databases import DatabaseInUse, DatabaseKind, open_database
 from ctdbpy.store.lock_holders import find_opener
+from ctdbpy.waiting import readable
 
 log = logging.getLogger("ctdbpy.daemon")
 
@@ -49,6 +49,6 @@ def _kill_openers(path: Path, until_s: float) -> None:
             try:
                 signal.pidfd_send_signal(pidfd, signal.SIGKILL)
                 log.warning("killed %s: it has outlived the last daemon, and keeps '%s' open", name, path)
-                select.select([pidfd], [], [], max(0.0, until_s - time.monotonic()))
+                readable([pidfd], max(0.0, until_s - time.monotonic()))
             finally:
                 os.close(pidfd)

@@ -14,7 +14,6 @@ from __future__ import annotations
 import argparse
 import itertools
 import json
-import select
 import sys
 import time
 from collections.abc import Sequence
@@ -24,6 +23,7 @@ from typing import Any, Final
 from ctdbpy.lab.demo import voicemail
 from ctdbpy.lab.demo.share import RetryingShare, ShareError
 from ctdbpy.lab.services import PASSWORD, USER
+from ctdbpy.waiting import readable
 
 SHARE: Final = "voicemail"
 _REPORT_INTERVAL_NS: Final = 50_000_000
@@ -101,7 +101,7 @@ def write(share: RetryingShare, writer: str, mailboxes: Sequence[str]) -> None:
         number = free[mailbox]
         share.write(_path(mailbox, number, ".wav"), message.sound)
         reporter.report(message=[mailbox, number, writer, serial], taken=collisions, force=True)
-        if select.select([sys.stdin], [], [], 0)[0]:
+        if readable([sys.stdin], 0):
             break
         share.sleep(_BETWEEN_MESSAGES_S)
     reporter.report(done=True, force=True)

@@ -8,7 +8,6 @@ kills the switch, and with it every host. Then only the directory is left, which
 from __future__ import annotations
 
 import os
-import select
 import signal
 import sys
 from pathlib import Path
@@ -17,6 +16,7 @@ from types import FrameType
 from ctdbpy.errors import LabError
 from ctdbpy.lab.namespaces import kernel, state_dirs, switch
 from ctdbpy.lab.namespaces.state_dirs import Ownership, ProcessIdentity, StateDir
+from ctdbpy.waiting import readable
 
 
 def main() -> None:
@@ -38,7 +38,7 @@ def main() -> None:
         state_dir.inside.symlink_to(f"/proc/{switch_pid}/root")
         os.close(ready)
         # Wait until the switch has gone down, because it was told to, or until the owner dies.
-        select.select([os.pidfd_open(switch_pid), *watched], [], [])
+        readable([os.pidfd_open(switch_pid), *watched])
     finally:
         if switch_pid is not None:
             os.kill(switch_pid, signal.SIGKILL)
@@ -57,7 +57,7 @@ def _start_switch(state_dir: StateDir, ready: int) -> int:
     os.close(lifeline_write)
     signal.signal(signal.SIGTERM, signal.SIG_DFL)
     kernel.die_with_parent(signal.SIGKILL)
-    if select.select([lifeline_read], [], [], 0)[0]:
+    if readable([lifeline_read], 0):
         os._exit(1)  # The supervisor died before this process was set to die with it.
     try:
         switch.main(state_dir, ready)

@@ -26,6 +26,7 @@ from random import Random
 from typing import IO, Final
 
 from ctdbpy.errors import LabError
+from ctdbpy.waiting import readable
 
 _START_TIMEOUT_S: Final = 20.0
 _EXIT_TIMEOUT_S: Final = 5.0
@@ -92,7 +93,7 @@ class WanLink:
         try:
             self.set(profile)
             assert self._process.stdout is not None
-            if not select.select([self._process.stdout], [], [], _START_TIMEOUT_S)[0]:
+            if not readable([self._process.stdout], _START_TIMEOUT_S):
                 raise LabError(f"cannot make a line: its process says nothing for {_START_TIMEOUT_S:g} s")
             if self._process.stdout.readline() != b"up\n":
                 raise LabError("cannot make a line: its process ended (is there a /dev/net/tun?)")

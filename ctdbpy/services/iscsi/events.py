@@ -4,9 +4,7 @@
 from __future__ import annotations
 
 import os
-import select
 import shutil
-import time
 from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path
@@ -20,6 +18,7 @@ from ctdbpy.services.iscsi import health, launch, supervisor_client
 from ctdbpy.services.iscsi.stgt import PORT
 from ctdbpy.services.runtime import addresses, checks, configured, directories, state
 from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.waiting import attempts
 
 if TYPE_CHECKING:
     from ctdbpy.config.services.iscsi_targets import IscsiConfig, Target
@@ -287,11 +286,13 @@ def wait_served(event: ScriptEvent, name: str, files: set[str], sizes: Mapping[s
     sizes: by file, the bytes that initiators are to see. For a file that has grown, tgtd is restarted: to
     reopen the file would drop its lock.
     """
-    directory, deadline_s = _directory(event), time.monotonic() + LOAD_TIMEOUT_S
-    declared = _load(event)
+    directory, declared = _directory(event), _load(event)
     target = next((each for each in (declared.targets if declared else ()) if each.name == name), None)
+    if target is None:
+        return
     is_restarted = False
-    while target is not None:
+    # Poll, because the supervisor tells nobody of its changes.
+    for _ in attempts(_POLL_INTERVAL_S, LOAD_TIMEOUT_S):
         portal = supervisor_client.send_request(directory, "status").get(target.address, _UNKNOWN_STATUS)
         is_served = portal["phase"] == "serving" and files <= set(
             portal.get("served", portal.get("lockers", ()))
@@ -305,12 +306,11 @@ def wait_served(event: ScriptEvent, name: str, files: set[str], sizes: Mapping[s
             return
         for file in files.intersection(portal.get("left_out", ())):
             raise ServiceError(portal["left_out"][file])
-        if portal["phase"] == "failed" or time.monotonic() >= deadline_s:
-            raise ServiceError(
-                portal["reason"] or portal["failure"] or f"the tgtd of '{target.address}' is not ready"
-            )
-        # Poll, because the supervisor tells nobody of its changes.
-        select.select([], [], [], _POLL_INTERVAL_S)
+        if portal["phase"] == "failed":
+            break
+    raise ServiceError(
+        portal["reason"] or portal["failure"] or f"the tgtd of '{target.address}' is not ready"
+    )
 
 
 def _has_grown(portal: dict[str, Any], sizes: Mapping[str, int]) -> bool:

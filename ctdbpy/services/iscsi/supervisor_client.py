@@ -6,7 +6,6 @@ from __future__ import annotations
 import fcntl
 import json
 import os
-import select
 import signal
 import socket
 import struct
@@ -17,6 +16,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from ctdbpy.errors import ServiceError
+from ctdbpy.waiting import readable
 
 #: After this many failures in a row of a tgtd, `monitor` fails.
 FAILURES_MAX: Final = 3
@@ -88,7 +88,7 @@ def ensure_running(directory: Path) -> bool:
             cwd="/",
         ).returncode = 0  # marks it as exited: Popen would warn at exit that it still runs
         os.close(write_fd)
-        if not select.select([ready], [], [], START_TIMEOUT_S)[0]:
+        if not readable([ready], START_TIMEOUT_S):
             raise ServiceError(
                 f"cannot start the iSCSI supervisor: it is not ready after {START_TIMEOUT_S:g} s"
             )
@@ -144,7 +144,7 @@ def kill(lock_file: Path, what: str, *, timeout_s: float = KILL_TIMEOUT_S) -> No
                 continue
             signal.pidfd_send_signal(pidfd, signal.SIGKILL)
             remaining_s = max(0.0, deadline_s - time.monotonic())
-            if not select.select([pidfd], [], [], remaining_s)[0]:
+            if not readable([pidfd], remaining_s):
                 raise ServiceError(
                     f"cannot kill {what} (process {pid}): it hangs in the kernel, see /proc/{pid}/stack; "
                     "until it exits, no other node can serve its LUNs"

@@ -10,7 +10,6 @@ Source: RFC 5227, 2.3 and 2.4.
 
 from __future__ import annotations
 
-import select
 import socket
 import struct
 import time
@@ -22,6 +21,7 @@ from ctdbpy.config.parsing.addresses import is_local_address
 from ctdbpy.errors import ClientError
 from ctdbpy.services.runtime import checks, commands, configured, state
 from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.waiting import readable
 
 #: Its arguments are those of `ensure_watcher`. No daemon sends it.
 WATCH_EVENT: Final = "watch-address"
@@ -65,7 +65,7 @@ def watch(event: ScriptEvent) -> None:
 
 def _hears_announcement(listener: socket.socket, address: bytes) -> bool:
     until_s = time.monotonic() + _INTERVAL_S
-    while (left_s := until_s - time.monotonic()) > 0 and select.select([listener], [], [], left_s)[0]:
+    while (left_s := until_s - time.monotonic()) > 0 and readable([listener], left_s):
         with suppress(OSError, struct.error):  # The interface is down, or the packet is too short.
             hardware, sender, target = _ARP.unpack(listener.recv(_ARP.size))
             if sender == target == address and hardware != listener.getsockname()[4]:

@@ -8,7 +8,6 @@ secrets.tdb within a second, and not only at a health check. The servers read it
 from __future__ import annotations
 
 import re
-import time
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -23,6 +22,7 @@ from ctdbpy.services.nfs.servers.kernel import KernelServer
 from ctdbpy.services.runtime import checks, service_control, state
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.service_control import Daemon
+from ctdbpy.waiting import attempts
 
 _SERVICE: Final = "nfs"
 _POLL_S, _RETRY_S = 0.5, 10.0
@@ -97,11 +97,11 @@ def update(event: ScriptEvent, *, registers: bool = True) -> str:
 
 def watch(event: ScriptEvent) -> None:
     """Call `update` for ever. It polls, because Samba tells no other node of a new password."""
-    while True:
-        pause_s = _RETRY_S
+    for _ in attempts(_POLL_S):
         with suppress(CtdbpyError, OSError):
-            pause_s = _RETRY_S if update(event) else _POLL_S
-        time.sleep(pause_s)
+            for _ in attempts(_RETRY_S):
+                if not update(event):
+                    break
 
 
 def check(server: NfsServer) -> None:

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import json
 import os
-import select
 import signal
 import time
 from collections.abc import Callable, Sequence
@@ -19,6 +18,7 @@ from typing import Any, Final, NoReturn
 
 from ctdbpy.errors import CheckError, ServiceError
 from ctdbpy.services.runtime import checks
+from ctdbpy.waiting import attempts, readable
 
 _LOCK: Final = "directory-check"
 #: With a timeout, this is how long a killed child of an earlier event may take to exit.
@@ -61,16 +61,11 @@ def probe_in_child(
     """
     if not directories:
         return []
-    until_s = time.monotonic() + _EXIT_TIMEOUT_S
-    while True:
-        try:
-            with checks.locked(state / _LOCK, blocking=timeout_s is None) as lock:
-                return _run_child(directories, probe, lock, timeout_s, is_killable=is_killable)
-        except BlockingIOError:
-            if time.monotonic() >= until_s:
-                raise TimeoutError("its file system still hangs") from None
-        # Poll, because waiting for the lock itself has no timeout.
-        select.select([], [], [], _POLL_INTERVAL_S)
+    # Poll, because waiting for the lock itself has no timeout.
+    for _ in attempts(_POLL_INTERVAL_S, _EXIT_TIMEOUT_S):
+        with suppress(BlockingIOError), checks.locked(state / _LOCK, blocking=timeout_s is None) as lock:
+            return _run_child(directories, probe, lock, timeout_s, is_killable=is_killable)
+    raise TimeoutError("its file system still hangs")
 
 
 def last_probed(state: Path) -> str:
@@ -101,7 +96,7 @@ def _run_child(
     try:
         while True:
             remaining_s = None if timeout_s is None else max(0.0, deadline_s - time.monotonic())
-            if not select.select([read], [], [], remaining_s)[0]:
+            if not readable([read], remaining_s):
                 raise TimeoutError(f"no answer within {timeout_s:g} s")
             if not (chunk := os.read(read, 1 << 16)):
                 break

@@ -20,6 +20,7 @@ from typing import Final
 from ctdbpy.errors import ServiceError
 from ctdbpy.services.runtime import addresses, commands, state
 from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.waiting import attempts
 
 #: This directory exists only if systemd is the init process.
 _SYSTEMD: Final = Path("/run/systemd/system")
@@ -194,11 +195,13 @@ def has_crashed(event: ScriptEvent, daemon: Daemon) -> bool:
     if not is_systemd(event):
         # A daemon that exits cleanly deletes its pid file.
         return _read_pid_file(daemon) != 0 and reported_pid(event, daemon) is None
-    until_s = time.monotonic() + _REAP_TIMEOUT_S
-    while (unit := _unit_properties(daemon)).get("MainPID") != "0":
-        if reported_pid(event, daemon) is not None or time.monotonic() >= until_s:
-            return False
-        select.select([], [], [], _POLL_INTERVAL_S)
+    for _ in attempts(_POLL_INTERVAL_S, _REAP_TIMEOUT_S):
+        if (unit := _unit_properties(daemon)).get("MainPID") == "0" or reported_pid(
+            event, daemon
+        ) is not None:
+            break
+    if unit.get("MainPID") != "0":
+        return False
     # A unit also fails if its process crashes or is killed during `systemctl stop`.
     was_stopping = int(unit["ActiveExitTimestampMonotonic"]) < int(unit["ExecMainExitTimestampMonotonic"])
     return unit["Result"] in ("oom-kill", "watchdog") or (unit["Result"] != "success" and not was_stopping)
@@ -242,18 +245,15 @@ def _start_lock(event: ScriptEvent, daemon: Daemon) -> Iterator[None]:
     """
     # In the directory that survives a restart of our daemon: the older event may belong to an earlier one.
     with (event.state_dir("lasting") / f"{daemon.process}.start").open("a") as file:
-        until_s = time.monotonic() + _START_LOCK_TIMEOUT_S
-        while True:
-            try:
+        # Poll, because waiting for the lock itself has no timeout.
+        for _ in attempts(_POLL_INTERVAL_S, _START_LOCK_TIMEOUT_S):
+            with suppress(BlockingIOError):
                 fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
                 break
-            except BlockingIOError:
-                if time.monotonic() >= until_s:
-                    raise ServiceError(
-                        f"cannot start '{daemon.process}': an earlier event that hangs is about to start it"
-                    ) from None
-            # Poll, because waiting for the lock itself has no timeout.
-            select.select([], [], [], _POLL_INTERVAL_S)
+        else:
+            raise ServiceError(
+                f"cannot start '{daemon.process}': an earlier event that hangs is about to start it"
+            )
         yield
 
 
@@ -276,20 +276,17 @@ def _stop(daemon: Daemon) -> None:
 
 def _wait_listening(daemon: Daemon) -> None:
     """Wait until one of its processes listens. Raises ServiceError if all have exited, or on timeout."""
-    until_s = time.monotonic() + _LISTEN_TIMEOUT_S
-    while True:
+    # Poll, because the kernel does not report when another process begins to listen.
+    for _ in attempts(_POLL_INTERVAL_S, _LISTEN_TIMEOUT_S):
         running = processes(daemon)
         if not running:
             raise ServiceError(f"cannot start '{daemon.process}': it exited at once; its own log says why")
         if any(addresses.is_listener(pid) for pid in running):
             return
-        if time.monotonic() >= until_s:
-            raise ServiceError(
-                f"cannot start '{daemon.process}': process {running[0]} listens on no TCP port after "
-                f"{_LISTEN_TIMEOUT_S:g} s; its own log says what it waits for"
-            )
-        # Poll, because the kernel does not report when another process begins to listen.
-        select.select([], [], [], _POLL_INTERVAL_S)
+    raise ServiceError(
+        f"cannot start '{daemon.process}': process {running[0]} listens on no TCP port after "
+        f"{_LISTEN_TIMEOUT_S:g} s; its own log says what it waits for"
+    )
 
 
 def _stop_unit(daemon: Daemon) -> None:

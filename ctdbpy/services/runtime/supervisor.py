@@ -10,7 +10,6 @@ that was skipped, for example while the node was stopped.
 from __future__ import annotations
 
 import os
-import select
 import sys
 import time
 from collections.abc import Callable
@@ -24,6 +23,7 @@ from ctdbpy.errors import CheckError, ClientError, ServiceError
 from ctdbpy.services.runtime import addresses, checks, commands, configured, service_control, state
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.service_control import Daemon, identify
+from ctdbpy.waiting import attempts, readable
 
 if TYPE_CHECKING:
     from ctdbpy.client.connection import Connection
@@ -195,16 +195,15 @@ def _restart(event: ScriptEvent, service: SupervisedService, record: _Supervisio
 
 def wait_ready(event: ScriptEvent, service: SupervisedService) -> None:
     """Wait until a new process serves. Raises ServiceError if it exits, or on timeout."""
-    daemon, deadline_s = service.daemon, time.monotonic() + _READY_TIMEOUT_S
-    while service_control.processes(daemon):
+    daemon = service.daemon
+    # Poll, because only systemd is told when a service is ready, and not by every service.
+    for _ in attempts(_READY_INTERVAL_S, _READY_TIMEOUT_S):
+        if not service_control.processes(daemon):
+            raise ServiceError("it exited at once; its own log says why")
         pid = service_control.reported_pid(event, daemon)
         if pid and (not daemon.listens or addresses.is_listener(pid)) and not _error_of(service.check_ready):
             return
-        if time.monotonic() >= deadline_s:
-            raise ServiceError(f"it does not serve after {_READY_TIMEOUT_S:g} s")
-        # Poll, because only systemd is told when a service is ready, and not by every service.
-        select.select([], [], [], _READY_INTERVAL_S)
-    raise ServiceError("it exited at once; its own log says why")
+    raise ServiceError(f"it does not serve after {_READY_TIMEOUT_S:g} s")
 
 
 def _has_restart_left(event: ScriptEvent, service: SupervisedService) -> bool:
@@ -262,7 +261,7 @@ def _is_alive(process: str) -> bool:
     if pidfd is None:
         return False
     try:
-        return not select.select([pidfd], [], [], 0)[0]
+        return not readable([pidfd], 0)
     finally:
         os.close(pidfd)
 

@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import gc
 import os
-import select
 import signal
 import socket
 import sys
@@ -21,6 +20,7 @@ from ctdbpy.store.tdb import robust_mutexes_supported
 from ctdbpy.store.workers import sampler, waiter, worker
 from ctdbpy.store.workers.fork_ipc import COMMAND, STARTED, ForkCommand
 from ctdbpy.store.workers.pdeathsig import die_with_parent, set_name
+from ctdbpy.waiting import readable
 
 _ENTRY_POINTS = {
     ForkCommand.WORKER: worker.run,
@@ -45,7 +45,7 @@ class ForkServer:
         while True:
             # A child may hang in the kernel. Waiting for it would delay the start of others.
             self._killed = [pid for pid in self._killed if not os.waitpid(pid, os.WNOHANG)[0]]
-            if not select.select([self._connection], [], [], _REAP_S if self._killed else None)[0]:
+            if not readable([self._connection], _REAP_S if self._killed else None):
                 continue
             data, descriptors, _flags, _address = socket.recv_fds(self._connection, COMMAND.size, 1)
             if len(data) < COMMAND.size:

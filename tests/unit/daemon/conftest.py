@@ -7,12 +7,10 @@ import copy
 import itertools
 import os
 import re
-import select
 import signal
 import socket
 import subprocess
 import sys
-import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -22,6 +20,7 @@ import pytest
 from ctdbpy.client.connection import Connection
 from ctdbpy.errors import ClientError
 from ctdbpy.lab.services import PATIENT
+from ctdbpy.waiting import attempts
 from ctdbpy.wire.constants import RunState
 from ctdbpy.wire.controls import Control
 
@@ -45,10 +44,7 @@ def own_network() -> tuple[str, int]:
 
 def wait_until(claim: Callable[[], object], what: str, limit_s: float = LIMIT_S) -> None:
     """Check again and again until this is true. Only for the state of other processes."""
-    until = time.monotonic() + limit_s
-    while not claim():
-        assert time.monotonic() < until, f"{what}: not within {limit_s:g} s"
-        select.select([], [], [], 0.01)
+    assert any(claim() for _ in attempts(0.01, limit_s)), f"{what}: not within {limit_s:g} s"
 
 
 #: The module that Python runs.

@@ -18,6 +18,7 @@ from ctdbpy.host.ip import netlink
 from ctdbpy.host.ip.announcements import Announcer, format_address, pack_address
 from ctdbpy.host.ip.duplicate_ip import DuplicateIpDetector
 from ctdbpy.programs import run_program
+from ctdbpy.waiting import sleep_until
 
 _COMMAND_TIMEOUT_S: Final = 10.0
 #: The kernel removes the address by itself after this time, if the worker has not.
@@ -61,7 +62,7 @@ def await_answer(_state: AgentState, *, to: str, port: int, limit_s: float) -> f
                 if select.select([sock], [], [], _PROBE_INTERVAL_S)[0]:
                     sock.recv(64)
                     return time.monotonic() - started_s
-            select.select([], [], [], max(0.0, now_s + _PROBE_INTERVAL_S - time.monotonic()))
+            sleep_until(now_s + _PROBE_INTERVAL_S)
     return None
 
 

@@ -10,7 +10,8 @@ import time
 from typing import Final
 
 from ctdbpy.admin.qualify.actions import locking
-from ctdbpy.admin.qualify.actions.state import AgentState, wait_until
+from ctdbpy.admin.qualify.actions.state import AgentState
+from ctdbpy.waiting import sleep_until
 
 _COUNTER: Final = struct.Struct("<Q")
 #: A loop fails if it cannot acquire a lock within this time.
@@ -43,10 +44,10 @@ def take_turns(
     while time.monotonic() < deadline_s:
         waits.append(locking.wait_for_lock(fd, "write", 0, 1, _LOCK_TIMEOUT_S))
         begins.append(time.monotonic())
-        wait_until(begins[-1] + hold_s)
+        sleep_until(begins[-1] + hold_s)
         ends.append(time.monotonic())
         locking.set_lock(fd, "none", 0, 1)
-        wait_until(time.monotonic() + pause_s)
+        time.sleep(pause_s)
     return {"begins": begins, "ends": ends, "waits": waits}
 
 
@@ -72,7 +73,7 @@ def count(
             os.pwrite(fd, _COUNTER.pack(number + 1), 0)
         locking.set_lock(fd, "none", 0, 1)
         done += 1
-        wait_until(time.monotonic() + pause_s)
+        time.sleep(pause_s)
     return {"count": done, "seconds": time.monotonic() - started_s}
 
 
@@ -102,7 +103,7 @@ def append(
             os.write(fd, f"{name} {done}\n".encode())
             locking.set_lock(lock, "none", 0, 1)
             done += 1
-            wait_until(time.monotonic() + pause_s)
+            time.sleep(pause_s)
     finally:
         os.close(fd)
     return done

@@ -13,7 +13,7 @@ from typing import Any, Final
 
 from ctdbpy.admin.checks.disks import o2cb_timeout_s
 from ctdbpy.admin.checks.multipath import paths_of
-from ctdbpy.admin.qualify.actions.state import AgentState, wait_until
+from ctdbpy.admin.qualify.actions.state import AgentState
 from ctdbpy.admin.qualify.saved_reports import save
 from ctdbpy.admin.qualify.versions import mount_facts, versions
 from ctdbpy.config.configuration import load
@@ -67,7 +67,7 @@ def sync_times(_state: AgentState, *, directory: str, count: int, every_s: float
             started_s = time.monotonic()
             os.fsync(fd)
             durations_s.append(time.monotonic() - started_s)
-            wait_until(time.monotonic() + every_s)
+            time.sleep(every_s)
     finally:
         os.close(fd)
     return durations_s

@@ -10,7 +10,8 @@ import time
 from typing import Final
 
 from ctdbpy.admin.qualify.actions import locking
-from ctdbpy.admin.qualify.actions.state import AgentState, wait_until
+from ctdbpy.admin.qualify.actions.state import AgentState
+from ctdbpy.waiting import sleep_until
 
 #: How often to poll for something that another node has changed.
 _POLL_INTERVAL_S: Final = 0.01
@@ -133,7 +134,7 @@ def await_text(
             return now_s - started_s
         if now_s - started_s > limit_s:
             return None
-        wait_until(now_s + _POLL_INTERVAL_S)
+        sleep_until(now_s + _POLL_INTERVAL_S)
 
 
 def await_size(_state: AgentState, *, file: str, size: int, limit_s: float) -> float | None:
@@ -149,7 +150,7 @@ def await_size(_state: AgentState, *, file: str, size: int, limit_s: float) -> f
             return now_s - started_s
         if now_s - started_s > limit_s:
             return None
-        wait_until(now_s + _POLL_INTERVAL_S)
+        sleep_until(now_s + _POLL_INTERVAL_S)
 
 
 # -- attributes ------------------------------------------------------------------------------------

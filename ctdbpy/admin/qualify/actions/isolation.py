@@ -8,7 +8,7 @@ import time
 from typing import Final
 
 from ctdbpy.admin.qualify.actions.nfs import nfs_unlock
-from ctdbpy.admin.qualify.actions.state import AgentState, wait_until
+from ctdbpy.admin.qualify.actions.state import AgentState
 from ctdbpy.errors import HostError
 from ctdbpy.host.ip.nftables import Nftables, delete_table
 
@@ -45,10 +45,10 @@ def cut_off(state: AgentState, *, seconds: float) -> None:
             # If the agent's socket stayed open here, the worker would not notice that the agent exits.
             os.closerange(0, 1024)
             nftables = Nftables()
-            wait_until(time.monotonic() + START_DELAY_S)
+            time.sleep(START_DELAY_S)
             nftables.run(_DROP_RULES)
             try:
-                wait_until(time.monotonic() + seconds)
+                time.sleep(seconds)
             finally:
                 nftables.run(f"delete table {TABLE}")
             nfs_unlock(state)

@@ -11,7 +11,7 @@ from contextlib import suppress
 from functools import reduce
 from typing import Final
 
-from ctdbpy.admin.qualify.actions.state import AgentState, wait_until
+from ctdbpy.admin.qualify.actions.state import AgentState
 from ctdbpy.errors import ServiceError
 from ctdbpy.net.rpc.nfs3 import Nfs3Client, NlmLock, NlmStatus
 
@@ -41,7 +41,7 @@ def nfs_lock(state: AgentState, *, limit_s: float, waits: bool = False) -> bool:
             if status is NlmStatus.GRANTED or (status is NlmStatus.DENIED and not waits):
                 return status is NlmStatus.GRANTED
             reason = "the lock is held" if status is NlmStatus.DENIED else "the server is in a grace period"
-        wait_until(time.monotonic() + _RETRY_S)
+        time.sleep(_RETRY_S)
     raise OSError(errno.ETIMEDOUT, reason)
 
 

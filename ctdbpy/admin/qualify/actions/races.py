@@ -6,7 +6,8 @@ from __future__ import annotations
 import os
 import time
 
-from ctdbpy.admin.qualify.actions.state import AgentState, wait_until
+from ctdbpy.admin.qualify.actions.state import AgentState
+from ctdbpy.waiting import sleep_until
 
 
 def race_to_create(
@@ -15,7 +16,7 @@ def race_to_create(
     """Create one file in each round, exclusively. Returns the rounds in which this agent created it."""
     won = []
     for number in range(rounds):
-        wait_until(begin_s + number * step_s)
+        sleep_until(begin_s + number * step_s)
         try:
             os.close(os.open(f"{directory}/{number}", os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600))
         except FileExistsError:
@@ -30,7 +31,7 @@ def race_to_rename(
     """Rename the file of each round to this agent's name. Returns the rounds in which that succeeded."""
     won = []
     for number in range(rounds):
-        wait_until(begin_s + number * step_s)
+        sleep_until(begin_s + number * step_s)
         try:
             os.rename(f"{directory}/{number}", f"{directory}/{number}.{name}")
         except FileNotFoundError:
@@ -48,7 +49,7 @@ def replace(_state: AgentState, *, file: str, seconds: float, pause_s: float) ->
             stream.write(f"{done:08}")
         os.rename(f"{file}.new", file)
         done += 1
-        wait_until(time.monotonic() + pause_s)
+        time.sleep(pause_s)
     return done
 
 
@@ -63,5 +64,5 @@ def find_always(_state: AgentState, *, file: str, seconds: float, pause_s: float
                 found["incomplete"] += len(stream.read()) != 8
         except FileNotFoundError:
             found["missing"] += 1
-        wait_until(time.monotonic() + pause_s)
+        time.sleep(pause_s)
     return found

@@ -4,9 +4,7 @@
 from __future__ import annotations
 
 import os
-import select
 import socket
-import time
 from dataclasses import dataclass, field
 
 from ctdbpy.host.files.inotify import Inotify
@@ -27,9 +25,3 @@ class AgentState:
         if path not in self.files:
             self.files[path] = os.open(path, os.O_RDWR)
         return self.files[path]
-
-
-def wait_until(deadline_s: float) -> None:
-    """Wait until this time of the monotonic clock."""
-    while (remaining_s := deadline_s - time.monotonic()) > 0:
-        select.select([], [], [], remaining_s)

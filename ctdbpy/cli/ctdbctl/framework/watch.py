@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import select
 import sys
 import time
 from collections.abc import Callable, Hashable, Mapping, Sequence
@@ -73,7 +72,7 @@ def _poll_loop(session: Session, poll: Callable[[], object], on_error: Callable[
             except ClientError as error:
                 session.clear_progress()
                 on_error(session.format_message(str(error)))
-            select.select([], [], [], max(0.1, INTERVAL_S - (time.monotonic() - began_s)))
+            time.sleep(max(0.1, INTERVAL_S - (time.monotonic() - began_s)))
     except KeyboardInterrupt:
         session.clear_progress()
 

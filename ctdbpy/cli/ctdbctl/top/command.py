@@ -7,7 +7,6 @@ This module polls the daemon and reads the keyboard. `screen` renders the text.
 from __future__ import annotations
 
 import os
-import select
 import sys
 import termios
 import time
@@ -27,6 +26,7 @@ from ctdbpy.cli.ctdbctl.framework.session import Session, terminal_width
 from ctdbpy.cli.ctdbctl.top.screen import KEY_HELP, render
 from ctdbpy.cli.ctdbctl.top.traffic import Traffic
 from ctdbpy.errors import ClientError
+from ctdbpy.waiting import readable
 
 _EVENTS_MAX: Final = 6
 _TRAFFIC_WAIT_S: Final = 5.0
@@ -67,7 +67,7 @@ def _print(session: Session, traffic: Traffic, interval: float, count: int) -> N
     width, is_coloured = terminal_width(), terminal_width() is not None and "NO_COLOR" not in os.environ
     session.is_compact = True
     for _ in range(count):
-        _sleep(interval)
+        time.sleep(interval)
         snapshots.append({**snapshot(session), "traffic": traffic.latest(_TRAFFIC_WAIT_S)})
         session.show(
             snapshots[-1],
@@ -111,10 +111,6 @@ def _watch(session: Session, traffic: Traffic, interval: float) -> None:
                     pass
 
 
-def _sleep(seconds: float) -> None:
-    select.select([], [], [], seconds)
-
-
 class _Keyboard:
     """Reads single key presses, with the terminal in cbreak mode."""
 
@@ -133,9 +129,9 @@ class _Keyboard:
         """The next key; "" if none is pressed in that time. If the terminal is gone, `q`, to quit."""
         seconds = max(0.0, seconds)
         if self._saved is None:
-            _sleep(seconds)
+            time.sleep(seconds)
             return ""
-        if not select.select([sys.stdin], [], [], seconds)[0]:
+        if not readable([sys.stdin], seconds):
             return ""
         return os.read(sys.stdin.fileno(), 1).decode(errors="replace") or "q"
 

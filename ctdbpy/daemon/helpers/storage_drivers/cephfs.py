@@ -12,7 +12,6 @@ import errno
 import math
 import os
 import re
-import select
 import socket
 import threading
 import time
@@ -40,6 +39,7 @@ from ctdbpy.daemon.helpers.storage_drivers.driver import (
 from ctdbpy.daemon.helpers.storage_drivers.evicted_smbds import EvictedSmbds
 from ctdbpy.daemon.helpers.storage_drivers.libceph import CephClient, CephError
 from ctdbpy.errors import HostError
+from ctdbpy.waiting import attempts, sleep_until
 from ctdbpy.wire.profiles import NO_ADDRESS
 
 #: The monitors store all evictions that arrive together in one round, and make about one round a second.
@@ -208,7 +208,7 @@ class CephFsDriver(EvictingDriver):
                     return WORKS
                 if not (isinstance(error, CephError) and error.number in (errno.ETIMEDOUT, errno.EAGAIN)):
                     return "unreachable", str(error)  # Such as a wrong key, which says nothing about smbd.
-            select.select([], [], [], max(0.0, until_s - time.monotonic()))
+            sleep_until(until_s)
 
     def check_rights(self) -> None:
         """Raise HostError unless the user may change the blocklist. Changes nothing."""
@@ -379,17 +379,15 @@ class CephFsDriver(EvictingDriver):
         The MDS of Ceph 18.2.7 crashes if it closes such a session. The stat usually waits for another lost
         client, and ends with the eviction of that one. Raises HostError if it has not ended yet.
         """
-        is_closed, retry_s = True, time.monotonic() + _STAT_WAIT_S
-        while sessions:
+        is_closed = True
+        if not sessions:
+            return is_closed
+        for _ in attempts(_POLL_S, _STAT_WAIT_S):
             waiting = self._waiting_clients(sessions) if time.monotonic() < until_s else set()
             is_closed &= self._evict([each for each in sessions if each.client_id not in waiting])
-            if sessions := [each for each in sessions if each.client_id in waiting]:
-                if time.monotonic() >= retry_s:
-                    raise HostError(
-                        f"client {sessions[0].client_id} has a request that waits for another client"
-                    )
-                select.select([], [], [], _POLL_S)
-        return is_closed
+            if not (sessions := [each for each in sessions if each.client_id in waiting]):
+                return is_closed
+        raise HostError(f"client {sessions[0].client_id} has a request that waits for another client")
 
     def _waiting_clients(self, sessions: Iterable[Session]) -> set[int]:
         """The clients that have a stat in flight at the ranks of these sessions."""
@@ -409,14 +407,12 @@ class CephFsDriver(EvictingDriver):
 
     def _wait_until_closed(self, sessions: Collection[Session], timeout_s: float) -> Collection[Session]:
         """Returns the sessions that are left."""
-        until_s = time.monotonic() + timeout_s
-        while sessions:
+        for _ in attempts(_POLL_S, timeout_s):
             ranks = {each.rank for each in sessions}
             listed = {(rank, each.client_id) for rank in ranks for each in self._list(rank)}
             sessions = [each for each in sessions if (each.rank, each.client_id) in listed]
-            if not sessions or time.monotonic() >= until_s:
+            if not sessions:
                 break
-            select.select([], [], [], _POLL_S)
         return sessions
 
     def _blocklist(self, address: str) -> None:

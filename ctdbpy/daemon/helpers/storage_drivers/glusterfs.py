@@ -15,7 +15,6 @@ from __future__ import annotations
 import errno
 import os
 import re
-import select
 import socket
 import struct
 import threading
@@ -37,6 +36,7 @@ from ctdbpy.host.ip.connections import TcpSocket
 from ctdbpy.host.ip.netlink import Netlink
 from ctdbpy.host.ip.raw_packets import tickle
 from ctdbpy.programs import run_program
+from ctdbpy.waiting import attempts
 
 _PROGRAMS: Final = (b"glusterd\n", b"glusterfs\n", b"glusterfsd\n")
 _GLUSTERD_PORT: Final = 24007
@@ -203,13 +203,11 @@ def _tickle(killed: Collection[TcpSocket]) -> None:
     It has missed the RST. Its brick would keep the old connections' locks, which conflict with their holders'
     new connections. It answers a tickle ACK, and this host's kernel then sends another RST.
     """
-    until_s = time.monotonic() + FILE_SYSTEMS[GLUSTERFS].timeout_s
     with suppress(OSError), closing(connections.RawSender()) as sender:
-        while time.monotonic() < until_s:
+        for _ in attempts(_TICKLE_INTERVAL_S, FILE_SYSTEMS[GLUSTERFS].timeout_s):
             for each in killed:
                 with suppress(OSError):
                     sender.send(tickle(each.address, each.port, each.client, each.client_port), each.client)
-            select.select([], [], [], _TICKLE_INTERVAL_S)
 
 
 def _volumes_by_socket() -> dict[str, str]:

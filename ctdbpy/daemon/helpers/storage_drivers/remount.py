@@ -13,11 +13,9 @@ from __future__ import annotations
 import fcntl
 import json
 import os
-import select
 import signal
 import subprocess
 import sys
-import time
 from collections.abc import Collection, Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -26,6 +24,7 @@ from typing import Final, TypedDict
 from ctdbpy.config.schema import mounts
 from ctdbpy.errors import HostError
 from ctdbpy.host.files.atomic import replace_file
+from ctdbpy.waiting import attempts
 
 #: systemd's default for a mount unit. CephFS may take 60 s to release a lost node that the mount waits for.
 MOUNT_TIMEOUT_S: Final = 90.0
@@ -170,9 +169,9 @@ def _unmount(mount_point: str) -> None:
 def _mount(mount_point: str) -> None:
     if _SYSTEMD.is_dir():
         # Until systemd has noticed the unmount, a start does nothing.
-        until_s = time.monotonic() + _COMMAND_TIMEOUT_S
-        while _property(mount_point, "ActiveState") == "active" and time.monotonic() < until_s:
-            select.select([], [], [], _POLL_S)
+        for _ in attempts(_POLL_S, _COMMAND_TIMEOUT_S):
+            if _property(mount_point, "ActiveState") != "active":
+                break
         # A FUSE process then lives in the cgroup of the mount unit.
         output = _run(["systemctl", "start", "--", mount_point], MOUNT_TIMEOUT_S)
     else:

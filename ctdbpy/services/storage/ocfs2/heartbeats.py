@@ -10,7 +10,6 @@ Source: fs/ocfs2/cluster/ocfs2_heartbeat.h and fs/ocfs2/ocfs2_fs.h of Linux 6.1.
 from __future__ import annotations
 
 import os
-import select
 import stat
 import struct
 import time
@@ -23,6 +22,7 @@ from typing import Final
 
 from ctdbpy.errors import HostError, ProgramTimeout
 from ctdbpy.programs import run_program
+from ctdbpy.waiting import attempts
 
 CONFIGFS: Final = Path("/sys/kernel/config")
 #: Each node writes its heartbeat at this interval.
@@ -92,8 +92,9 @@ def watch(region: Region, *, clock: Callable[[], float] = time.monotonic) -> dic
         node: HeartbeatStatus(NodeLiveness.SILENT if beat.generation else NodeLiveness.LEFT, beat)
         for node, beat in first.items()
     }
-    while any(each.liveness is NodeLiveness.SILENT for each in found.values()) and clock() < until_s:
-        select.select([], [], [], _POLL_INTERVAL_S)
+    for _ in attempts(_POLL_INTERVAL_S):
+        if all(each.liveness is not NodeLiveness.SILENT for each in found.values()) or clock() >= until_s:
+            break
         for node, beat in read_heartbeats(region).items():
             if beat != first.get(node):
                 found[node] = HeartbeatStatus(
