@@ -1,9 +1,8 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Runs commands and writes files on the hosts of a cluster, also on those where no daemon runs.
+"""The one way to run commands and write files on the hosts of a cluster, also on those without a daemon.
 
-Other hosts are reached by ssh, or by the program that ONNODE_SSH names, as with upstream's onnode. On this
-host `ctdbctl` runs in a child process, because it may hang. Its input and output may carry secrets, so they
-stay in memory.
+Other hosts are reached by ssh, or by the program that ONNODE_SSH names, as with upstream's onnode. Input and
+output may carry secrets, so they stay in memory.
 """
 
 from __future__ import annotations
@@ -13,17 +12,15 @@ import os
 import shlex
 import subprocess
 import sys
-import threading
-import time
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import dataclass
 from pathlib import Path
-from typing import IO, Any, Final, ParamSpec
+from typing import IO, Any, Final, Self
 
 from ctdbpy.config.parsing.addresses import is_local_address
-from ctdbpy.errors import ClientError, ProgramError
-from ctdbpy.programs import kill_program, run_program
-from ctdbpy.services.runtime.actions import Action
-
-_P = ParamSpec("_P")
+from ctdbpy.errors import ClientError, ProgramError, ProgramNotStarted
+from ctdbpy.programs import ProgramResult, kill_program, run_program
 
 #: The address value that means this host.
 LOCAL: Final = ""
@@ -32,14 +29,8 @@ QUERY_TIMEOUT_S: Final = 60.0
 #: For changes: databases are sent, written and synced.
 CHANGE_TIMEOUT_S: Final = 3600.0
 
-#: Longer than the time that a host gives its daemon to start.
-_ACTION_TIMEOUT_S: Final = 200.0
-#: ssh exits with this code if it did not reach the host. The command itself has not run then.
-_EXIT_UNREACHABLE: Final = 255
-#: The exit code for a command that timed out, as in timeout(1).
-_EXIT_TIMEOUT: Final = 124
-#: How long to keep reading output after the command exits, if there is a timeout.
-_READ_TIMEOUT_S: Final = 1.0
+#: ssh prints its last error after it has closed its output.
+_EXIT_TIMEOUT_S: Final = 1.0
 #: Options for ssh. It then notices within seconds that a host is off, or fails during the command.
 _KEEPALIVE_OPTIONS: Final = ("-o", "ConnectTimeout=10", "-o", "ServerAliveInterval=5")
 
@@ -60,54 +51,156 @@ _FIXES: Final = (
 )
 
 
-def run_action(
-    address: str, action: Action[_P, Any], /, *args: _P.args, **kwargs: _P.kwargs
-) -> dict[str, Any]:
-    """Run one of `bootstrap.host_steps` on a host that has no daemon to run it. Raises ClientError."""
-    assert not args
-    with memory_file() as stdin:
-        stdin.write(json.dumps({"do": action.name.removeprefix("bootstrap."), **kwargs}).encode())
-        stdin.seek(0)
-        return query_ctdbctl(address, ["cluster", "new-host"], stdin, timeout_s=_ACTION_TIMEOUT_S)
+@dataclass(frozen=True, slots=True)
+class Host:
+    """login: the program and its arguments, which a line of shell follows. Methods raise ClientError."""
 
+    address: str
+    login: Sequence[str] = ("sh", "-c")
 
-def query_ctdbctl(
-    address: str, args: list[str], stdin: IO[bytes] | None = None, *, timeout_s: float = QUERY_TIMEOUT_S
-) -> dict[str, object]:
-    """Run `ctdbctl` with these arguments on a host, and return its JSON answer. Raises ClientError."""
-    with memory_file() as answer:
-        run_ctdbctl(address, args, stdin=stdin, stdout=answer, timeout_s=timeout_s)
-        answer.seek(0)
+    @classmethod
+    def at(cls, address: str, *, via: str | None = None, name: str | int = "") -> Self:
+        """This host needs no login, and no other may ask for a password.
+
+        via: a command to use instead of ssh. It may contain {address} and {name}.
+        """
         try:
-            reply: dict[str, object] = json.loads(answer.read())
-        except ValueError:
-            raise ClientError(f"cannot understand what {address} answers: is it the same release?") from None
-    return reply
+            if via:
+                return cls(address, shlex.split(via.format(address=address, name=name)))
+        except (ValueError, LookupError) as error:
+            raise ClientError(f"cannot use '{via}': {error}") from None
+        if address == LOCAL or is_local_address(address):
+            return cls(address)
+        return cls(
+            address, [*(_own_program() or ("ssh", *_KEEPALIVE_OPTIONS, "-o", "BatchMode=yes")), address]
+        )
 
+    @classmethod
+    def for_terminal(cls, address: str, *, has_input: bool, program: str | None = None) -> Self:
+        """For an administrator's own commands, so ssh may ask for a password.
 
-def run_ctdbctl(
-    address: str, args: list[str], *, stdin: IO[bytes] | None = None, stdout: IO[bytes], timeout_s: float
-) -> None:
-    """Run `ctdbctl` with these arguments on the host at `address`, or LOCAL. Raises ClientError."""
-    if address == LOCAL or is_local_address(address):
-        argv = [sys.executable, "-P", "-m", "ctdbpy.cli", *args]
-    else:
-        argv = [*ssh_argv(), address, shlex.join(["ctdbctl", *args])]
-    with memory_file() as stderr:
+        program: reaches each host, also this one, and gets no options of ours. "" is ssh.
+        """
+        own = _own_program() if program is None else shlex.split(program or "ssh")
+        if not own and is_local_address(address):
+            # As with ssh, a command begins in the home directory.
+            return cls(address, ("sh", "-c", 'cd && exec sh -c "$0"'))
+        return cls(address, [*(own or ("ssh", *_KEEPALIVE_OPTIONS)), *["-n"] * (not has_input), address])
+
+    @property
+    def is_local(self) -> bool:
+        return self == Host(self.address)
+
+    def start(self, line: str, **options: Any) -> subprocess.Popen[bytes]:
+        """Start a line of shell. options: those of `subprocess.Popen`."""
         try:
-            process = subprocess.Popen(argv, stdin=stdin or subprocess.DEVNULL, stdout=stdout, stderr=stderr)
+            return subprocess.Popen([*self.login, line], **options)
         except OSError as error:
-            install = "; install openssh-client" if argv[0] == "ssh" else ""
-            raise ClientError(f"cannot run '{argv[0]}': {error.strerror}{install}") from error
+            raise self._not_started(str(error.strerror)) from error
+
+    def try_run(
+        self, script: str, stdin: bytes | IO[bytes] = b"", *, timeout_s: float | None = QUERY_TIMEOUT_S
+    ) -> ProgramResult:
+        """Run a script with `sh -e`. Pass secrets as `stdin`, because `ps` shows the script on both hosts."""
+        argv = [*self.login, shlex.join(["exec", "sh", "-ec", script])]
         try:
-            code = process.wait(timeout_s)
-        except subprocess.TimeoutExpired:
-            kill_program(process)
+            return run_program(argv, input=stdin, timeout_s=timeout_s)
+        except ProgramNotStarted as error:
+            raise self._not_started(error.reason) from None
+        except ProgramError:
             raise ClientError(f"no answer in {timeout_s:g} s") from None
-        if code != 0:
-            stderr.seek(0)
-            text = extract_error(stderr.read().decode(errors="replace"), address)
-            raise ClientError(text or f"'{argv[0]}' ended with {code}")
+
+    def run(
+        self, script: str, stdin: bytes | IO[bytes] = b"", *, timeout_s: float | None = QUERY_TIMEOUT_S
+    ) -> bytes:
+        """As `try_run`, for a script that has to succeed. Returns its output."""
+        result = self.try_run(script, stdin, timeout_s=timeout_s)
+        if result.status:
+            raise ClientError(extract_error(result.errors, self.address) or f"status {result.status}")
+        return result.stdout
+
+    def put(self, path: Path, data: bytes, mode: int) -> None:
+        """Replace a file atomically. Its directory is created if needed."""
+        self.run(
+            f"umask 022; mkdir -p {shlex.quote(str(path.parent))}; {write_file_script(path, mode)}", data
+        )
+
+    def ctdbctl(self, *arguments: str) -> str:
+        """The line of shell that runs `ctdbctl`. Here, that is the release which is running."""
+        program = (sys.executable, "-P", "-m", "ctdbpy.cli") if self.is_local else ("ctdbctl",)
+        return shlex.join(["exec", *program, *arguments])
+
+    def query(
+        self, arguments: Sequence[str], stdin: bytes | IO[bytes] = b"", *, timeout_s: float = QUERY_TIMEOUT_S
+    ) -> dict[str, Any]:
+        """Run `ctdbctl`, and return its JSON answer."""
+        output = self.run(self.ctdbctl(*arguments), stdin, timeout_s=timeout_s)
+        try:
+            return dict(json.loads(output))
+        except ValueError:
+            raise ClientError(
+                f"cannot understand what {self.address} answers: is it the same release?"
+            ) from None
+
+    def _not_started(self, reason: str) -> ClientError:
+        return ClientError(
+            f"cannot run '{self.login[0]}': {reason}" + "; install openssh-client" * (self.login[0] == "ssh")
+        )
+
+
+class Session:
+    """A program on a host that reads and writes lines. It needs one login, and Ctrl-C does not reach it."""
+
+    def __init__(self, host: Host, line: str) -> None:
+        """Raises ClientError."""
+        pipe, self._address, self._received = subprocess.PIPE, host.address, b""
+        self._stderr = memory_file()
+        try:
+            self.process = host.start(
+                line, stdin=pipe, stdout=pipe, stderr=self._stderr, start_new_session=True
+            )
+        except ClientError:
+            self._stderr.close()
+            raise
+        assert self.process.stdin and self.process.stdout
+        self._input, self._output = self.process.stdin, self.process.stdout
+
+    def fileno(self) -> int:
+        """Is readable when `receive` would not wait."""
+        return self._output.fileno()
+
+    def send(self, line: str) -> None:
+        with suppress(OSError):  # Its output ends, too, and `receive` reports that.
+            self._input.write(f"{line}\n".encode())
+            self._input.flush()
+
+    def receive(self) -> list[bytes]:
+        """The lines that have arrived, also those of the login. Raises EOFError with the reason, or ""."""
+        if not (data := os.read(self.fileno(), 1 << 16)):
+            self.wait(_EXIT_TIMEOUT_S)
+            self._stderr.seek(0)
+            raise EOFError(extract_error(self._stderr.read().decode(errors="replace"), self._address))
+        *lines, self._received = (self._received + data).split(b"\n")
+        return lines
+
+    def close_input(self) -> None:
+        with suppress(OSError):
+            self._input.close()
+
+    def close(self) -> None:
+        """The program may go on."""
+        self.close_input()
+        self._output.close()
+        self._stderr.close()
+
+    def wait(self, timeout_s: float) -> None:
+        """Give the program time to exit."""
+        with suppress(subprocess.TimeoutExpired):
+            self.process.wait(timeout_s)
+
+    def kill(self) -> None:
+        kill_program(self.process)
+        self.close()
 
 
 def extract_error(stderr: str, address: str) -> str:
@@ -127,130 +220,17 @@ def memory_file() -> IO[bytes]:
     return open(os.memfd_create("ctdbpy"), "w+b")
 
 
-# -- files ----------------------------------------------------------------------------------------
-
-
-def push_file(address: str, path: Path) -> str:
-    """Copy a local file to the same path on a host, atomically. Returns the error, or ""."""
-    script = write_file_script(path, path.stat().st_mode & 0o7777)
-    with path.open("rb") as file:
-        return _run(_shell_argv(address, script), file, None)
-
-
-def write_file_script(path: Path, mode: int, *, make_directory: bool = False) -> str:
+def write_file_script(path: Path, mode: int) -> str:
     """A shell command that atomically replaces a file with its standard input."""
     part, name, directory = map(shlex.quote, (f"{path}.{os.getpid()}.part", str(path), str(path.parent)))
-    mkdir = f"umask 022 && mkdir -p {directory} && " if make_directory else ""
     # Sync the file before the rename, and the directory afterwards: the power may fail at any moment.
     return (
-        f"{mkdir}umask 077 && cat >{part} && chmod {mode:o} {part} && sync {part}"
+        f"umask 077 && cat >{part} && chmod {mode:o} {part} && sync {part}"
         f" && mv -f {part} {name} && sync {directory}"
     )
 
 
-def run_script(address: str, script: str, stdin: bytes, *, via: str | None, name: str | int) -> str:
-    """Run a shell command on another host. Returns the error, or "".
-
-    Pass secrets as `stdin`, because `ps` shows the command to all users of both hosts.
-    via: A command to use instead of ssh. It may contain {address} and {name}.
-    """
-    try:
-        login = shlex.split(via.format(address=address, name=name)) if via else [*ssh_argv(), address]
-    except (ValueError, LookupError) as error:
-        return f"cannot use '{via}': {error}"
-    argv = [*login, script]
-    failure = _run(argv, stdin, QUERY_TIMEOUT_S)
-    return failure and f"'{argv[0]}' says: {failure}"
-
-
-def _run(argv: list[str], stdin: bytes | IO[bytes], timeout_s: float | None) -> str:
-    try:
-        result = run_program(argv, input=stdin, timeout_s=timeout_s, title=argv[0])
-    except ProgramError as error:
-        return str(error)
-    return (result.errors.strip() or f"status {result.status}") if result.status else ""
-
-
-# -- shell commands -------------------------------------------------------------------------------
-
-
-def _shell_argv(address: str, line: str, *options: str) -> list[str]:
-    """The command that runs a line of shell on the host with this address."""
-    program = _ssh_program()
-    if program == ["ssh", *_KEEPALIVE_OPTIONS] and is_local_address(address):
-        # As with ssh, it begins in the home directory.
-        return ["sh", "-c", f"cd && {line}"]
-    return [*program, *options, address, line]
-
-
-def script_argv(address: str, script: str) -> list[str]:
-    """The command that runs a shell script on a host, and never asks for a password."""
-    argv = ["sh", "-ec", script]
-    return argv if is_local_address(address) else [*ssh_argv(), address, shlex.join(argv)]
-
-
-def _ssh_program() -> list[str]:
-    program = shlex.split(os.environ.get("ONNODE_SSH") or "ssh")
-    return [*program, *_KEEPALIVE_OPTIONS] if program == ["ssh"] else program
-
-
-def ssh_argv() -> list[str]:
-    """The command that logs in on another host without asking for a password. Append address and command."""
-    program = _ssh_program()
-    return [*program, "-o", "BatchMode=yes"] if program == ["ssh", *_KEEPALIVE_OPTIONS] else program
-
-
-class RemoteCommand:
-    """A command on one node."""
-
-    def __init__(self, pnn: int, address: str, line: str) -> None:
-        self.pnn = pnn
-        self.address = address
-        self._argv = _shell_argv(address, line, "-n")
-        self._process: subprocess.Popen[bytes] | None = None
-        self._readers: list[threading.Thread] = []
-        self.output: dict[str, bytes] = {"out": b"", "err": b""}
-        self.exit_code = 0
-        self._started_s = 0.0
-
-    def start(self, *, capture: bool) -> None:
-        pipe = subprocess.PIPE if capture else None
-        self._started_s = time.monotonic()
-        try:
-            self._process = subprocess.Popen(self._argv, stdin=subprocess.DEVNULL, stdout=pipe, stderr=pipe)
-        except OSError as error:
-            raise ClientError(
-                f"cannot run a command on node {self.pnn}: '{self._argv[0]}': {error.strerror}"
-            ) from error
-        for name, stream in (("out", self._process.stdout), ("err", self._process.stderr)):
-            if stream is not None:
-                # Each pipe has a thread that reads it, so that no node waits because its pipe is full.
-                reader = threading.Thread(target=self._read, args=(name, stream), daemon=True)
-                reader.start()
-                self._readers.append(reader)
-
-    def _read(self, name: str, stream: IO[bytes]) -> None:
-        with stream:
-            self.output[name] = stream.read()
-
-    def wait(self, timeout_s: float | None) -> int:
-        """Wait for the command to exit, at most `timeout_s` from its start. Returns its exit code."""
-        assert self._process is not None
-        timed_out = False
-        try:
-            rest_s = None if timeout_s is None else max(0.0, self._started_s + timeout_s - time.monotonic())
-            code = self._process.wait(rest_s)
-        except subprocess.TimeoutExpired:
-            kill_program(self._process)
-            timed_out, code = True, _EXIT_TIMEOUT
-        for reader in self._readers:
-            # A background child of the command may keep the pipe open.
-            reader.join(None if timeout_s is None else _READ_TIMEOUT_S)
-        if timed_out:
-            text = f"the command did not end within {timeout_s:g} s\n"
-            if self._readers:
-                self.output["err"] += text.encode()
-            else:
-                sys.stderr.write(text)
-        self.exit_code = code if code >= 0 else _EXIT_UNREACHABLE
-        return self.exit_code
+def _own_program() -> list[str]:
+    """Empty if that is ssh."""
+    program = shlex.split(os.environ.get("ONNODE_SSH", ""))
+    return [] if program == ["ssh"] else program

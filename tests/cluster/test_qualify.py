@@ -19,6 +19,7 @@ from ctdbpy.admin.qualify.pool import WorkerPool
 from ctdbpy.admin.qualify.report import CheckOutcome, CheckResult, QualifyVerdict, Report
 from ctdbpy.admin.qualify.run import PREFIX, run
 from ctdbpy.admin.qualify.uses import Use
+from ctdbpy.admin.ssh import Host
 from ctdbpy.lab import Lab, wait_until
 from ctdbpy.lab.logins import allow_logins
 from tests.cluster.file_systems import PLACE, mount_broken, shell
@@ -55,7 +56,7 @@ def start(lab: Lab, *wrapper: str) -> WorkerPool:
     for pnn, host in enumerate(lab.nodes):
         argv = [sys.executable, "-m", "ctdbpy.lab", "sh", "--name", lab.name, host]
         argv += wrapper if host == lab.nodes[-1] else ()
-        lines[pnn] = (lab.address(host, "private"), [*argv, "ctdbctl", "qualify", "--worker"])
+        lines[pnn] = Host(lab.address(host, "private"), [*argv, "sh", "-c"])
     assert workers.start(lines) == {}
     return workers
 

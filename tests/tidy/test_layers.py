@@ -183,7 +183,6 @@ def test_code_waits_for_events_or_polls_with_the_one_helper() -> None:
         *(
             "ctdbpy/cli/ctdbctl/top/",
             "ctdbpy/cli/ctdbctl/framework/watch.py",
-            "ctdbpy/admin/migration/agent.py",
         ),
     )
     found = [

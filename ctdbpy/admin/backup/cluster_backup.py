@@ -15,7 +15,7 @@ from ctdbpy.admin.backup.collection import collect_files
 from ctdbpy.admin.backup.creation import NodePart, read_part
 from ctdbpy.admin.backup.manifest import DamagedBackup, Manifest, NodeEntry
 from ctdbpy.admin.commands.targets import nodes_of, require_active
-from ctdbpy.admin.ssh import QUERY_TIMEOUT_S, memory_file, run_ctdbctl
+from ctdbpy.admin.ssh import Host, memory_file
 from ctdbpy.client.connection import Connection
 from ctdbpy.config.configuration import load
 from ctdbpy.config.paths import Paths
@@ -107,7 +107,9 @@ def _fetch_parts(nodes: list[ConfiguredNode], *, secrets: bool) -> tuple[list[No
         args = ["backup", "node-files", str(node.pnn), *(["--secrets"] if secrets else [])]
         try:
             with memory_file() as answer:
-                run_ctdbctl(node.address, args, stdout=answer, timeout_s=QUERY_TIMEOUT_S)
+                host = Host.at(node.address)
+                answer.write(host.run(host.ctdbctl(*args)))
+                answer.flush()
                 answer.seek(0)
                 part = read_part(answer)
         except DamagedBackup as error:

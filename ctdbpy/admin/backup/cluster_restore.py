@@ -15,7 +15,7 @@ from ctdbpy.admin.backup.creation import SAMBA_SECRET_DATABASES, DatabasePart, N
 from ctdbpy.admin.backup.extraction import UnpackedBackup, unpack_cluster
 from ctdbpy.admin.backup.installation import scratch_directory
 from ctdbpy.admin.backup.manifest import DatabaseEntry
-from ctdbpy.admin.ssh import CHANGE_TIMEOUT_S, query_ctdbctl
+from ctdbpy.admin.ssh import CHANGE_TIMEOUT_S, Host
 from ctdbpy.client import backups, databases
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.config.parsing.addresses import is_local_address
@@ -98,7 +98,7 @@ def check_hosts(parts: Sequence[NodePart], targets: Mapping[int, str], overwrite
             *(["--overwrite"] if overwrite else []),
         ]
         try:
-            return query_ctdbctl(targets[part.node.number], args).get("problem")
+            return Host.at(targets[part.node.number]).query(args).get("problem")
         except ClientError as error:
             return error
 
@@ -132,7 +132,7 @@ def install_node(
             archive = stack.enter_context(tempfile.TemporaryFile(dir=scratch))
             write_part(archive, part, stored)
             archive.seek(0)
-            return row | query_ctdbctl(address, args, archive, timeout_s=CHANGE_TIMEOUT_S)
+            return row | Host.at(address).query(args, archive, timeout_s=CHANGE_TIMEOUT_S)
     except OSError as error:
         return row | {"problem": f"cannot write the node's archive into '{scratch.parent}': {error.strerror}"}
     except ClientError as error:

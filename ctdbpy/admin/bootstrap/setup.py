@@ -8,6 +8,7 @@ be repeated here.
 from __future__ import annotations
 
 import fcntl
+import json
 import tempfile
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -25,7 +26,7 @@ from ctdbpy.admin.configuration import arbiter
 from ctdbpy.admin.configuration.cluster_keys import generate_key
 from ctdbpy.admin.configuration.storage_driver import NO_QUORUM, choose_driver
 from ctdbpy.admin.health.link_security import query_security_notes
-from ctdbpy.admin.ssh import run_action
+from ctdbpy.admin.ssh import Host
 from ctdbpy.client.connection import TimeUp
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.config.key_file import read_keys
@@ -41,6 +42,9 @@ from ctdbpy.wire.cluster_keys import ClusterKey, keys_text
 from ctdbpy.wire.link_security import LinkSecurity
 
 _P = ParamSpec("_P")
+
+#: Longer than the time that a host gives its daemon to start.
+_STEP_TIMEOUT_S: Final = 200.0
 
 UNCHANGED_PREFIX: Final = "cannot make the cluster, nothing was changed: "
 #: All nodes of a new cluster have its key.
@@ -254,7 +258,9 @@ def request_all(
 
     def send(node: NewNode | ClusterNode) -> Any:
         try:
-            return run_action(node.address, step, *args, **kwargs)
+            assert not args
+            request = json.dumps({"do": step.name.removeprefix("bootstrap."), **kwargs}).encode()
+            return Host.at(node.address).query(["cluster", "new-host"], request, timeout_s=_STEP_TIMEOUT_S)
         except ClientError as error:
             return {"problems": [str(error)]}
 

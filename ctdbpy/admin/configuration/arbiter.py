@@ -25,8 +25,7 @@ from ctdbpy.config.schema.cluster_file import ClusterFile
 from ctdbpy.config.schema.storage import DLM, mounts_of
 from ctdbpy.config.yaml.text_edits import with_value, without_key
 from ctdbpy.core.quorum import ARBITERS
-from ctdbpy.errors import ClientError, InvalidArgument, ProgramError, ProtocolError
-from ctdbpy.programs import run_program
+from ctdbpy.errors import ClientError, InvalidArgument, ProtocolError
 from ctdbpy.wire import arbiter as wire
 from ctdbpy.wire.cluster_keys import ClusterKey, keys_text
 
@@ -180,10 +179,6 @@ def _voters(file: ClusterFile) -> list[str]:
 
 def _run(address: str, what: str, script: str, stdin: bytes = b"") -> None:
     try:
-        result = run_program(ssh.script_argv(address, script), input=stdin, timeout_s=ssh.QUERY_TIMEOUT_S)
-    except ProgramError as error:
-        raise ClientError(f"cannot {what} on {address}: {error.reason}") from None
-    if result.status:
-        raise ClientError(
-            f"cannot {what} on {address}: {ssh.extract_error(result.errors, address) or result.failure}"
-        )
+        ssh.Host.at(address).run(script, stdin)
+    except ClientError as error:
+        raise ClientError(f"cannot {what} on {address}: {error}") from None

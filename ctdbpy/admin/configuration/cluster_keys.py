@@ -14,7 +14,7 @@ from collections.abc import Callable, Collection, Iterable
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.admin.ssh import run_script, write_file_script
+from ctdbpy.admin.ssh import Host
 from ctdbpy.client.cluster_keys import NodeKeys, keys_of, newer_than
 from ctdbpy.client.connection import Connection, NoDaemon
 from ctdbpy.client.nodes import Cluster
@@ -204,9 +204,11 @@ def _write(path: Path, keys: tuple[ClusterKey, ...]) -> None:
 
 def copy_to_node(node: NodeKeys, path: Path, keys: tuple[ClusterKey, ...], via: str | None) -> str:
     """Write the key file on another host. Returns the error, or ""."""
-    script = write_file_script(path, MODE, make_directory=True)
-    error = run_script(node.address, script, keys_text(keys).encode(), via=via, name=node.pnn)
-    return error and f"'{path}' cannot be copied to node {node.pnn} at {node.address}: {error}"
+    try:
+        Host.at(node.address, via=via, name=node.pnn).put(path, keys_text(keys).encode(), MODE)
+    except ClientError as error:
+        return f"'{path}' cannot be copied to node {node.pnn} at {node.address}: {error}"
+    return ""
 
 
 def _ids(keys: Iterable[ClusterKey]) -> tuple[str, ...]:

@@ -21,7 +21,7 @@ from ctdbpy.admin.configuration.rollback import (
     STABLE_S,
     UnconfirmedChange,
 )
-from ctdbpy.admin.ssh import run_script, write_file_script
+from ctdbpy.admin.ssh import Host
 from ctdbpy.client import addresses
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.names import format_pnns
@@ -229,15 +229,20 @@ def apply_with_ssh(
 
     def store(pnn: int, reason: str) -> list[str]:
         address = next(node.address.host for node in cluster.nodes() if node.pnn == pnn)
-        error = run_script(address, _STORE_COMMAND, plan.text.encode(), via=via, name=pnn)
-        return [f"node {pnn}: {reason}; cannot store the file there: {error}"] if error else []
+        try:
+            Host.at(address, via=via, name=pnn).run(_STORE_COMMAND, plan.text.encode())
+        except ClientError as error:
+            return [f"node {pnn}: {reason}; cannot store the file there: {error}"]
+        return []
 
     result = apply_plan(cluster, plan, store, rollback_after_s=rollback_after_s)
-    script = write_file_script(path, 0o640 if has_secrets(plan.wanted) else 0o644, make_directory=True)
+    mode = 0o640 if has_secrets(plan.wanted) else 0o644
     for pnn in () if via is None or result.rolled_back else (*plan.absent, *plan.fresh):
         node = plan.wanted.node(pnn)
         assert node is not None, "only nodes of the file are absent"
-        if error := run_script(node.address, script, plan.text.encode(), via=via, name=node.name or pnn):
+        try:
+            Host.at(node.address, via=via, name=node.name or pnn).put(path, plan.text.encode(), mode)
+        except ClientError as error:
             result.failures.append(f"node {pnn}: cannot copy the file there with '{via}': {error}")
         else:
             result = replace(result, copied=(*result.copied, pnn))

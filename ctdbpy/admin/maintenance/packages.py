@@ -9,7 +9,7 @@ from __future__ import annotations
 import hashlib
 import json
 import re
-import subprocess
+import shlex
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
@@ -134,38 +134,28 @@ class Host:
             "while echo ready && read -r _; do systemctl kill -s KILL winbind 2>/dev/null || true; done; "
             f"rm -rf {_STAGE}"
         )
-        pipe = subprocess.PIPE
-        try:
-            process = subprocess.Popen(
-                ssh.script_argv(self.address, script), stdin=pipe, stdout=pipe, stderr=pipe, bufsize=0
-            )
-        except OSError as error:
-            raise ClientError(f"cannot run '{error.filename}': {error.strerror}") from None
+        session = ssh.Session(ssh.Host.at(self.address), shlex.join(["sh", "-ec", script]))
 
         def wait_ready(what: str) -> None:
-            assert process.stdout and process.stderr
-            line = None
-            while line != b"ready\n":  # The login may print other lines first.
-                if not readable([process.stdout], ssh.QUERY_TIMEOUT_S):
-                    raise ClientError(f"cannot log in on {self.title}: it does not answer")
-                if not (line := process.stdout.readline()):
-                    why = ssh.extract_error(process.stderr.read().decode(errors="replace"), self.address)
-                    raise ClientError(f"cannot {what} on {self.title}: {why}")
+            try:
+                while readable([session], ssh.QUERY_TIMEOUT_S):
+                    if b"ready" in session.receive():
+                        return
+            except EOFError as error:
+                raise ClientError(f"cannot {what} on {self.title}: {error}") from None
+            raise ClientError(f"cannot log in on {self.title}: it does not answer")
 
         def kill_winbindd() -> None:
-            assert process.stdin
-            with suppress(BrokenPipeError):
-                process.stdin.write(b"\n")
+            session.send("")
             wait_ready("stop winbindd")
 
         try:
             wait_ready("begin")
             yield kill_winbindd
         finally:
-            try:
-                process.communicate(timeout=ssh.QUERY_TIMEOUT_S)
-            except subprocess.TimeoutExpired:
-                process.kill()
+            session.close_input()
+            session.wait(ssh.QUERY_TIMEOUT_S)
+            session.kill()
 
     def inspect(self) -> Installation:
         line = self._run("find the installed package", _INSPECT).strip().rpartition("\n")[2]
@@ -270,11 +260,10 @@ class Host:
         return True
 
     def _run(self, what: str, script: str, stdin: bytes = b"") -> str:
-        argv = ssh.script_argv(self.address, _PREAMBLE + script)
         try:
-            result = run_program(argv, input=stdin, timeout_s=_TIMEOUT_S)
-        except ProgramError as error:
-            raise ClientError(f"cannot {what} on {self.title}: {error.reason}") from None
+            result = ssh.Host.at(self.address).try_run(_PREAMBLE + script, stdin, timeout_s=_TIMEOUT_S)
+        except ClientError as error:
+            raise ClientError(f"cannot {what} on {self.title}: {error}") from None
         if result.status:
             text = result.errors
             apt_errors = [

@@ -41,7 +41,7 @@ from ctdbpy.admin.migration.programs import (
 )
 from ctdbpy.errors import ClientError, CtdbpyError
 from ctdbpy.programs import run_program
-from ctdbpy.waiting import readable, sleep_until
+from ctdbpy.waiting import attempts, readable, sleep_until
 
 #: The name in the journal, and of the unit. It also begins each answer, because a login may print lines, too.
 NAME: Final = "ctdbpy-migrate"
@@ -334,10 +334,11 @@ def recover() -> None:
         restore_package()
         sleep_until(start_s)
         start_ctdbd()
-        while "error" in (answer := _answer("resume_samba")):
-            if time.monotonic() > start_s + _RESUME_TIMEOUT_S:
-                raise ClientError(str(answer["error"]))
-            time.sleep(1)
+        for _ in attempts(1, start_s + _RESUME_TIMEOUT_S - time.monotonic()):
+            if "error" not in (answer := _answer("resume_samba")):
+                break
+        else:
+            raise ClientError(str(answer["error"]))
         finish_rollback()
     shutil.rmtree("tree" if _REPLACED.exists() else Path.cwd())
 

@@ -16,7 +16,7 @@ from typing import Final
 from ctdbpy.admin.checks.host import paths_in_directory
 from ctdbpy.admin.configuration import cluster_keys, edits
 from ctdbpy.admin.configuration.rollout import make_plan
-from ctdbpy.admin.ssh import script_argv
+from ctdbpy.admin.ssh import Host
 from ctdbpy.client.cluster_keys import keys_of
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.nodes import Cluster
@@ -100,5 +100,7 @@ def _share_key(cluster: Cluster, paths: Paths) -> None:
 
 
 def _shell(address: str, paths: Paths, script: str) -> bytes:
-    argv = script_argv(address, f"cd {shlex.quote(str(paths.etc))}; {script}")
-    return run_program(argv, timeout_s=_TIMEOUT_S, check=True, title=f"a command on {address}").stdout
+    try:
+        return Host.at(address).run(f"cd {shlex.quote(str(paths.etc))}; {script}", timeout_s=_TIMEOUT_S)
+    except ClientError as error:
+        raise ClientError(f"cannot run a command on {address}: {error}") from None

@@ -8,19 +8,14 @@ agent ends with the administrator's terminal.
 from __future__ import annotations
 
 import json
-import os
-import subprocess
 import time
 from collections.abc import Callable, Sequence
-from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
 from ctdbpy.admin.migration import agent
-from ctdbpy.admin.ssh import extract_error, memory_file, ssh_argv
-from ctdbpy.config.parsing.addresses import is_local_address
-from ctdbpy.errors import ClientError, ProgramError
-from ctdbpy.programs import run_program
+from ctdbpy.admin.ssh import Host, Session
+from ctdbpy.errors import ClientError
 from ctdbpy.waiting import readable
 
 Step = Callable[..., object]
@@ -40,22 +35,13 @@ class AgentSession:
         self.error = ""
         self.is_connected = True
         self.is_busy = False
-        self._address = address
-        self._received = b""
-        shell = ["sh", "-c"] if is_local_address(address) else [*ssh_argv(), address]
-        self._unpack(shell, package, directory)
-        self._stderr = memory_file()
+        self._unpack(host := Host.at(address), package, directory)
         # `recover` also runs if the agent is killed. The coordinator sees the end of the output before that.
         script = f"trap : HUP PIPE; {agent.command(directory, 'serve')}; exec </dev/null >/dev/null 2>&1; "
         script += agent.command(directory, "recover")
-        pipe = subprocess.PIPE
-        self._process = subprocess.Popen(
-            [*shell, script], 0, stdin=pipe, stdout=pipe, stderr=self._stderr, start_new_session=True
-        )
-        assert self._process.stdin and self._process.stdout
-        self._requests, self._answers = self._process.stdin, self._process.stdout
+        self._session = Session(host, script)
 
-    def _unpack(self, shell: list[str], package: Path, directory: Path) -> None:
+    def _unpack(self, host: Host, package: Path, directory: Path) -> None:
         script = (
             "test -x /usr/bin/python3 || { echo 'install the package python3 there' >&2; exit 1; }; "
             f"mkdir -p -m 700 {directory} && cd {directory} && cat >ctdbpy.deb "
@@ -63,29 +49,25 @@ class AgentSession:
         )
         try:
             with package.open("rb") as file:
-                done = run_program([*shell, script], input=file, timeout_s=_COPY_TIMEOUT_S, title=shell[0])
-        except ProgramError as error:
+                host.run(script, file, timeout_s=_COPY_TIMEOUT_S)
+        except ClientError as error:
             raise ClientError(f"{self.label}: {error}") from None
         except OSError as error:
             raise ClientError(f"{self.label}: '{error.filename}': {error.strerror}") from error
-        if done.status:
-            reason = extract_error(done.errors, self._address)
-            raise ClientError(f"{self.label}: {reason or 'cannot copy the package'}")
 
     def fileno(self) -> int:
-        return self._answers.fileno()
+        return self._session.fileno()
 
     def send(self, line: str) -> None:
         if self.is_connected:
-            with suppress(BrokenPipeError):  # `receive` reports it.
-                self._requests.write(f"{line}\n".encode())
+            self._session.send(line)
 
     def receive(self) -> None:
-        if not (data := os.read(self.fileno(), 1 << 16)):
-            self._stderr.seek(0)
-            reason = extract_error(self._stderr.read().decode(errors="replace"), self._address)
+        try:
+            lines = self._session.receive()
+        except EOFError as reason:
             self.disconnect(f"the connection is lost: {reason}".removesuffix(": "))
-        *lines, self._received = (self._received + data).split(b"\n")
+            return
         for line in lines:
             if line.startswith(_PREFIX):
                 answer = json.loads(line.removeprefix(_PREFIX))
@@ -94,13 +76,11 @@ class AgentSession:
     def disconnect(self, error: str = "") -> None:
         """End the session. An armed node then goes back by itself."""
         self.error, self.is_connected, self.is_busy = error, False, False
-        for file in (self._requests, self._answers, self._stderr):
-            file.close()
+        self._session.close()
 
     def wait(self, timeout_s: float) -> None:
         """Give a disconnected agent time to remove its files."""
-        with suppress(subprocess.TimeoutExpired):
-            self._process.wait(timeout_s)
+        self._session.wait(timeout_s)
 
 
 def receive(sessions: Sequence[AgentSession], timeout_s: float) -> None:

@@ -1,25 +1,21 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """The pool of workers, one on each node. Tests call actions on agents: processes that a worker forks.
 
-A worker is started by a command, such as ssh with `ctdbctl qualify --worker`. The processes that this module
-starts are in sessions of their own, so that Ctrl-C on the terminal does not kill them before the clean-up.
+A worker is `ctdbctl qualify --worker`, in a session that Ctrl-C does not end before the clean-up.
 """
 
 from __future__ import annotations
 
 import json
-import os
-import subprocess
-import tempfile
 import time
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import IO, Any, Final
+from typing import Any, Final
 
 from ctdbpy.admin.qualify.protocol import HEARTBEAT_INTERVAL_S, PROTOCOL_VERSION
+from ctdbpy.admin.ssh import Host, Session
 from ctdbpy.errors import ClientError
-from ctdbpy.programs import kill_program
 from ctdbpy.waiting import readable
 
 #: How long an answer may take, besides the time that the action needs by itself.
@@ -32,7 +28,6 @@ HEARTBEAT_TIMEOUT_S: Final = 12.0
 _KILL_TIMEOUT_S: Final = 30.0
 _REMOVE_TIMEOUT_S: Final = 120.0
 _CLOSE_TIMEOUT_S: Final = 25.0
-_CHUNK_BYTES: Final = 1 << 16
 _CLOCK_TRIES: Final = 15
 
 
@@ -76,14 +71,12 @@ class WorkerNode:
     """A node with its worker."""
 
     pnn: int
-    process: subprocess.Popen[bytes]
-    stderr: IO[bytes]
+    session: Session
     address: str = ""
     is_ready: bool = False
     #: Why the node is lost, "" if it is not.
     lost_reason: str = ""
     last_received_s: float = field(default_factory=time.monotonic)
-    buffer: bytes = b""
 
     def __str__(self) -> str:
         return f"node {self.pnn}"
@@ -126,23 +119,15 @@ class WorkerPool:
 
     # -- lifecycle -------------------------------------------------------------------------------
 
-    def start(self, commands: Mapping[int, tuple[str, Sequence[str]]]) -> dict[int, str]:
-        """Start a worker on each node, by pnn: its address, and the command.
+    def start(self, hosts: Mapping[int, Host]) -> dict[int, str]:
+        """Start a worker on each of these hosts, by pnn.
 
         Returns by pnn why a worker did not start. Those nodes do not take part.
         """
-        for pnn, (address, argv) in commands.items():
-            # The worker's errors and the login's messages go to a file, which never fills up.
-            stderr = tempfile.TemporaryFile()  # noqa: SIM115  # closed by `_reap`
-            pipe = subprocess.PIPE
-            try:
-                process = subprocess.Popen(
-                    argv, stdin=pipe, stdout=pipe, stderr=stderr, start_new_session=True
-                )
-            except OSError as error:
-                stderr.close()
-                raise ClientError(f"cannot reach node {pnn}: '{argv[0]}': {error.strerror}") from error
-            self.nodes.append(WorkerNode(pnn, process, stderr, address))
+        for pnn, host in hosts.items():
+            self.nodes.append(
+                WorkerNode(pnn, Session(host, host.ctdbctl("qualify", "--worker")), host.address)
+            )
         deadline_s = time.monotonic() + START_TIMEOUT_S
         while any(not node.is_ready and not node.lost_reason for node in self.nodes):
             for node in self.nodes:
@@ -154,21 +139,18 @@ class WorkerPool:
         failed = {node.pnn: node.lost_reason for node in self.nodes if node.lost_reason}
         for node in self.nodes:
             if node.lost_reason:
-                self._reap(node)
+                node.session.kill()
         self.nodes = self.alive()
         return failed
 
     def close(self) -> None:
         """Stop all workers. They remove what `remove` could not."""
         for node in self.nodes:
-            assert node.process.stdin is not None
-            with suppress(OSError):
-                node.process.stdin.close()
+            node.session.close_input()
         deadline_s = time.monotonic() + _CLOSE_TIMEOUT_S
         for node in self.nodes:
-            with suppress(subprocess.TimeoutExpired):
-                node.process.wait(0.1 if node.lost_reason else max(0.1, deadline_s - time.monotonic()))
-            self._reap(node)
+            node.session.wait(0.1 if node.lost_reason else max(0.1, deadline_s - time.monotonic()))
+            node.session.kill()
         self.nodes = []
 
     def remove(self, path: str) -> None:
@@ -184,13 +166,6 @@ class WorkerPool:
             for each in self.alive():
                 self._send(each, {"cleaned": path})
             return
-
-    def _reap(self, node: WorkerNode) -> None:
-        kill_program(node.process)
-        for stream in (node.process.stdin, node.process.stdout, node.stderr):
-            if stream is not None:
-                with suppress(OSError):
-                    stream.close()
 
     def exclude(self, node: WorkerNode, why: str) -> None:
         """Continue the run without a node."""
@@ -277,20 +252,21 @@ class WorkerPool:
             self._last_heartbeat_s = now_s
             for node in self.alive():
                 self._send(node, {"beat": 1})
-        by_fd = {node.process.stdout.fileno(): node for node in self.alive() if node.process.stdout}
-        for ready in readable(list(by_fd), min(timeout_s, HEARTBEAT_INTERVAL_S)):
-            self._handle_output(by_fd[ready], os.read(ready, _CHUNK_BYTES))
+        by_session = {node.session: node for node in self.alive()}
+        for ready in readable(by_session, min(timeout_s, HEARTBEAT_INTERVAL_S)):
+            self._receive(by_session[ready])
         now_s = time.monotonic()
         for node in self.alive():
             if now_s > node.last_received_s + HEARTBEAT_TIMEOUT_S:
                 node.lost_reason = f"it has been silent for {now_s - node.last_received_s:.0f} s"
 
-    def _handle_output(self, node: WorkerNode, data: bytes) -> None:
+    def _receive(self, node: WorkerNode) -> None:
         node.last_received_s = time.monotonic()
-        if not data:
-            node.lost_reason = self._exit_reason(node)
+        try:
+            lines = node.session.receive()
+        except EOFError as reason:
+            node.lost_reason = str(reason) or "the connection to its worker broke"
             return
-        *lines, node.buffer = (node.buffer + data).split(b"\n")
         for line in lines:
             try:
                 message = json.loads(line)
@@ -308,22 +284,8 @@ class WorkerPool:
                 call.is_answered, call.result = True, message.get("result")
                 call.error, call.errno = message.get("error", ""), message.get("errno", 0)
 
-    def _exit_reason(self, node: WorkerNode) -> str:
-        """Why a worker has exited: the last line that it or the login has printed."""
-        with suppress(subprocess.TimeoutExpired):
-            node.process.wait(1)
-        node.stderr.seek(0)
-        lines = [line.strip() for line in node.stderr.read().decode(errors="replace").splitlines()]
-        last_line = next((line for line in reversed(lines) if line), "")
-        return last_line.removeprefix("ctdbctl: ") or "the connection to its worker broke"
-
     def _send(self, node: WorkerNode, request: Mapping[str, object]) -> None:
-        assert node.process.stdin is not None
-        try:
-            node.process.stdin.write(json.dumps(request).encode() + b"\n")
-            node.process.stdin.flush()
-        except OSError:
-            pass  # Its output ends, too, and `_handle_output` notes why.
+        node.session.send(json.dumps(request))
 
 
 # -- clocks -------------------------------------------------------------------------------------------

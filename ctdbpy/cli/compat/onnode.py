@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import getopt
 import os
-import shlex
 import subprocess
 import sys
 import threading
@@ -17,10 +16,11 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from ctdbpy.admin.ssh import Host
 from ctdbpy.cli.compat.ctdb.nodes_file import configured_nodes, nodes_path
 from ctdbpy.config.parsing.files import decode_text
 from ctdbpy.config.paths import Paths
-from ctdbpy.errors import CtdbpyError, ProgramError
+from ctdbpy.errors import ClientError, CtdbpyError, ProgramError
 from ctdbpy.programs import run_program
 
 _USAGE: Final = """\
@@ -175,7 +175,7 @@ def _pnns_by_status(state: str) -> list[int]:
 
 def _first_responding(nodes: list[str]) -> str:
     """The first node whose daemon answers."""
-    runs = [_start(_ssh_argv(), node, "ctdb pnn", merged=True) for node in nodes if node != _DELETED]
+    runs = [_start(_ssh_program(), node, "ctdb pnn", merged=True) for node in nodes if node != _DELETED]
     output = [run.communicate()[0].decode(errors="replace") for run in runs]
     for line in "\n".join(output).splitlines():
         if line.isdecimal():
@@ -186,8 +186,8 @@ def _first_responding(nodes: list[str]) -> str:
 # -- running ------------------------------------------------------------------------------------------
 
 
-def _ssh_argv() -> list[str]:
-    """The program that reaches other nodes, with -n, which closes its standard input."""
+def _ssh_program() -> str:
+    """The program that reaches other nodes, or "" for ssh."""
     conf = _base() / "onnode.conf"
     program = os.environ.get("ONNODE_SSH") or ""
     if os.access(conf, os.R_OK):
@@ -195,38 +195,35 @@ def _ssh_argv() -> list[str]:
         result = run_program(["sh", "-c", script, conf], timeout_s=None)
         print(result.errors, end="", file=sys.stderr)
         program = result.output
-    return [*shlex.split(program or "ssh"), "-n"]
+    return program
 
 
-def _start(ssh: list[str], node: str, command: str, *, merged: bool = False) -> subprocess.Popen[bytes]:
+def _start(
+    ssh: str, node: str, command: str, *, merged: bool = False, has_input: bool = False
+) -> subprocess.Popen[bytes]:
+    output = {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT} if merged else {}
     try:
-        return subprocess.Popen(
-            [*ssh, node, command],
-            stdout=subprocess.PIPE if merged else None,
-            stderr=subprocess.STDOUT if merged else None,
-        )
-    except OSError as error:
-        raise _Failed(f"onnode: {ssh[0]}: {error.strerror}") from None
+        return Host.for_terminal(node, has_input=has_input, program=ssh).start(command, **output)
+    except ClientError as error:
+        raise _Failed(f"onnode: {error}") from None
 
 
 def _run_all(options: _Options, nodes: list[str]) -> int:
     command = " ".join(options.command)
     if options.has("c"):
         command = f"cd {os.getcwd()} && {command}"
-    ssh = _ssh_argv()
-    if options.has("i") and not options.has("p"):
-        ssh.remove("-n")
+    ssh = _ssh_program()
     is_verbose = _is_verbose(options, nodes)
     if options.has("p"):
         return _run_parallel(ssh, nodes, command, is_verbose=is_verbose)
     code = 0
     for node in nodes:
         _print_header(node, is_verbose)
-        code = _start(ssh, node, command).wait() or code
+        code = _start(ssh, node, command, has_input=options.has("i")).wait() or code
     return code
 
 
-def _run_parallel(ssh: list[str], nodes: list[str], command: str, *, is_verbose: bool) -> int:
+def _run_parallel(ssh: str, nodes: list[str], command: str, *, is_verbose: bool) -> int:
     runs = [(node, _start(ssh, node, command, merged=is_verbose)) for node in nodes]
     readers = []
     if is_verbose:

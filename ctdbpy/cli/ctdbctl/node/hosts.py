@@ -14,12 +14,13 @@ import click
 
 from ctdbpy.admin.commands import daemons
 from ctdbpy.admin.commands.targets import nodes_of
-from ctdbpy.admin.ssh import RemoteCommand, push_file
+from ctdbpy.admin.ssh import Host, write_file_script
 from ctdbpy.cli.ctdbctl.framework.commands import Answer, prints_result, wait_option, yes_option
 from ctdbpy.cli.ctdbctl.framework.completers import complete_nodes
 from ctdbpy.cli.ctdbctl.framework.remote import supports_api
 from ctdbpy.cli.ctdbctl.framework.session import Session
 from ctdbpy.cli.ctdbctl.node.group import node as nodes
+from ctdbpy.cli.ctdbctl.node.remote_command import RemoteCommand
 from ctdbpy.client.connection import NoDaemon
 from ctdbpy.client.names import no_such_node
 from ctdbpy.config.configuration import load
@@ -101,8 +102,12 @@ def push(session: Session, which: str, files: tuple[str, ...], nodes_file: str |
     session.confirm(f"{', '.join(paths)} are replaced on {len(hosts)} nodes")
     for pnn, address in hosts:
         for path in paths:
-            if error := push_file(address, Path(path)):
-                raise ClientError(f"cannot copy '{path}' to node {pnn}: {error}")
+            script = write_file_script(Path(path), os.stat(path).st_mode & 0o7777)
+            try:
+                with open(path, "rb") as file:
+                    Host.for_terminal(address, has_input=True).run(script, file, timeout_s=None)
+            except ClientError as error:
+                raise ClientError(f"cannot copy '{path}' to node {pnn}: {error}") from None
     session.done(f"{len(paths)} files are on {len(hosts)} nodes", nodes=[pnn for pnn, _address in hosts])
 
 

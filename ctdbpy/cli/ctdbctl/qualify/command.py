@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import ipaddress
 import signal
-import sys
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import replace
@@ -25,12 +24,11 @@ from ctdbpy.admin.qualify.pool import WorkerPool
 from ctdbpy.admin.qualify.report import Report
 from ctdbpy.admin.qualify.report import compare as compare_reports
 from ctdbpy.admin.qualify.worker import main as run_worker
-from ctdbpy.admin.ssh import extract_error, ssh_argv
+from ctdbpy.admin.ssh import Host
 from ctdbpy.cli.ctdbctl.framework.commands import NODE, CtlCommand, yes_option
 from ctdbpy.cli.ctdbctl.framework.session import Session
 from ctdbpy.cli.ctdbctl.node.hosts import select_hosts
 from ctdbpy.cli.ctdbctl.qualify.text_report import format_changes, format_report
-from ctdbpy.config.parsing.addresses import is_local_address
 from ctdbpy.errors import ClientError
 
 #: Exit codes by verdict.
@@ -139,16 +137,11 @@ def _run_tests(session: Session, options: QualifyOptions, which: str, nodes_file
             f"'{options.path}' is not a full path, and nodes have different working directories"
         )
     table.select(options.only)
-    commands: dict[int, tuple[str, list[str]]] = {}
-    for pnn, address in select_hosts(session, which, nodes_file):
-        if is_local_address(address):
-            if options.cut_off == pnn:
-                raise ClientError(
-                    f"cannot cut node {pnn} off: this program runs there; run it on another node"
-                )
-            commands[pnn] = (address, [sys.executable, "-P", "-m", "ctdbpy.cli", "qualify", "--worker"])
-        else:
-            commands[pnn] = (address, [*ssh_argv(), address, "ctdbctl qualify --worker"])
+    hosts = {pnn: Host.at(address) for pnn, address in select_hosts(session, which, nodes_file)}
+    if any(pnn == options.cut_off and host.is_local for pnn, host in hosts.items()):
+        raise ClientError(
+            f"cannot cut node {options.cut_off} off: this program runs there; run it on another node"
+        )
     if options.cut_off is not None:
         session.confirm(
             f"node {options.cut_off} will lose all its network connections for {options.cut_off_s:g} s"
@@ -159,9 +152,9 @@ def _run_tests(session: Session, options: QualifyOptions, which: str, nodes_file
 
     with _interrupt_on_signals():
         pool = WorkerPool()
-        session.progress(f"workers run on {len(commands)} nodes")
+        session.progress(f"workers run on {len(hosts)} nodes")
         try:
-            missing = {pnn: extract_error(why, commands[pnn][0]) for pnn, why in pool.start(commands).items()}
+            missing = pool.start(hosts)
             return run.run(pool, replace(options, names=session.names), missing, show_progress)
         finally:
             pool.close()

@@ -387,7 +387,9 @@ class CephFsDriver(EvictingDriver):
             is_closed &= self._evict([each for each in sessions if each.client_id not in waiting])
             if not (sessions := [each for each in sessions if each.client_id in waiting]):
                 return is_closed
-        raise HostError(f"client {sessions[0].client_id} has a request that waits for another client")
+        raise HostError(
+            f"client {next(iter(sessions)).client_id} has a request that waits for another client"
+        )
 
     def _waiting_clients(self, sessions: Iterable[Session]) -> set[int]:
         """The clients that have a stat in flight at the ranks of these sessions."""

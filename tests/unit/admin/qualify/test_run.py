@@ -19,6 +19,7 @@ from ctdbpy.admin.qualify.pool import ActionFailed, ActionTimeout, NodeLost, Wor
 from ctdbpy.admin.qualify.protocol import PROTOCOL_VERSION
 from ctdbpy.admin.qualify.report import CheckOutcome, QualifyVerdict, Report
 from ctdbpy.admin.qualify.run import PREFIX, run
+from ctdbpy.admin.ssh import Host
 from ctdbpy.errors import ClientError
 
 WORKER = [sys.executable, "-P", "-m", "ctdbpy.cli", "qualify", "--worker"]
@@ -37,7 +38,7 @@ def place(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 @pytest.fixture
 def workers() -> Iterator[WorkerPool]:
     found = WorkerPool()
-    assert found.start(dict.fromkeys((0, 1), ("127.0.0.1", WORKER))) == {}
+    assert found.start(dict.fromkeys((0, 1), Host("127.0.0.1"))) == {}
     yield found
     found.close()
 
@@ -90,7 +91,7 @@ def test_an_action_that_hangs_is_reported_and_killed(workers: WorkerPool, place:
 def test_a_lost_node_ends_the_run_with_a_verdict_for_what_was_done(workers: WorkerPool, place: Path) -> None:
     def kill(title: str, *_progress: object) -> None:
         if title == "shared locks":
-            os.kill(workers.nodes[1].process.pid, signal.SIGKILL)
+            os.kill(workers.nodes[1].session.process.pid, signal.SIGKILL)
 
     report = run(workers, QualifyOptions(str(place), PACE, ("places.same", "locks")), {}, kill)
     found = {each.name: each for each in report.results}
@@ -123,15 +124,14 @@ def test_workers_clean_up_if_the_run_breaks_off(workers: WorkerPool, place: Path
     agent.call("make_directory", path=str(left))
     agent.call("make", file=str(left / "file"))
     for node in workers.nodes:
-        assert node.process.stdin is not None
-        node.process.stdin.close()
+        node.session.close_input()
     for node in workers.nodes:
-        assert node.process.wait(20) == 0
+        assert node.session.process.wait(20) == 0
     assert [*place.iterdir()] == []
 
 
-def _shell(line: str) -> tuple[str, list[str]]:
-    return "127.0.0.1", ["sh", "-c", line]
+def _shell(line: str) -> Host:
+    return Host("127.0.0.1", ["sh", "-c", line])
 
 
 def test_nodes_without_a_worker_are_named_with_the_reason() -> None:
@@ -145,7 +145,7 @@ def test_nodes_without_a_worker_are_named_with_the_reason() -> None:
         }
     )
     assert [node.pnn for node in workers.nodes] == [0]
-    assert failed[1] == "ssh: connect to host 192.0.2.1 port 22: No route to host"
+    assert failed[1].startswith("ssh: connect to host 192.0.2.1 port 22: No route to host; is the host on")
     assert "its release 9.9 of ctdbctl has other tests" in failed[2]
     workers.close()
     with pytest.raises(ClientError, match=r"cannot test: node 1: gone"):
