@@ -19,6 +19,7 @@ from dataclasses import replace
 from benchmarks.report import LIMIT, Bound, Table, Target
 from benchmarks.small_files import SMALL_FILE_BYTES, SMALL_FILES, SMBCLIENTS, copy_small_files
 from ctdbpy.errors import LabError
+from ctdbpy.lab import Lab
 from ctdbpy.lab.clients import smb
 from ctdbpy.lab.clients.smb import Request, SmbConnection, SmbResponse
 from ctdbpy.lab.services import PASSWORD, USER, Samba
@@ -71,17 +72,6 @@ class Server:
             if stack.spec.fs == "shared":
                 # The shared directory interleaves the inode numbers of all nodes. CephFS gives each its runs.
                 self.lab.shell(host, f"mount -t tmpfs -o mode=777 own{number} {own}")
-
-    def cpu_us(self) -> tuple[float, float]:
-        """The CPU time so far of smbd and of the cluster daemons, with their ended children."""
-        ticks = {"smbd": 0, "ctdb": 0}
-        for host in self.lab.nodes:
-            for line in self.lab.shell(host, "cat /proc/[0-9]*/stat 2>/dev/null || true").splitlines():
-                name, _, fields = line.partition("(")[2].rpartition(")")
-                if name[:4] in ticks:
-                    ticks[name[:4]] += sum(map(int, fields.split()[11:15]))
-        tick_us = 1e6 / os.sysconf("SC_CLK_TCK")
-        return ticks["smbd"] * tick_us, ticks["ctdb"] * tick_us
 
     def connect(self, number: int) -> SmbConnection:
         with self.lab.network(self.lab.clients[0]):
@@ -148,6 +138,18 @@ class Server:
         return (took_s[0] - took_s[1]) * 1000 / RTT_MS / files
 
 
+def cpu_us(lab: Lab) -> tuple[float, float]:
+    """The CPU time so far of smbd and of the cluster daemons, with their ended children."""
+    ticks = {"smbd": 0, "ctdb": 0}
+    for host in lab.nodes:
+        for line in lab.shell(host, "cat /proc/[0-9]*/stat 2>/dev/null || true").splitlines():
+            name, _, fields = line.partition("(")[2].rpartition(")")
+            if name[:4] in ticks:
+                ticks[name[:4]] += sum(map(int, fields.split()[11:15]))
+    tick_us = 1e6 / os.sysconf("SC_CLK_TCK")
+    return ticks["smbd"] * tick_us, ticks["ctdb"] * tick_us
+
+
 def _use_files(folder: str, *, leased: bool) -> Job:
     """Put, get and delete files, with no more requests than that needs."""
     yield smb.close((yield smb.create(folder, smb.READ_ATTRIBUTES, smb.CREATE_NEW, smb.DIRECTORY)).handle)
@@ -197,11 +199,11 @@ ROUND_TRIPS = "round-trips"
 def _measure(server: Server, work: Callable[[Server], int]) -> dict[str, float]:
     if work is Server.listing:
         server.fill()
-    before_us, began_s = server.cpu_us(), time.monotonic()
+    before_us, began_s = cpu_us(server.lab), time.monotonic()
     count = work(server)
     rate = count / (time.monotonic() - began_s)
     smbd_us, daemons_us = (
-        (after - before) / count for after, before in zip(server.cpu_us(), before_us, strict=True)
+        (after - before) / count for after, before in zip(cpu_us(server.lab), before_us, strict=True)
     )
     return {"per s": rate, "smbd's CPU us": smbd_us, "daemons' CPU us": daemons_us}
 
