@@ -216,8 +216,9 @@ class Ganesha(NfsServer):
 
     def forget_groups(self) -> None:
         self._call("admin", "admin.purge_gids")
-        with suppress(ServiceError):  # Releases without this method do not remember unknown uids.
-            self._call("admin", "admin.purge_idmapper_negative_cache")
+        if self.major_version >= 7:
+            with suppress(ServiceError):  # It is not known from which release on it remembers unknown uids.
+                self._call("admin", "admin.purge_idmapper_negative_cache")
 
     def count_reclaims(self) -> tuple[int, int]:
         reply = self._call("ExportMgr", "exportstats.GetFULLV4Stats")
