@@ -42,7 +42,7 @@ def extensions() -> list[Extension]:
         )
         for source in sorted(Path("ctdbpy").rglob("*.pyx"))
         # Outside this tree, the lab is a package of its own.
-        if "--inplace" in sys.argv or source.parts[1] != "lab"
+        if {"--inplace", "editable_wheel"} & set(sys.argv) or source.parts[1] != "lab"
     ]
 
 

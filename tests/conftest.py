@@ -8,6 +8,7 @@ import gc
 import logging
 import os
 import signal
+import zlib
 from pathlib import Path
 from types import FrameType
 
@@ -17,6 +18,7 @@ from hypothesis.internal.conjecture import providers
 from hypothesis.internal.constants_ast import Constants
 
 from tests import leftovers
+from tests.run import PARTS
 
 # Time for fixtures to take a lab down after a signal. The process that started us waits for that.
 CLEANUP_LIMIT_S = 90
@@ -78,6 +80,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption(
         "--long", action="store_true", help="also slow tests, all seeds, random examples, live ctdbd"
     )
+    parser.addoption("--part", type=int, choices=range(PARTS), help="only this part of what --long adds")
     parser.addoption("--slow-first", action="store_true", help="start with the files that have long timeouts")
 
 
@@ -87,8 +90,15 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     Tests that need root are skipped without it. On a build server that is an error.
     """
     wanted = max((tier for name, tier in _TIERS.items() if config.getoption(name)), default=0)
-    config.hook.pytest_deselected(items=[item for item in items if _tier(item) > wanted])
-    items[:] = [item for item in items if _tier(item) <= wanted]
+
+    def is_chosen(item: pytest.Item) -> bool:
+        if (part := config.getoption("--part")) is None:
+            return _tier(item) <= wanted
+        # By file, because its tests may share a lab. A new file moves no other.
+        return _tier(item) == _TIERS["long"] and zlib.crc32(item.path.name.encode()) % PARTS == part
+
+    config.hook.pytest_deselected(items=[item for item in items if not is_chosen(item)])
+    items[:] = filter(is_chosen, items)
     if config.getoption("--slow-first"):
         _sort_slow_first(items)
     here = Path(__file__).parent

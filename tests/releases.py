@@ -21,7 +21,7 @@ RELEASE_WITHOUT_DESIRED_STATE = "f8a0479a"
 #: Its shares have no options, and its nodes do not compare what they serve.
 RELEASE_0_3 = "6d0d283d"
 #: The promises are tested against this one.
-LAST_RELEASE = RELEASE_WITHOUT_DESIRED_STATE
+LAST_RELEASE = RELEASE_0_3
 
 
 def build_release(commit: str) -> Path:
@@ -41,7 +41,7 @@ def _build(commit: str, kept: Path) -> None:
     archive = subprocess.run(["git", "archive", commit], cwd=ROOT, stdout=subprocess.PIPE, check=False)
     if archive.returncode:
         draft.rmdir()
-        pytest.skip(f"this clone does not have commit {commit}")
+        pytest.fail(f"this clone does not have commit {commit}; run 'git fetch --unshallow'")
     subprocess.run(["tar", "x"], cwd=draft, input=archive.stdout, check=True)
     with (draft / "build.log").open("wb") as log:
         build = [sys.executable, "setup.py", "build_ext", "--inplace"]

@@ -13,6 +13,7 @@ import subprocess
 import sys
 import time
 from dataclasses import dataclass, field
+from datetime import date
 from pathlib import Path
 
 from tests import checks, leftovers
@@ -22,6 +23,8 @@ SECTIONS = ("tidy", "unit", "simulation", "cluster", "interop", "fuzz")
 _LAB_SECTIONS = ("tests/cluster", "tests/interop")
 _LARGE = "release(large=True)"
 _ALONE = "release(alone=True)"
+#: A whole run of --release adds one of so many parts of --long, each day the next.
+PARTS = 20
 #: pytest's exit code if no test was chosen.
 _NO_TESTS = 5
 #: Each child is told to end when this program is killed outright.
@@ -38,7 +41,7 @@ class Tier:
 
 
 GATE = Tier((), "about 11 minutes", 3000)
-RELEASE = Tier(("--release",), "about 80 minutes", 14400)
+RELEASE = Tier(("--release",), "about two hours", 14400)
 LONG = Tier(("--long",), "about ten hours", 43200)
 
 
@@ -114,6 +117,9 @@ def plan(request: Request, cores: int) -> list[Stage]:
         stages.append(Stage("labs", 2 * cores, labs, (*RELEASE.options, "-m", f"not ({_LARGE} or {_ALONE})")))
         stages.append(Stage("large", cores, labs, (*RELEASE.options, "-m", _LARGE)))
         stages.append(Stage("alone", 0, labs, (*RELEASE.options, "-m", _ALONE)))
+        if request.is_whole:
+            part = date.today().toordinal() % PARTS
+            stages.append(Stage(f"part-{part}", (cores + 1) // 2, paths, (*LONG.options, f"--part={part}")))
     else:
         # Some labs have several emulated guests. With less than two cores, even ctdbd fails to start there.
         stages.append(Stage("labs", (cores + 1) // 2, labs, LONG.options))

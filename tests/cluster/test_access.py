@@ -23,6 +23,7 @@ from ctdbpy.lab.services import PASSWORD
 from ctdbpy.lab.stack import StackSpec
 from ctdbpy.services.nas.share_storage import read_permissions
 from ctdbpy.services.smb.smb_conf import SambaConfiguration
+from ctdbpy.services.storage.shared_directory import MountedDirectory
 from tests.cluster.people import USERS, add_people, nfs_rights, rights, risks, wait_for_status
 from tests.cluster.test_iscsi_service import INITIATOR, Initiator, target_of
 
@@ -324,7 +325,8 @@ def test_a_lun_grows_with_its_data_and_its_lock_and_never_shrinks(bed):
 def test_a_change_that_is_refused_before_or_after_the_commit_leaves_all_permissions(bed):
     def permissions():
         return [
-            read_permissions(str(bed.lab.path("n0", f"/cluster/{each}"))) for each in ("inbox", "private")
+            read_permissions(MountedDirectory(str(bed.lab.path("n0", f"/cluster/{each}"))))
+            for each in ("inbox", "private")
         ]
 
     bed.ctl("share add inbox /cluster/inbox --write owner")

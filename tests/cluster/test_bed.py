@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
@@ -10,15 +11,17 @@ from contextlib import closing
 import pytest
 
 from ctdbpy.lab import wait_until
-from ctdbpy.lab.bed import EXPORT, LUN_FILE, Bed
+from ctdbpy.lab.bed import EXPORT, INITIATOR, LUN_FILE, TARGET, Bed
 from ctdbpy.lab.clients.iscsi import IscsiWriter
+from ctdbpy.lab.clients.nfs import MOUNTS, NfsHost
 from ctdbpy.lab.clients.nfs.lockers import Locker, Lockers
+from ctdbpy.lab.services import PASSWORD
 from ctdbpy.lab.soak.history import History
 from ctdbpy.lab.soak.nfs_workloads import NfsWorkloads
 from ctdbpy.net.rpc import oncrpc
 from ctdbpy.wire.xdr import opaque, uint
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.timeout(900)
 LIMIT_S = 120
 
 
@@ -34,11 +37,30 @@ def overwrite(bed, path, offset):
         file.write(b"?")
 
 
+def test_a_share_an_export_and_a_lun_serve_with_the_shipped_settings(bed):
+    first, second = bed.addresses
+    options = f"-s /dev/null -U {bed.user}%{PASSWORD} -c"
+    bed.lab.shell("c0", f"echo by SMB | smbclient //{first}/{bed.share} {options} 'put - file'")
+    assert "by SMB" in bed.lab.shell("c0", f"smbclient //{second}/{bed.share} {options} 'get file -'")
+    with NfsHost(bed.lab) as host:
+        writer, reader = MOUNTS[4](host, first, EXPORT), MOUNTS[3](host, second, EXPORT)
+        written, read = writer.open("file"), reader.open("file")
+        assert reader.size(read) == 0
+        writer.write(written, 0, b"by NFS")
+        assert reader.size(read) == 6 and reader.read(read) == b"by NFS"
+        writer.unmount()
+    argv = [sys.executable, "-m", "ctdbpy.lab.clients.initiator", first, TARGET, INITIATOR]
+    bed.lab.run("c0", argv, input="login\nwrite 0 1 iSCSI\n", timeout_s=LIMIT_S)
+    assert bed.lab.shell("n1", f"head -c 5 {LUN_FILE}") == "iSCSI"
+
+
+@pytest.mark.release
 def test_the_shipped_settings_cause_no_warning(bed):
     bed.lab.wait_for("n0", "ctdbctl status --check", timeout_s=40)
 
 
 @pytest.mark.parametrize("version", [3, 4])
+@pytest.mark.release
 def test_a_lock_that_a_rival_gets_is_reported(bed, version):
     with Lockers(bed, [version], bed.addresses[:1], is_idle=True) as lockers:
         holder = lockers.mounts[Locker("holder", version, bed.addresses[0])]
@@ -48,6 +70,7 @@ def test_a_lock_that_a_rival_gets_is_reported(bed, version):
         assert not lockers.report().problems
 
 
+@pytest.mark.release
 def test_a_reclaim_outside_a_grace_period_is_reported_as_a_lost_lock(bed):
     with Lockers(bed, [3], bed.addresses[:1], name="nas") as lockers:
         holder = lockers.mounts[Locker("holder", 3, bed.addresses[0])]
@@ -58,6 +81,7 @@ def test_a_reclaim_outside_a_grace_period_is_reported_as_a_lost_lock(bed):
         assert "DENIED_GRACE_PERIOD" in lockers.report().lost[0]
 
 
+@pytest.mark.release
 def test_an_overwritten_append_is_missed(bed):
     stopping = threading.Event()
     with ThreadPoolExecutor() as pool, closing(NfsWorkloads(bed, History(), stopping, print)) as nfs:
@@ -71,6 +95,7 @@ def test_an_overwritten_append_is_missed(bed):
     assert read.acknowledged - read.found == {record}
 
 
+@pytest.mark.release
 def test_an_overwritten_block_is_missed(bed):
     writer, stopping = IscsiWriter(bed, 0.01), threading.Event()
     with ThreadPoolExecutor() as pool:

@@ -212,8 +212,6 @@ def test_a_cluster_keeps_what_it_has_stored_and_answers_as_before(tmp_path):
         key = re.findall(r"(?m)^[^#\s]\S*", lab.path("n1", "/etc/ctdbpy/cluster.key").read_text())[0]
         old_metrics, old_answers = site.metrics(), site.survey(old)
         site.stop()
-        # While a node is drained, only 0.2.0 has given 0. That broke the promise of the releases before it.
-        old_answers[-1]["status --check"][0] = 1
 
         site.start(ROOT)
         site.check_records_key_and_grants(key)

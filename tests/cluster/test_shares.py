@@ -17,6 +17,8 @@ from ctdbpy.lab.clients import smb
 from ctdbpy.lab.logins import allow_logins
 from ctdbpy.lab.services import PASSWORD, Cluster, Samba
 from ctdbpy.lab.stack import booted
+from ctdbpy.services.nas.share_storage import read_permissions
+from ctdbpy.services.storage.shared_directory import MountedDirectory
 
 ADDRESSES = ("10.78.0.201", "10.78.0.202")
 SMB_CONF = "/etc/samba/smb.conf"
@@ -201,8 +203,17 @@ def test_a_share_that_is_refused_or_fails_changes_nothing(nas: Nas) -> None:
     assert "cannot find the group" in nas.refusal("share add docs /cluster/docs --group none")
     assert "different ids" in nas.refusal("share add docs /cluster/docs --owner odd")
     lab.path("n1", "/etc/ctdb/events/legacy/50.samba.script").write_text("#!/bin/sh\necho broken; exit 1\n")
+    lab.shell("n0", "mkdir -m 700 /cluster/docs")
+    before = [
+        read_permissions(MountedDirectory(str(lab.path("n0", each))))
+        for each in ("/cluster", "/cluster/docs")
+    ]
     assert "it has files" in nas.refusal("share add docs /cluster --owner 3000")
-    assert "broken" in nas.refusal("share add docs /cluster/docs")
+    assert "broken" in nas.refusal("share add docs /cluster/docs --group users")
+    assert [
+        read_permissions(MountedDirectory(str(lab.path("n0", each))))
+        for each in ("/cluster", "/cluster/docs")
+    ] == before
     for host in lab.nodes:
         assert lab.path(host, SMB_CONF).read_bytes() == STOCK.read_bytes()
         assert nas.run(host, "pgrep", "-x", "smbd").returncode == 1

@@ -48,6 +48,11 @@ def test_the_large_labs_of_the_release_tier_run_after_the_others():
     ]
 
 
+def test_a_whole_release_run_ends_with_a_part_of_the_long_tier():
+    name, _, options = stages("--release")[-1]
+    assert options == ("--long", f"--part={name.removeprefix('part-')}")
+
+
 def test_shell_scripts_are_found_by_name_and_by_first_line():
     found = set(checks.shell_scripts())
     assert {"dev", ".ci/run", "eventscripts/functions", "tests/interop/upstream.sh"} <= found

@@ -67,6 +67,7 @@ class ClientsService(Service[C]):
     why_client = Method(_clients.why_client)
     plan_close = Method(_clients.plan_close)
     close = Method(_clients.close)
+    free_locks = Method(_clients.free_locks)
 
 
 class ClusterService(Service[C]):
@@ -164,6 +165,7 @@ class ExportsService(Service[C]):
     add = Method(_exports.add)
     set = Method(_exports.set_)
     adopt = Method(_exports.adopt)
+    snapshot = Method(_exports.snapshot)
     remove = Method(_exports.remove)
 
 
@@ -176,10 +178,11 @@ class FencesService(Service[C]):
 
 
 class LunsService(Service[C]):
-    """iSCSI LUNs: list, add and remove them on all nodes."""
+    """iSCSI LUNs: list, add, grow and remove them on all nodes."""
 
     list = Method(_luns.list_)
     add = Method(_luns.add)
+    grow = Method(_luns.grow)
     remove = Method(_luns.remove)
 
 

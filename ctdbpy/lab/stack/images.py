@@ -83,7 +83,9 @@ def prepare(samba: str, flavour: str, packages: Sequence[str] = ()) -> Path:
             _bootstrap(base, release)
         _satisfy(base, [*_BASICS, *packages, *(_dependencies(package) if package else ())])
         if not (found := version(base, "samba")).startswith(f"{samba}."):
-            raise LabError(f"cannot run Samba {samba}: Debian has {found} in its place now ('{base}')")
+            if not release.is_backport:
+                raise LabError(f"cannot run Samba {samba}: Debian has {found} in its place now ('{base}')")
+            _log(f"Debian's backports have Samba {found} now, which runs in place of {samba}")
         digest = hashlib.sha256((base / "var/lib/dpkg/status").read_bytes())
         digest.update(package.name.encode() if package else b"")
         root = home / f"{flavour}-{digest.hexdigest()[:12]}"

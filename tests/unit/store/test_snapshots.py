@@ -6,7 +6,6 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
-import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -16,9 +15,10 @@ from ctdbpy.client.backups import read_backup, read_buffers, write_backup
 from ctdbpy.client.databases import Database, read_all
 from ctdbpy.store.tdb import Tdb
 from ctdbpy.store.workers import jobs
+from ctdbpy.waiting import attempts
 from ctdbpy.wire.constants import DbFlag
 from ctdbpy.wire.records import RecBuffer, RecData, RecordHeader
-from tests.unit.store.conftest import LIMIT_S, PERSISTENT, WorkerProcess
+from tests.unit.store.conftest import PERSISTENT, WorkerProcess
 
 DB_ID = 0x1234
 KEYS = [b"record %d" % number for number in range(10)]
@@ -61,9 +61,10 @@ def changing(tmp_path: Path) -> Iterator[Tdb]:
 def _see_many_states(read: Callable[[], list[RecData]]) -> None:
     """Read until many commits were seen. Each copy must hold exactly one of them."""
     seen: set[bytes] = set()
-    deadline_s = time.monotonic() + LIMIT_S
-    while len(seen) < STATES_MIN:
-        assert time.monotonic() < deadline_s, f"only {len(seen)} commits were seen"
+    # On a busy machine, a reader without a pause can keep the writer from its lock.
+    for _ in attempts(0.001):
+        if len(seen) >= STATES_MIN:
+            return
         records = read()
         assert sorted(each.key for each in records) == KEYS
         values = {each.value for each in records}
