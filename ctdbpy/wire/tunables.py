@@ -138,7 +138,7 @@ class Tunables(Structure):
         "KeepaliveLimit",
         5,
         "intervals",
-        "a node counts as dead after this many keepalive intervals without a packet from it",
+        "a node that sends no heartbeats counts as dead after this many intervals without a packet",
     )
     recover_timeout: int = _tunable(
         "RecoverTimeout", 30, "s", "a request to a node fails a recovery after this time without progress"

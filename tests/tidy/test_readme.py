@@ -74,19 +74,21 @@ def test_the_demo_prints_the_lines_that_the_manual_shows() -> None:
         assert any(text.fullmatch(what) for text in texts), what
 
 
-def test_every_figure_of_the_readme_was_measured() -> None:
-    measured = {
-        float(number.replace(",", ""))
-        for number in re.findall(r"\d[\d,]*(?:\.\d+)?", tree.text(Path("docs/reference/performance.md")))
-    }
-    rows = re.findall(
-        r"^\| [^|]+ \| ([\d.,]+)(?: s|/s)? \| ([\d.,]+)(?: s|/s)? \|$", tree.text(README), re.MULTILINE
-    )
-    assert len(rows) >= 5
-    for figure in (figure for row in rows for figure in row):
-        digits = len(figure.replace(",", "").replace(".", "").strip("0"))
-        value = float(figure.replace(",", ""))
-        assert any(float(f"{number:.{digits}g}") == value for number in measured), figure
+#: For each row of README's table: how its two figures stand on the performance page.
+FIGURES = (
+    r"Samba 4.25.4, CephFS 18.2.7 \| (\S+) s.*?\| (\S+) s",
+    r"Samba 4.25.4, CephFS 18.2.7 \| (\S+) s.*?with a fence device \| \| (\S+) s",
+    r"Samba 4.25.4, CephFS 18.2.7 \| (\S+) s.*?nor the driver \| \| (\S+) s",
+    r"open one path (\S+) times a second under ctdbd, (\S+) times",
+    r"each in its own folder \| (\S+) \| (\S+)",
+    r"a listing of 10,000 files \| (\S+) \| (\S+)",
+)
+
+
+def test_every_figure_of_the_readme_is_that_of_its_measurement() -> None:
+    page = " ".join(tree.text(Path("docs/reference/performance.md")).split())
+    rows = re.findall(r"(?m)^\| [^|]+ \| ([\d.,]+)(?: s|/s)? \| ([\d.,]+)(?: s|/s)? \|$", tree.text(README))
+    assert rows == [re.search(each, page).groups() for each in FIGURES]
 
 
 def test_every_page_is_in_the_nearest_index() -> None:

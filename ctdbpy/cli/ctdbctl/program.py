@@ -45,7 +45,7 @@ _COMMANDS: Final = {
     "user": ("user", "Local users and their SMB passwords."),
     "group": ("user", "Local groups."),
     "alert": ("alert", "Send warnings and errors by mail, webhook or chat."),
-    "apply": ("nas", "Make shares, exports and LUNs as a file says."),
+    "apply": ("nas", "Apply shares, exports and LUNs from a YAML file."),
     "dump": ("nas", "Print shares, exports and LUNs as such a file."),
     "db": ("db.group", "Databases, their records, backups and modes."),
     "domain": ("domain", "Join or leave an Active Directory domain."),
