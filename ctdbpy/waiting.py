@@ -7,7 +7,10 @@ import math
 import select
 import time
 from collections.abc import Iterable, Iterator
-from typing import Protocol, TypeVar
+from typing import Final, Protocol, TypeVar
+
+#: poll(2) cannot wait for longer than 24 days, other than for ever.
+_TIMEOUT_MAX_S: Final = 2_000_000
 
 
 class _HasDescriptor(Protocol):
@@ -28,7 +31,8 @@ def readable(files: Iterable[_File], timeout_s: float | None = None) -> list[_Fi
     )
     for number in by_number:
         poll.register(number, select.POLLIN)
-    return [by_number[number] for number, _ in poll.poll(timeout_s and 1000 * max(timeout_s, 0))]
+    timeout_ms = None if timeout_s is None or timeout_s > _TIMEOUT_MAX_S else 1000 * max(timeout_s, 0)
+    return [by_number[number] for number, _ in poll.poll(timeout_ms)]
 
 
 def attempts(interval_s: float, timeout_s: float = math.inf) -> Iterator[None]:
