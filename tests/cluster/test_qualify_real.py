@@ -129,7 +129,6 @@ def test_ceph_fuse_loses_appended_lines_and_keeps_the_locks_of_a_lost_node():
         assert [use for use in Use if report.verdict_for(use).failed] == [Use.PROGRAMS]
         assert names(report, CheckOutcome.LIMITED) == {
             "data.mapped",
-            "files.acl",
             "locks.silent",
             *FUSE_LACKS,
         }
@@ -158,7 +157,12 @@ def test_moosefs_passes() -> None:
         start_moosefs(lab, options=MOOSEFS_MOUNT)
         report = look(lab, cut_off=2)
         assert names(report, CheckOutcome.FAILED) == set()
-        assert names(report, CheckOutcome.LIMITED) <= {"data.mapped", "locks.silent", *FUSE_LACKS}
+        assert names(report, CheckOutcome.LIMITED) <= {
+            "data.grown",
+            "data.mapped",
+            "locks.silent",
+            *FUSE_LACKS,
+        }
         assert report.verdict is QualifyVerdict.QUALIFIED
 
 

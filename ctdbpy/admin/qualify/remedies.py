@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """Which setting of a file system to change if a test fails on it.
 
-The settings of GlusterFS and MooseFS were tried with Debian's packages: see docs/how-to/qualification.md.
+The settings of GlusterFS and MooseFS were tried with Debian's packages: see the manual's known issues.
 """
 
 from __future__ import annotations

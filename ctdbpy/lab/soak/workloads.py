@@ -68,7 +68,7 @@ class Workloads:
         """Give the contested files their first record. Returns False if that fails.
 
         The kernel's CephFS client reads nothing of an open file that it has last seen empty, under ctdbd, too
-        (docs/how-to/qualification.md).
+        (docs/troubleshooting/known-issues.md).
         """
         try:
             with closing(self._nas.connect(self._nas.addresses[0])) as connection:
@@ -130,7 +130,7 @@ class Workloads:
         """Read one writer's records at the address `place`. Returns None if that fails.
 
         No read goes beyond the acknowledged records: ceph-fuse returns wrong data if a read crosses the end
-        of a file that another node is extending (docs/how-to/qualification.md).
+        of a file that another node is extending (docs/troubleshooting/known-issues.md).
         """
         acknowledged = frozenset(map(str, range(self.records[address])))
         size = len(acknowledged) * _RECORD_BYTES
