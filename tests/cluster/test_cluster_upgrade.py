@@ -15,10 +15,13 @@ import pytest
 
 from ctdbpy import __version__
 from ctdbpy.lab import wait_until
+from ctdbpy.lab.bed import INITIATOR, TARGET
 from ctdbpy.lab.services import PASSWORD, PATIENT, USER
 from ctdbpy.lab.stack import booted
-from tests.cluster.nfs_stage import for_this_release
+from tests.cluster import manual
 from tests.cluster.test_domain import JOIN, ctdbctl, init_cluster, write_with_kerberos
+from tests.cluster.test_manual import PAGES, new_hosts, steps_for
+from tests.cluster.test_promises import lost_fields
 from tests.releases import LAST_RELEASE, RELEASE_WITHOUT_TERMS, build_release
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(3600)]
@@ -55,9 +58,13 @@ while [ ! -e /clusterfs/stop ]; do
     sleep 1
 done
 """
-GANESHA = (
-    "NFS_CORE_PARAM { Protocols = 3, 4; MNT_Port = 597; NLM_Port = 599; Rquota_Port = 598; }\n"
-    "NFSv4 { Server_Scope = lab; Grace_Period = 10; }\n"
+#: Their exit codes and JSON fields are promised.
+QUESTIONS = ("share list", "export list", "lun list", "domain status", "clients", "files", "dump")
+REFUSALS = (
+    "share remove none -y",
+    "export set /none --read-only",
+    "export add /clusterfs/data one",
+    "close none",
 )
 #: Writes a file by NFS through each address in turn, and notes those that were acknowledged.
 NFS_WRITER = f"""
@@ -127,6 +134,18 @@ def start_writers(lab, stack, directory, user):
         )
         stack.callback(stack.enter_context(writer).kill)
     return blocks
+
+
+def start_initiator(lab, stack, notes):
+    """It writes until it gets another line."""
+    argv = ["-m", "ctdbpy.lab.clients.initiator", booted.ADDRESSES[0], TARGET, INITIATOR]
+    with notes.open("w") as file:
+        process = subprocess.Popen(
+            lab.client.network_argv(sys.executable, *argv), 0, stdin=subprocess.PIPE, stdout=file
+        )
+    stack.callback(stack.enter_context(process).kill)
+    process.stdin.write(b"login\nfill 32768 0.2\n")
+    return process
 
 
 def check_blocks(node, blocks):
@@ -212,7 +231,6 @@ def test_an_upgrade_stops_at_a_failure_goes_on_and_loses_no_acknowledged_write(t
 def go_back(node):
     """The steps of the changelog."""
     node.shell("ctdbctl node drain --wait --yes")
-    node.shell("systemctl kill -s KILL winbind")
     node.shell("apt-get install --allow-downgrades ./old.deb; systemctl restart ctdbpyd ctdbpy-exporter")
     node.wait_for("ctdb runstate RUNNING")
     node.shell("ctdbctl node resume --wait")
@@ -220,26 +238,30 @@ def go_back(node):
 
 
 @pytest.mark.release(large=True)
-def test_the_last_release_with_shares_exports_and_a_domain_is_upgraded_and_goes_back(tmp_path):
+def test_the_last_release_with_shares_exports_a_lun_and_a_domain_is_upgraded_and_goes_back(tmp_path):
     old, new = build(build_release(LAST_RELEASE), tmp_path), build(ROOT, tmp_path)
     samba = "4.17" if "debian12" in new else "4.22"
-    image = booted.image(
-        samba, packages=["nfs-ganesha", "nfs-ganesha-vfs", "libnfs-utils", "python3-impacket"]
-    )
-    with booted.BootedLab(image, nodes=3, domain=True) as lab, ExitStack() as stack:
+    with new_hosts("CephFS", samba) as lab, ExitStack() as stack:
         n0 = lab.nodes[0]
         for node in lab.nodes:
             shutil.copy(old, node.path("/root/old.deb"))
-            node.path("/etc/ganesha/ganesha.conf").write_text(for_this_release(GANESHA))
         lab.on_nodes("dpkg -P ctdbpy; dpkg -i old.deb; touch commits")
-        init_cluster(lab)
+        for step in steps_for("CephFS", PAGES[:1]):
+            manual.follow(lab, step)
+            if "cluster init" in step.script:
+                break
         ctdbctl(lab, JOIN)
         ctdbctl(lab, "share add docs /clusterfs/docs")
-        ctdbctl(lab, "share add team /clusterfs/team --comment old")
+        ctdbctl(lab, "share add team /clusterfs/team --comment old --snapshots daily=2 --read '@LAB\\audit'")
         ctdbctl(lab, "config set CTDB_NFS_SERVER ganesha --script 60.nfs --yes")
         n0.shell("mkdir -m 777 /clusterfs/data")
         ctdbctl(lab, "export add /clusterfs/data '*'")
+        portal = f"--address {booted.ADDRESSES[0]} --initiator {INITIATOR}"
+        ctdbctl(lab, f"lun add {TARGET} /clusterfs/disks/one --size 16MiB {portal}")
+        n0.shell("umask 077; echo a long pass phrase >key; ctdbctl dump >nas.yaml")
+        ctdbctl(lab, "backup create old.tar.gz --secrets key")
 
+        initiator = start_initiator(lab, stack, disk := tmp_path / "disk")
         blocks = start_writers(lab, stack, tmp_path, f"LAB\\{USER}")
         lab.client.shell(f"touch {' '.join(booted.ADDRESSES)}")
         files = [lab.client.path(f"/root/{address}") for address in booted.ADDRESSES]
@@ -248,18 +270,20 @@ def test_the_last_release_with_shares_exports_and_a_domain_is_upgraded_and_goes_
 
         def check_serves(version):
             assert set(lab.on_nodes("ctdbctl --version")) == {f"ctdbctl {version}\n"}
-            wait_for_writes(blocks + files + commits)
+            wait_for_writes([*blocks, *files, *commits, disk])
             n0.wait_for("ctdbctl status --check && ctdbctl domain status")
             for address in booted.ADDRESSES:
                 write_with_kerberos(lab, address)
 
         check_serves(old_version := Path(old).name.split("_")[1].partition("-")[0])
+        answers = {line: n0.run(f"ctdbctl --json {line}") for line in (*QUESTIONS, *REFUSALS)}
         shutil.copy(new, n0.path("/root/new.deb"))
-        n0.shell("dpkg-deb -x new.deb new")
-        upgrade(n0, UNPACKED, "new.deb --yes", 0)
+        upgrade(n0, "ctdbctl", "new.deb --yes", 0)
         check_serves(__version__)
-        dump = ctdbctl(lab, "dump")
-        assert all(word in dump for word in ("/clusterfs/docs", "comment: old", "/clusterfs/data"))
+        for line, before in answers.items():
+            now = n0.run(f"ctdbctl --json {line}")
+            assert (now.returncode, lost_fields(before.stdout, now.stdout)) == (before.returncode, []), line
+        assert "nothing to change" in ctdbctl(lab, "apply nas.yaml --prune --diff")
         ctdbctl(lab, "share add new /clusterfs/new")
 
         for node in lab.nodes:
@@ -269,6 +293,8 @@ def test_the_last_release_with_shares_exports_and_a_domain_is_upgraded_and_goes_
         assert "/clusterfs/new" in ctdbctl(lab, "share list")
         assert "/clusterfs/data" in ctdbctl(lab, "export list")
 
+        initiator.communicate(b"stop\nverify\n", timeout=120)
+        assert disk.read_text().split()[-2:] == ["done", "done"]
         stack.close()
         n0.shell("touch /clusterfs/stop")
         lab.client.shell("touch stop")
@@ -279,6 +305,17 @@ def test_the_last_release_with_shares_exports_and_a_domain_is_upgraded_and_goes_
         numbers = [number for path in files for number in path.read_text().split()]
         print(f"{len(numbers)} acknowledged files")
         assert [n0.path(f"/clusterfs/data/{each}").read_text().strip() for each in numbers] == numbers
+
+        for node in lab.nodes[1:]:
+            shutil.copy(new, node.path("/root/new.deb"))
+        lab.on_nodes("systemctl stop ctdbpyd; rm -r /etc/ctdbpy/* /var/lib/ctdb/*/*; dpkg -i new.deb")
+        ctdbctl(lab, "backup restore old.tar.gz --secrets key --yes")
+        lab.on_nodes("systemctl start ctdbpyd")
+        n0.wait_for("ctdbctl status --check && ctdbctl domain status", timeout_s=300)
+        assert "nothing to change" in ctdbctl(lab, "apply nas.yaml --prune --diff")
+        write_with_kerberos(lab, address := booted.ADDRESSES[0])
+        lab.client.wait_for(f"nfs-cat nfs://{address}/clusterfs/data/{numbers[0]}")
+        lab.client.wait_for(f"iscsi-inq -i {INITIATOR} iscsi://{address}/{TARGET}/1")
 
 
 def test_samba_is_patched_and_each_host_reboots_while_a_client_writes(tmp_path):

@@ -223,9 +223,9 @@ class Filling:
         self._last: dict[int, int] = {}
         self._number = 0
 
-    def fill(self, count: int) -> None:
+    def fill(self, count: int, pause_s: float = 0.0) -> None:
         """Write until there is another line to read, over as many sessions as needed."""
-        while not select.select([sys.stdin], [], [], 0)[0]:
+        while not select.select([sys.stdin], [], [], pause_s)[0]:
             self._write(self._number % count)
             self._number += 1
             if self._number % 10 == 0:
@@ -287,8 +287,8 @@ def obey(session: Session, filling: Filling, words: list[str]) -> None:
             data = b"".join(session.read(lba, min(_BLOCKS_PER_READ, int(count) - lba)) for lba in starts)
             checksums = (zlib.crc32(data[at : at + BLOCK]) for at in range(0, len(data), BLOCK))
             say(f"checksums {' '.join(map(str, checksums))}")
-        case ["fill", count]:
-            filling.fill(int(count))
+        case ["fill", count, *pause_s]:
+            filling.fill(int(count), *map(float, pause_s))
         case ["verify"]:
             filling.verify()
         case ["identity"]:
