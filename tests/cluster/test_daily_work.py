@@ -19,6 +19,7 @@ from ctdbpy.admin.alerts.machine import END_S, INTERVAL_S
 from ctdbpy.lab import wait_until
 from ctdbpy.lab.services import PASSWORD
 from ctdbpy.lab.stack.booted import ADDRESSES
+from ctdbpy.services.alerts.node import JOURNAL_FILE
 from tests.cluster import manual
 from tests.cluster.test_manual import PAGES, new_hosts, steps_for
 from tests.cluster.test_page import check_screens, login_link, open_page, see, submit
@@ -136,7 +137,10 @@ def test_each_receiver_hears_once_of_each_beginning_and_each_end(lab, tmp_path):
         assert ["accepted 3" in each for each in shown] == [True, True, False], shown
         expect(*["Test of alerts"] * 3, "WARNING: .*quota")
 
-        lab.power_off(n0)  # It has sent that.
+        # n0 has sent that. If it died before it has told the others, they would rightly send it again.
+        journal = f"cat $(find /var/lib/ctdb -name {JOURNAL_FILE})"
+        wait_until("n1 knows of both", lambda: n1.shell(journal).count("used up") == 2, timeout_s=LIMIT_S)
+        lab.power_off(n0)
         expect("WARNING: node 0 cannot", "WARNING: .*receiver 'dead'")
         shown += [n1.run(f"ctdbctl {line} 2>&1").stdout for line in ("alert list", "dump", "status")]
         n1.shell("ctdbctl alert remove dead --yes")

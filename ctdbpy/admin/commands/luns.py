@@ -160,10 +160,7 @@ def grow(cluster: Cluster, *, target: str, number: int, size: str) -> Done:
         raise InvalidArgument(f"cannot use the size {size!r}: give that of the whole LUN")
 
     def edit(current: Current) -> Changes:
-        old = _find_managed(current, target, number)
-        return put(
-            replace(old, luns=[replace(e, size=size_bytes) if e.number == number else e for e in old.luns])
-        )
+        return put(_find_managed(current, target, number).with_size(number, size_bytes))
 
     outcome = change(cluster, edit)
     outcome.require_success(f"cannot grow LUN {number} of {target!r}")

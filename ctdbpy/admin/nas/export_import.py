@@ -12,7 +12,7 @@ from ctdbpy.admin.nas.file import NasFile, require_small
 from ctdbpy.errors import InvalidArgument
 from ctdbpy.services.nas import entries
 from ctdbpy.services.nas.entries import Export
-from ctdbpy.services.nfs.client_rules import Rule, normalize_clients
+from ctdbpy.services.nfs.client_rules import Rule, lift_sec, normalize_clients
 from ctdbpy.services.nfs.servers import exports_file
 from ctdbpy.services.storage.shared_directory import normalize
 
@@ -24,11 +24,11 @@ def parse(text: str, source: str) -> tuple[NasFile, list[str]]:
     """The exports, and the options that are left out. Raises InvalidArgument with the line and the cause."""
     require_small(len(text), source)
     file, left_out = NasFile(source), set[str]()
-    clients: dict[str, list[str]] = {}
+    clients: dict[str, list[Rule]] = {}
     for line in exports_file.lines(text.removeprefix("\ufeff")):
         with _blaming(f"{source}:{line.number}"):
             path, rules = normalize(line.path), line.rules()
-            clients.setdefault(path, []).extend(map(_spell, rules))
+            clients.setdefault(path, []).extend(map(_for_new_export, rules))
             if len(clients) > (limit := entries.LIMITS[Export.KIND]):
                 raise InvalidArgument(f"the most is {limit} exports")
         left_out.update(*(each.further for each in rules))
@@ -37,16 +37,17 @@ def parse(text: str, source: str) -> tuple[NasFile, list[str]]:
         raise InvalidArgument(f"cannot adopt '{source}': it has no export")
     for key, (path, given) in zip(file.lines, clients.items(), strict=True):
         with _blaming(file.place(key)):
-            file.values[key] = Export(path, normalize_clients(given), privileged_port=True)
+            sec, rules = lift_sec(given)
+            file.values[key] = Export(path, normalize_clients(map(str, rules)), privileged_port=True, sec=sec)
     return file, sorted(left_out)
 
 
-def _spell(rule: Rule) -> str:
+def _for_new_export(rule: Rule) -> Rule:
     if rule.further.get("fsid") == "0":
         raise InvalidArgument("a new export cannot have 'fsid=0': NFSv4 clients mount it by its whole path")
     if names := [name for name in rule.further if name not in _REPLACED]:
         raise InvalidArgument(f"a new export cannot have the option {names[0]!r}")
-    return str(replace(rule, further={}))
+    return replace(rule, further={})
 
 
 @contextmanager

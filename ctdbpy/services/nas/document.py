@@ -37,6 +37,7 @@ from ctdbpy.services.nas.entries import (
 )
 from ctdbpy.services.nas.steps import Step, undo_of
 from ctdbpy.services.nfs.export_table import IDS
+from ctdbpy.services.storage import snapshot_schedule
 
 #: The document has to fit into the result of a node action.
 BYTES_MAX: Final = 3_000_000
@@ -412,6 +413,11 @@ class Document:
             if (same := names.setdefault(tuple(map(str.upper, share.identity)), share)) is not share:
                 for value in (share, same):
                     yield entries.key_of(value), f"cannot have {share} beside {same}: they have one name"
+            # Release 0.3 knows only the share's schedule, and would delete the other snapshots.
+            twin = exports.get(share.path)
+            if twin and share.snapshots and not snapshot_schedule.includes(share.snapshots, twin.snapshots):
+                text = f"cannot keep more snapshots for {twin} than for {share}: they have the same ones"
+                yield from ((entries.key_of(each), text) for each in (share, twin))
         users: dict[str, Target] = {}
         for target in self.values(Target):
             for lun in target.luns:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Mapping
-from dataclasses import MISSING, dataclass, field, fields
+from dataclasses import MISSING, dataclass, field, fields, replace
 from typing import Any, ClassVar, Final, NoReturn, TypeVar, get_args
 
 from ctdbpy.errors import InvalidArgument
@@ -361,7 +361,8 @@ class Export:
         """The three fields by which an older release admits clients. They give no client more than it has."""
         if not (self.sec or self.versions or "(" in "".join(self.clients)):
             return {"clients": self.clients, "read_only": self.read_only, "root_squash": self.root_squash}
-        rules = client_rules.expressible_without_options(self.rules) if len(self.versions) != 1 else []
+        has_all_versions = len(self.versions) != 1 or (self.fsal or {}).get("Name") == "GLUSTER"
+        rules = client_rules.expressible_without_options(self.rules) if has_all_versions else []
         rules = rules or [Rule(_NO_HOST)]
         return {
             "clients": [each.host for each in rules],
@@ -437,6 +438,10 @@ class Target:
         from ctdbpy.config.services import iscsi_targets
 
         return lun.identifier or iscsi_targets.identifier_of(self.name, lun.number)
+
+    def with_size(self, number: int, size: int) -> Target:
+        """What to ask for to resize one LUN. The plan leaves a LUN without a size as it is."""
+        return replace(self, luns=[replace(e, size=size if e.number == number else 0) for e in self.luns])
 
     def check(self, _old: Target | None = None) -> None:
         """Raises InvalidArgument."""

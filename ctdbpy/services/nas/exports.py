@@ -67,7 +67,7 @@ def load(run: Run) -> None:
         with suppress(ServiceError):  # The health check retries, and reports it.
             managed_exports.follow_accounts(run.event)
         refused = managed_exports.apply(run.event) if due or gone else {}
-    for export in due:
+    for export in (each for each in (*due, *gone) if each.path not in refused):
         with run.refusing(export):
             if (quota := shares.changed_quota(run, export)) is not None:
                 shares.store_mounted_quota(run, export.path, quota)

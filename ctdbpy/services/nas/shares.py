@@ -119,7 +119,9 @@ def reload(run: Run) -> None:
         )
         state.write(derived_file, derived)
     for value in gone:
-        run.record(value)
+        with run.refusing(value):
+            _store_quota(run, value, configuration)
+            run.record(value)
     for value in due:
         with run.refusing(value):
             if value.identity not in served and configuration.value("global", "registry shares") == "yes":
@@ -194,6 +196,10 @@ def changed_quota(run: Run, value: Share | Export) -> int | None:
     None if the entry does not change it, so that one that was set by hand stays.
     """
     old, directory = run.last_applied(value) or Share("", ""), entries.directory_key(value)
+    if run.document.find(value) is None:
+        # A directory that nothing serves any more stays as it is.
+        is_served = old.quota and directory in map(entries.directory_key, run.document.with_directories())
+        return run.quotas.get(directory, 0) if is_served else None
     if not (value.quota or old.quota) or (value.quota, directory) == (old.quota, entries.directory_key(old)):
         return None
     return run.quotas.get(directory, 0)

@@ -144,6 +144,13 @@ def resolve(clients: Iterable[str], export: Rule) -> list[Rule]:
     return sorted(found, key=lambda each: each.precedence)
 
 
+def lift_sec(rules: list[Rule]) -> tuple[str, list[Rule]]:
+    """Move flavors that all rules have to their export, so that a client that is added needs them, too."""
+    if len({each.sec for each in rules}) != 1:
+        return "", rules
+    return rules[0].sec, [replace(each, sec="") for each in rules]
+
+
 def normalize_clients(clients: Iterable[str]) -> list[str]:
     """Clients in a form that both servers read alike."""
     found: dict[str, str] = {}

@@ -12,7 +12,14 @@ from itertools import groupby
 from typing import Final, NotRequired, TypedDict
 
 from ctdbpy.errors import CheckError, InvalidArgument
-from ctdbpy.services.nfs.client_rules import KERNEL_OPTIONS, NOBODY, Rule, normalize_clients, resolve
+from ctdbpy.services.nfs.client_rules import (
+    KERNEL_OPTIONS,
+    NOBODY,
+    Rule,
+    lift_sec,
+    normalize_clients,
+    resolve,
+)
 from ctdbpy.services.storage.shared_directory import normalize
 
 KEY: Final = b"exports"
@@ -93,6 +100,7 @@ def rules_of(export: Export) -> list[Rule]:
 
 def from_rules(path: str, rules: list[Rule]) -> Export:
     """An export without an id. Its clients have options only if they need some. Raises InvalidArgument."""
+    sec, rules = lift_sec(rules)
     hosts, first = normalize_clients(each.host for each in rules), rules[0]
     common = {n: v for n, v in first.further.items() if all(each.further.get(n) == v for each in rules)}
     found = Export(
@@ -104,12 +112,12 @@ def from_rules(path: str, rules: list[Rule]) -> Export:
         privileged_port=True,
         options=common,
     )
-    plain = Rule("", first.read_only, first.root_squash, first.privileged_port, first.sec, further=common)
+    if sec:
+        found["sec"] = sec
+    plain = Rule("", first.read_only, first.root_squash, first.privileged_port, further=common)
     if all(replace(each, host="") == plain for each in rules):
         found["read_only"], found["root_squash"] = first.read_only, first.root_squash
         found["privileged_port"] = bool(first.privileged_port)
-        if first.sec:
-            found["sec"] = first.sec
     else:
         own = (replace(e, further={n: v for n, v in e.further.items() if n not in common}) for e in rules)
         found["clients"] = normalize_clients(map(str, own))
@@ -149,7 +157,7 @@ def format_for_ganesha(exports: Iterable[Export], *, default_port: bool | None =
             lines = [f'Export_Id = {number}; Path = "{inner_path}";']
             for key, value in each["options"].items():
                 spelled = f'"{value}"' if key in ("pseudo", "tag") else value
-                lines += [f"{key} = {spelled};"] * (key in _GANESHA_OPTIONS)
+                lines += [f"{key} = {spelled};"] * (key not in KERNEL_OPTIONS)
         lines += [
             f"Access_Type = None; Squash = {squash};",
             # With a cached size, a client appends over what a client of another node has written.

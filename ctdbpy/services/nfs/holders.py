@@ -25,7 +25,8 @@ def list_(event: ScriptEvent, *, path: str = "") -> list[Holder]:
     found = [Holder(client=host, version=3, opens=None, locks=None, files=[]) for host in _v3_names(server)]
     for each in server.v4_holders():
         matching = [name for name in each["files"] if path.lower() in name.lower() or path.endswith(name)]
-        if matching or not each["files"]:
+        # The kernel tells only the end of a path, so any file may be below a directory.
+        if matching or not each["files"] or "/" in path:
             found.append({**each, "files": matching[:_FILES_MAX]})
     return found
 

@@ -25,6 +25,7 @@ from ctdbpy.services.runtime.service_control import Daemon
 from ctdbpy.waiting import attempts
 
 _SERVICE: Final = "nfs"
+_NO_DOMAIN: Final = "the cluster is in no domain"
 _POLL_S, _RETRY_S = 0.5, 10.0
 #: Checks the tickets for the kernel's server.
 _SVCGSSD: Final = Daemon(("rpc-svcgssd",), ("rpc.svcgssd",), "rpc.svcgssd")
@@ -105,12 +106,12 @@ def watch(event: ScriptEvent) -> None:
 
 
 def check(server: NfsServer) -> None:
-    """Report a failed update. Raises ServiceError if the server would refuse all tickets."""
+    """Report a failed update. Raises ServiceError if the server refuses tickets that others may accept."""
     event = server.event
     if not state.read_dict(_wanted_file(event)).get("is_needed"):
         return
     if error := state.read_dict(_result_file(event)).get("error"):
-        if not _entries(server.keytab):
+        if error != _NO_DOMAIN and not _entries(server.keytab):
             raise ServiceError(codes.NFS_KERBEROS_FAILING(error=error))
         event.conditions.append(codes.NFS_KERBEROS_FAILING(error=error))
     start_helper(server)
@@ -131,7 +132,7 @@ def _update(event: ScriptEvent, keytab: Path, *, is_needed: bool, registers: boo
         if any(each.is_own for each in _entries(keytab)):
             keytab_file.replace_own(keytab, [])
         if is_needed and not _entries(keytab):
-            raise ServiceError("the cluster is in no domain")
+            raise ServiceError(_NO_DOMAIN)
         return _changed_ns(keytab)
     principals = [f"{each}@{account.realm}" for each in account.principals(_SERVICE)]
     keytab_file.replace_own(

@@ -62,6 +62,11 @@ def merge(schedules: Collection[str]) -> str:
     return normalize(",".join(f"{period}={count}" for period, count in most.items() if count))
 
 
+def includes(schedule: str, other: str) -> bool:
+    """Whether a schedule keeps all that the other does."""
+    return all(count <= parse(schedule).get(period, 0) for period, count in parse(other).items())
+
+
 def in_future(taken: Collection[datetime], now: datetime) -> set[datetime]:
     """These must not count for a schedule: they would stay the newest, and all real ones would expire."""
     return {at for at in taken if at > now + _CLOCK_SKEW}

@@ -52,8 +52,10 @@ class _Luns:
         found = self._plan.facts.files.get(lun.file)
         if old := self._served.get(lun.file):
             # If its file is missing, it stays so: an empty one would look like a disk that has lost its data.
-            # `lun grow` repeats an entry whose size was never that of its file.
-            if lun.size not in (0, old.size) or self._plan.document.find(target) == target:
+            # `lun grow` may repeat a size that was never that of the file.
+            before = self._plan.document.find(target)
+            is_repeated = before is not None and target == before.with_size(lun.number, old.size)
+            if lun.size and (lun.size != old.size or is_repeated):
                 self._resize(target, lun, is_changed=lun.size != old.size)
             size, identifier = old.size, old.identifier
         elif found is None and lun.size:

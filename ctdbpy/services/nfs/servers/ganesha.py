@@ -400,7 +400,9 @@ class Ganesha(NfsServer):
         return base.read_optional(self._exports_file).startswith(self._format(exports))
 
     def _format(self, exports: list[Export]) -> str:
-        return format_for_ganesha(exports, default_port=False if self._needs_port_default(exports) else None)
+        # A running server keeps the default of `with_port_default` after it has left the file.
+        is_by_hand = self.configuration_by_hand().has_export_settings
+        return format_for_ganesha(exports, default_port=None if is_by_hand else False)
 
     def _needs_port_default(self, exports: list[Export]) -> bool:
         """See `with_port_default`. It must not change what was configured by hand."""

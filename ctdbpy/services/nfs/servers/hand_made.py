@@ -81,6 +81,8 @@ def _rule(host: str, values: Mapping[str, str]) -> Rule:
     access, squash = values["access_type"], values["squash"]
     if access.lower() not in ("ro", "rw") or squash.lower() not in _SQUASHES:
         raise InvalidArgument(f"its client {host!r} has 'Access_Type = {access}' with 'Squash = {squash}'")
+    if set(values["sectype"].lower().split(",")) == {"none", "sys"}:  # The server's own default.
+        values = {**values, "sectype": ""}
     options = [access.lower(), _SQUASHES[squash.lower()]]
     options += [f"{new}={values[old].replace(',', ':')}" for old, new in _OPTIONS.items() if values[old]]
     return Rule(host, privileged_port=values["privilegedport"].lower() in _ON).with_options(",".join(options))

@@ -93,13 +93,14 @@ def watch(region: Region, *, clock: Callable[[], float] = time.monotonic) -> dic
         for node, beat in first.items()
     }
     for _ in attempts(_POLL_INTERVAL_S):
-        if all(each.liveness is not NodeLiveness.SILENT for each in found.values()) or clock() >= until_s:
-            break
+        is_last = clock() >= until_s
         for node, beat in read_heartbeats(region).items():
             if beat != first.get(node):
                 found[node] = HeartbeatStatus(
                     NodeLiveness.ALIVE if beat.generation else NodeLiveness.LEFT, beat
                 )
+        if is_last or all(each.liveness is not NodeLiveness.SILENT for each in found.values()):
+            break
     return found
 
 

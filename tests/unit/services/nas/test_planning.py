@@ -10,6 +10,7 @@ from dataclasses import replace
 
 import pytest
 
+from ctdbpy.errors import CtdbpyError
 from ctdbpy.services.nas import entries, store
 from ctdbpy.services.nas.document import Document
 from ctdbpy.services.nas.entries import Continuous, Export, Lun, Share, Target, key_of
@@ -185,3 +186,19 @@ def test_a_new_share_gets_file_ids_that_all_nodes_have_and_never_a_device_number
     with nullcontext() if algorithm else pytest.raises(Refused, match="device number can differ"):
         planned = plan_change(Document(), facts, put(DOCS))
         assert planned.changes["share/docs"].fileid == {"fileid:algorithm": algorithm}
+
+
+def test_only_the_named_lun_grows_to_a_size_that_its_entry_has_already():
+    target = replace(TARGET, luns=[replace(each, size=2 * MIB) for each in (ONE, TWO)])
+    files = {each.file: FileFacts(MIB) for each in target.luns}
+    made = plan(settled(target), target.with_size(ONE.number, 2 * MIB), directory=existing(), files=files)
+    assert [each["path"] for each in made.steps[key_of(target)]] == [ONE.file]
+    assert made.changes[key_of(target)] == target
+
+
+def test_an_export_keeps_no_snapshots_that_the_schedule_of_a_share_would_delete():
+    share = Share("a", "/srv/a", snapshots="hourly=24")
+    export = Export("/srv/a", ["*"], snapshots="daily=30")
+    with pytest.raises(CtdbpyError, match="cannot keep more snapshots"):
+        settled(share, export)
+    settled(share, replace(export, snapshots="hourly=6"))

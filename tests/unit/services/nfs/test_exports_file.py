@@ -73,3 +73,11 @@ def test_a_file_means_the_same_however_it_was_saved(text):
 def test_what_cannot_be_expressed_is_refused_by_line_and_name(line, cause):
     with pytest.raises(InvalidArgument, match=f"'f:7'.*{cause}"):
         export_import.parse(FILE + line, "f")
+
+
+def test_kerberos_for_all_clients_also_holds_for_one_that_is_added_later():
+    text = "/srv/a one(rw,sec=krb5p) two(sec=krb5p)"
+    (new,) = export_import.parse(text, "f")[0].values.values()
+    (line,) = exports_file.lines(text)
+    adopted = export_table.from_rules(line.path, line.rules())
+    assert (new.sec, new.clients) == (adopted["sec"], adopted["clients"]) == ("krb5p", ["one(rw)", "two(ro)"])
