@@ -142,10 +142,12 @@ def cpu_us(lab: Lab) -> tuple[float, float]:
     """The CPU time so far of smbd and of the cluster daemons, with their ended children."""
     ticks = {"smbd": 0, "ctdb": 0}
     for host in lab.nodes:
+        # These have the name of the interpreter.
+        ours = lab.shell(host, r"pgrep -f ' ctdbpy\.(daemon|store)' || true").split()
         for line in lab.shell(host, "cat /proc/[0-9]*/stat 2>/dev/null || true").splitlines():
             name, _, fields = line.partition("(")[2].rpartition(")")
-            if name[:4] in ticks:
-                ticks[name[:4]] += sum(map(int, fields.split()[11:15]))
+            if (kind := "ctdb" if line.split()[0] in ours else name[:4]) in ticks:
+                ticks[kind] += sum(map(int, fields.split()[11:15]))
     tick_us = 1e6 / os.sysconf("SC_CLK_TCK")
     return ticks["smbd"] * tick_us, ticks["ctdb"] * tick_us
 
