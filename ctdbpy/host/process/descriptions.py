@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import os
 from pathlib import Path
 
 COMMAND_CHARACTERS_MAX = 80
@@ -28,11 +29,11 @@ def describe_client(pid: int) -> str:
     The login is a number, because its name might come from winbindd, which waits for this daemon.
     """
     try:
-        name = Path(f"/proc/{pid}/comm").read_text(errors="replace").strip()
+        name = _read_word(f"/proc/{pid}/comm")
     except OSError:
         return ""
     try:
-        login = Path(f"/proc/{pid}/loginuid").read_text().strip()
+        login = _read_word(f"/proc/{pid}/loginuid")
     except OSError:
         return name  # The kernel has no auditing.
     return name if login in ("", _NO_LOGIN) else f"{name}, login uid {login}"
@@ -41,3 +42,12 @@ def describe_client(pid: int) -> str:
 def is_running(pid: int) -> bool:
     """Return whether a process with this pid exists. The pid may have been reused."""
     return pid > 0 and Path(f"/proc/{pid}").exists()
+
+
+def _read_word(path: str) -> str:
+    """With `Path.read_text`, this is a tenth of the daemon's work in Python for an SMB login."""
+    fd = os.open(path, os.O_RDONLY)
+    try:
+        return os.read(fd, 64).decode(errors="replace").strip()
+    finally:
+        os.close(fd)
