@@ -29,6 +29,7 @@ NODE, ADDRESS, TIMEOUT_S = "10.78.0.50", "10.78.0.200", 240
 START_DAEMON = "setsid -f ctdbpyd >>/var/log/ctdb/output 2>&1"
 START = f"""set -e
 rm /usr/sbin/nft; cp /usr/share/samba/smb.conf /etc/samba
+ln -sf /proc/self/mounts /etc/mtab  # As systemd does. For crossmnt, mountd crashes without it.
 mkdir -p /cluster /run/ctdb /var/log/ctdb /dev/shm
 mount -t tmpfs none /cluster; mount -t tmpfs none /var/lib/ctdb
 touch /var/lib/nfs/etab; modprobe nfsd; mount -t nfsd none /proc/fs/nfsd

@@ -9,7 +9,7 @@ lun NUMBER              uses this LUN from now on, instead of LUN 1: `done` if i
 write LBA COUNT WORD    writes WORD to COUNT blocks from LBA on: `done`
 read LBA COUNT WORD     `done` if these blocks hold WORD, else `differs LBA`
 checksums COUNT         `checksums N …`: the CRC-32 of each of the first COUNT blocks
-fill COUNT              writes COUNT blocks again and again: `wrote N` for each tenth that was acknowledged,
+fill COUNT [PAUSE_S]    writes COUNT blocks again and again: `wrote N` for each tenth that was acknowledged,
                         `again REASON` and `back SECONDS` if it has to log in again; ended by a line: `done`
 verify                  reads each block that was acknowledged last: `done`, or `differs LBA`;
                         `again REASON` if it has to log in again
