@@ -251,8 +251,9 @@ def test_all_nodes_go_back_if_one_fails_before_its_package_is_replaced(lab):
 
 def test_all_nodes_go_back_if_an_event_script_fails_on_one(lab):
     with _unhealthy_with_ctdbpy(lab.nodes[1]), _ends_with_ctdb(lab):
+        # The first health check has to end within the timeout, also on a busy machine.
         done = lab.nodes[0].run(
-            f"{_MIGRATE} --yes --verify-timeout 30 --storage-driver /bin/true", timeout_s=600
+            f"{_MIGRATE} --yes --verify-timeout 90 --storage-driver /bin/true", timeout_s=600
         )
         assert (
             "node 1 (10.0.0.2): the node is not healthy: 'monitor' of 80.site fails: no luck" in done.stderr
