@@ -39,7 +39,10 @@ def limit(connection: socket.socket, size: int) -> None:
     steps = ((0x80, 0, 0, 0), (0x25, 0, 1, size), (0x06, 0, 0, 0), (0x06, 0, 0, 0xFFFFFFFF))
     code = ctypes.create_string_buffer(b"".join(struct.pack("HBBI", *step) for step in steps))
     program = struct.pack("HP", len(steps), ctypes.addressof(code))
-    connection.setsockopt(socket.SOL_SOCKET, _SO_ATTACH_FILTER, program)
+    try:
+        connection.setsockopt(socket.SOL_SOCKET, _SO_ATTACH_FILTER, program)
+    except PermissionError:
+        pytest.skip("this kernel lets only root filter a TCP socket")
 
 
 def limit_node(node: Node, size: int = 1000) -> None:
