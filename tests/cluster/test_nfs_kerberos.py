@@ -184,6 +184,7 @@ def test_an_export_has_a_quota_and_snapshots(bed):
         bed.ctl(f"export set {path} --quota off")
         mount.write(file, 3 << 20, b"x")
     bed.ctl(f"share add small {path} --quota 64M")
+    read_quota = f"""python3 -c 'import os; print(int(os.getxattr("{path}", "ceph.quota.max_bytes")))'"""
     for line, mib in ((f"export set {path} --quota 8M", 8), (f"export remove {path} --yes", 64)):
         bed.ctl(line)
-        assert int(bed.lab.shell("n0", f"getfattr --only-values -n ceph.quota.max_bytes {path}")) == mib << 20
+        assert int(bed.lab.shell("n0", read_quota)) == mib << 20
