@@ -1329,7 +1329,7 @@ NFS_KERBEROS_FAILING: Final = _code(
     _WARNING,
     "cannot keep Kerberos working for NFS: {error}",
     "The node cannot update its keytab, or register the principal, so clients with new tickets may be "
-    "refused. A node that has no key at all is unhealthy.",
+    "refused. In a domain, a node that has no key at all is unhealthy.",
     "repair the cause; see 'ctdbctl domain status'",
 )
 LUN_NOT_SERVED: Final = _code(
