@@ -52,7 +52,14 @@ if [ "$1" -eq 1 ] && [ -z "$(ls /etc/ctdb/events/legacy)" ]; then
         ln -s "/usr/share/ctdb/events/legacy/$name" /etc/ctdb/events/legacy
     done </usr/share/ctdb/default-scripts
 fi
+if [ "$1" -gt 1 ]; then %{environment}/bin/python -I -m ctdbpy.services.nfs.downgrade undo || true; fi
 if [ -d /run/systemd/system ]; then systemctl daemon-reload || true; fi
+
+%triggerprein -- ctdbpy < 0.4
+# The trigger also runs before an upgrade from such a release, which lacks the module.
+if %{environment}/bin/python -I -c 'import ctdbpy.services.nfs.downgrade' 2>/dev/null; then
+    %{environment}/bin/python -I -m ctdbpy.services.nfs.downgrade prepare
+fi
 
 %preun
 if [ "$1" -eq 0 ] && [ -d /run/systemd/system ]; then

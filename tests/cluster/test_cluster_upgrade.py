@@ -228,6 +228,16 @@ def test_an_upgrade_stops_at_a_failure_goes_on_and_loses_no_acknowledged_write(t
         check_commits(lab, commits)
 
 
+def admitted_users(lab, path):
+    """Only root's calls come from a privileged port."""
+    return {
+        user
+        for user in ("root", "nobody")
+        for address in booted.ADDRESSES
+        if not lab.client.run(f"runuser -u {user} nfs-ls nfs://{address}{path}").returncode
+    }
+
+
 def go_back(node):
     """The steps of the changelog."""
     node.shell("ctdbctl node drain --wait --yes")
@@ -285,11 +295,15 @@ def test_the_last_release_with_shares_exports_a_lun_and_a_domain_is_upgraded_and
             assert (now.returncode, lost_fields(before.stdout, now.stdout)) == (before.returncode, []), line
         assert "nothing to change" in ctdbctl(lab, "apply nas.yaml --prune --diff")
         ctdbctl(lab, "share add new /clusterfs/new")
+        lab.on_nodes("echo 'EXPORT_DEFAULTS { PrivilegedPort = false; }' >>/etc/ganesha/ganesha.conf")
+        n0.shell("mkdir -m 777 /clusterfs/secure; ctdbctl export add /clusterfs/secure '*'")
+        assert admitted_users(lab, "/clusterfs/secure") == {"root"}
 
         for node in lab.nodes:
             go_back(node)
             wait_for_writes(blocks + files + commits)
         check_serves(old_version)
+        assert admitted_users(lab, "/clusterfs/secure") == {"root"}
         assert "/clusterfs/new" in ctdbctl(lab, "share list")
         assert "/clusterfs/data" in ctdbctl(lab, "export list")
 
@@ -315,6 +329,7 @@ def test_the_last_release_with_shares_exports_a_lun_and_a_domain_is_upgraded_and
         assert "nothing to change" in ctdbctl(lab, "apply nas.yaml --prune --diff")
         write_with_kerberos(lab, address := booted.ADDRESSES[0])
         lab.client.wait_for(f"nfs-cat nfs://{address}/clusterfs/data/{numbers[0]}")
+        assert admitted_users(lab, "/clusterfs/data") == {"root", "nobody"}
         lab.client.wait_for(f"iscsi-inq -i {INITIATOR} iscsi://{address}/{TARGET}/1")
 
 

@@ -399,13 +399,19 @@ class Ganesha(NfsServer):
     def has_written(self, exports: list[Export]) -> bool:
         return base.read_optional(self._exports_file).startswith(self._format(exports))
 
+    @property
+    def demands_privileged_ports(self) -> bool:
+        """Whether a managed export does, of a client other than its own node."""
+        lines = base.read_optional(self._exports_file).splitlines()
+        return any("PrivilegedPort = true" in each and f"= {LOCALHOST};" not in each for each in lines)
+
     def _format(self, exports: list[Export]) -> str:
         # A running server keeps the default of `with_port_default` after it has left the file.
         is_by_hand = self.configuration_by_hand().has_export_settings
         return format_for_ganesha(exports, default_port=None if is_by_hand else False)
 
     def _needs_port_default(self, exports: list[Export]) -> bool:
-        """See `with_port_default`. It must not change what was configured by hand."""
+        """See `with_port_default`. What was configured by hand is left to `nfs.downgrade`."""
         is_wanted = any(rule.privileged_port for each in exports for rule in rules_of(each))
         return is_wanted and not self.configuration_by_hand().has_export_settings
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Reads NFS-Ganesha's exports by hand exactly, and turns them into comments. This module does no I/O.
+"""Reads NFS-Ganesha's exports by hand exactly, and edits them. This module does no I/O.
 
 Whatever a managed export cannot say is refused by its name, with InvalidArgument.
 
@@ -19,6 +19,7 @@ from ctdbpy.services.nfs.client_rules import Rule
 from ctdbpy.services.nfs.export_table import FSAL_PARAMETERS, Export, from_rules
 
 _MARK: Final = "#adopted by ctdbctl# "
+_PORT_MARK: Final = " # for ctdbpy 0.3"
 _TOKEN: Final = re.compile(r""""(?:\\.|[^"\\])*"|'[^']*'|[#%].*|[{}=;,]|[^\s{}=;,#"']+""")
 _SQUASHES: Final = {
     **dict.fromkeys(("root", "root_squash", "rootsquash"), "root_squash"),
@@ -73,6 +74,33 @@ def retire_ganesha(text: str, export_ids: Collection[int]) -> str:
     return text
 
 
+def require_ports(text: str, *, adds_defaults: bool) -> str:
+    """Make privileged ports the default, and let the exports of this file go on without them.
+
+    adds_defaults: no file has a block EXPORT_DEFAULTS, so this one gets it.
+    """
+    for block in reversed(_parse(text).blocks):
+        is_default, own = block.name == "export_defaults", block.spans.get("privilegedport")
+        if is_default and own:
+            text = f"{text[: own[0]]}true{_PORT_MARK}, was {text[slice(*own)]}\n{text[own[1] :]}"
+        elif is_default or (block.name == "export" and not own):
+            setting = f" PrivilegedPort = {str(is_default).lower()};{_PORT_MARK}\n"
+            text = text[: block.body] + setting + text[block.body :]
+    return text + f"\nEXPORT_DEFAULTS {{ PrivilegedPort = true; }}{_PORT_MARK}\n" * adds_defaults
+
+
+def restore_ports(text: str) -> str:
+    """Undo `require_ports`."""
+    added = r"(?:\nEXPORT_DEFAULTS \{ PrivilegedPort = true; \}| PrivilegedPort = \w+;)"
+    return re.sub(rf"(?:{added}{_PORT_MARK}|true{_PORT_MARK}, was (\S+))\r?\n", r"\1", text)
+
+
+def default_port(text: str) -> bool | None:
+    """Whether EXPORT_DEFAULTS demands a privileged port; None without such a block."""
+    blocks = _parse(text).named("export_defaults")
+    return blocks[0].values.get("privilegedport", "").lower() in _ON if blocks else None
+
+
 def commented(text: str) -> str:
     return _MARK + text.replace("\n", f"\n{_MARK}")
 
@@ -107,10 +135,15 @@ def _folded(options: Mapping[str, str]) -> set[tuple[str, str]]:
 
 @dataclass(slots=True)
 class _Block:
-    """Names are in lower case. The items of a list have commas between them."""
+    """Names are in lower case. The items of a list have commas between them.
+
+    span, body, spans: where the text has the block, the start of its contents, and each value's last word.
+    """
 
     name: str
     span: tuple[int, int] = (0, 0)
+    body: int = 0
+    spans: dict[str, tuple[int, int]] = field(default_factory=dict)
     values: dict[str, str] = field(default_factory=dict)
     blocks: list[_Block] = field(default_factory=list)
 
@@ -126,11 +159,12 @@ def _parse(text: str) -> _Block:
             words.append(token)
             continue
         if token[0] == "{" and words:
-            stack[-1].blocks.append(block := _Block(words[-1][0].lower(), words[-1].span()))
+            stack[-1].blocks.append(block := _Block(words[-1][0].lower(), words[-1].span(), token.end()))
             stack.append(block)
         elif words:
             name, value = words[0][0].lower(), "".join(each[0].strip("\"'") for each in words[2:])
             stack[-1].values[name] = ",".join(filter(None, [stack[-1].values.get(name), value]))
+            stack[-1].spans[name] = words[-1].span()
         if token[0] == "}" and len(stack) > 1:
             block = stack.pop()
             block.span = block.span[0], token.end()
