@@ -44,9 +44,7 @@ class Office:
         samba = Samba(lab)
         self.cluster.configure()
         samba.configure()
-        for host in lab.nodes:
-            self.cluster.start(host)
-        self.cluster.wait_healthy()
+        self.cluster.up()
         samba.add_user(USER, PASSWORD)
         for host in lab.nodes:
             samba.start(host)

@@ -137,9 +137,7 @@ class Side:
     def start_cluster(self) -> None:
         """Start the daemon and the worker of every node."""
         self.cluster.configure()
-        for host in self.lab.nodes:
-            self.cluster.start(host)
-        self.cluster.wait_healthy()
+        self.cluster.up()
         self.nodes = [Node(self.lab, host) for host in self.lab.nodes]
 
     def conditions(self) -> str:

@@ -11,6 +11,7 @@ import configparser
 import contextlib
 import functools
 import json
+import re
 import shlex
 import shutil
 import subprocess
@@ -18,6 +19,7 @@ import sys
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
+from ctdbpy.client.connection import DEFAULT_SOCKET, Connection
 from ctdbpy.errors import LabError
 from ctdbpy.lab import arbiter, power, unit
 from ctdbpy.lab.lab import DAEMON_LOG, HostProcess, Lab
@@ -232,6 +234,12 @@ class Cluster:
             out = self.lab.path(host, DAEMON_OUTPUT)
             self._daemons[host] = self.lab.spawn(host, argv, out, env=environment, stay=self.lab.stays_up)
 
+    def up(self, hosts: Sequence[str] | None = None) -> None:
+        """Start the daemons of `hosts` (default: all members), and wait until they are healthy."""
+        for host in self.hosts if hosts is None else hosts:
+            self.start(host)
+        self.wait_healthy(hosts)
+
     def service_command(self, host: str) -> list[str]:
         """Return the command that runs the daemon as etc/ctdbpyd.service says, with restarts (`lab.unit`)."""
         argv, environment = self._daemon_command(host)
@@ -323,7 +331,16 @@ class Cluster:
         """Run Debian's `ctdb` tool on a node."""
         return self.lab.run(host, ["ctdb", *arguments], timeout_s=_TOOL_TIMEOUT_S, check=check, input=input)
 
-    def leader(self, asked: str) -> str:
+    def connect(self, host: str) -> Connection:
+        """Connect to a node's daemon from outside the lab."""
+        return Connection(self.lab.path(host, DEFAULT_SOCKET))
+
+    def hosted(self, host: str) -> set[str]:
+        """Return the public addresses that a node's kernel has, without their prefix lengths."""
+        words = self.lab.shell(host, "ip -brief address show dev pub0").split()
+        return {each.partition("/")[0] for each in self._public_addresses if each in words}
+
+    def leader(self, asked: str = "n0") -> str:
         """Return the leader, as one node reports it. Raises `LabError` if there is none."""
         output = self.tool(asked, "leader").stdout.strip()
         if not output.isdigit():
@@ -340,6 +357,15 @@ class Cluster:
     def log(self, host: str) -> Path:
         """The daemon's log file."""
         return self.lab.path(host, DAEMON_LOG)
+
+    def wait_logged(self, host: str, pattern: str, *, timeout_s: float) -> None:
+        """Wait until a regular expression matches anywhere in the daemon's log. Raises `LabError`."""
+        log = self.log(host)
+        wait_until(
+            f"'{host}' logs {pattern!r}",
+            lambda: log.exists() and re.search(pattern, log.read_text("utf-8", "replace")),
+            timeout_s=timeout_s,
+        )
 
     def log_end(self, host: str, lines: int = 20) -> str:
         """Return the last lines that the daemon has written."""

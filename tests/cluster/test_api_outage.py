@@ -47,8 +47,7 @@ class Stage:
         wait_until("the API listens", lambda: "with TLS" in log.read_text(), timeout_s=60)
 
     def ctdbctl(self, host, line):
-        argv = [sys.executable, "-P", "-m", "ctdbpy.cli", *line.split()]
-        result = self.lab.run(host, argv, timeout_s=150, check=False)
+        result = self.lab.ctdbctl(host, *line.split())
         print(host, line, result.stdout[:600], result.stderr)
         return result.stdout + result.stderr
 
@@ -79,9 +78,7 @@ def stage():
     with Lab(nodes=3, clients=1) as lab:
         cluster = Cluster(lab, "ctdbpy", public_addresses=[f"{ADDRESS}/24"], patient=True)
         cluster.configure()
-        for host in lab.nodes:
-            cluster.start(host)
-        cluster.wait_healthy()
+        cluster.up()
         stage = Stage(lab)
         stage.grant("alice")
         yield stage

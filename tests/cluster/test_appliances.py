@@ -97,9 +97,7 @@ def test_the_volume_that_glusters_hook_mounts_holds_the_cluster_lock() -> None:
             conf = lab.path(host, "/etc/ctdb/ctdb.conf")
             conf.write_text(conf.read_text().replace("/cluster/.ctdb/lock", "/gluster/lock/lockfile"))
             shell(lab, host, "mountpoint /gluster/lock")
-        for host in lab.nodes:
-            cluster.start(host)
-        cluster.wait_healthy()
+        cluster.up()
         assert "lockfile" not in shell(lab, "n0", "ctdbctl config check --local")
         leader, other = lab.nodes[:: -1 if int(cluster.tool("n0", "leader").stdout) else 1]
         second = "timeout 20 /usr/libexec/ctdb/ctdb_mutex_fcntl_helper /gluster/lock/lockfile || true"

@@ -11,9 +11,9 @@ import pytest
 from ctdbpy.lab import Lab, arbiter, wait_until
 from ctdbpy.lab.services import Cluster
 from ctdbpy.lab.stack import booted
+from tests.cluster.scene import LIMIT_S, Scene
 from tests.cluster.test_cluster_upgrade import ROOT, build
 from tests.cluster.test_domain import init_cluster
-from tests.cluster.test_fencing import LIMIT_S, Scene
 
 
 def test_one_node_serves_with_the_vote_and_a_stale_one_waits():
@@ -23,12 +23,10 @@ def test_one_node_serves_with_the_vote_and_a_stale_one_waits():
 
         def shows(host, text):
             wait_until(
-                f"{host}: {text}", lambda: text in scene.ctdbctl(host, "status").stdout, timeout_s=LIMIT_S
+                f"{host}: {text}", lambda: text in scene.lab.ctdbctl(host, "status").stdout, timeout_s=LIMIT_S
             )
 
-        for host in lab.nodes:
-            cluster.start(host)
-        cluster.wait_healthy()
+        cluster.up()
         scene = Scene(cluster)
         scene.serves(*lab.nodes)
         shows("n0", "arbiter:       ready")

@@ -13,7 +13,6 @@ from typing import Any
 
 import pytest
 
-from ctdbpy.client.connection import Connection
 from ctdbpy.lab import Lab, wait_until
 from ctdbpy.lab.services import Cluster
 from ctdbpy.wire.controls import Control
@@ -39,9 +38,7 @@ class Keyed:
             conf.write_text(conf.read_text().replace("[cluster]\n", "[cluster]\nlink security = require\n"))
         for host in others:
             self.copy(first, host)
-        for host in self.lab.nodes:
-            cluster.start(host)
-        cluster.wait_healthy()
+        cluster.up()
 
     def copy(self, source: str, target: str) -> None:
         """Copy the key file as an administrator would."""
@@ -53,8 +50,7 @@ class Keyed:
 
     def ctdbctl(self, host: str, *arguments: str, code: int = 0) -> str:
         """Run ctdbctl on a host."""
-        argv = [sys.executable, "-m", "ctdbpy.cli", *arguments]
-        done = self.lab.run(host, argv, timeout_s=60, check=False, env={"PYTHONPATH": _PACKAGE})
+        done = self.lab.ctdbctl(host, *arguments)
         assert done.returncode == code, f"{arguments}: {done.stdout}{done.stderr}"
         return done.stdout
 
@@ -73,7 +69,7 @@ class Keyed:
         """How many recoveries each node was part of."""
         found = []
         for host in self.lab.nodes:
-            with Connection(self.lab.path(host, "/run/ctdb/ctdbd.socket")) as connection:
+            with self.cluster.connect(host) as connection:
                 found.append(int(connection.ask(Control.STATISTICS).num_recoveries))
         return found
 
@@ -97,14 +93,14 @@ def disturb(keyed: Keyed, number: int) -> None:
     match number % 5:
         case 0:
             # An administrator interrupts a rotation. The nodes bring it to its end, or the next one does.
-            argv = [sys.executable, "-m", "ctdbpy.cli", "cluster", "key", "rotate", "--yes", "--via", "false"]
+            argv = ["ctdbctl", "cluster", "key", "rotate", "--yes", "--via", "false"]
             log = keyed.lab.path(host, "/tmp/interrupted")
             rotation = keyed.lab.spawn(host, argv, log, env={"PYTHONPATH": _PACKAGE})
             time.sleep(random.Random(number).uniform(0.3, 1.0))
             rotation.kill()
         case 1:
             # Two administrators, or cron on two nodes.
-            argv = [sys.executable, "-m", "ctdbpy.cli", "cluster", "key", "rotate", "--yes", "--via", "false"]
+            argv = ["ctdbctl", "cluster", "key", "rotate", "--yes", "--via", "false"]
             logs = [keyed.lab.path(each, "/tmp/together") for each in (host, other)]
             both = [
                 keyed.lab.spawn(each, argv, log, env={"PYTHONPATH": _PACKAGE})
@@ -181,7 +177,7 @@ def test_a_daemon_that_dies_during_a_rotation_gets_the_key_when_it_is_back(keyed
     for number in range(times):
         run.wait_for_changes(100)
         old = keyed.status()[0]["uses"]
-        argv = [sys.executable, "-m", "ctdbpy.cli", "cluster", "key", "rotate", "--yes", "--via", "false"]
+        argv = ["ctdbctl", "cluster", "key", "rotate", "--yes", "--via", "false"]
         log = keyed.lab.path(others[0], f"/tmp/rotate-{number}")
         rotation = keyed.lab.spawn(others[0], argv, log, env={"PYTHONPATH": _PACKAGE})
         path = keyed.lab.path(others[0], _KEY_FILE)

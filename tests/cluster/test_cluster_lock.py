@@ -5,21 +5,18 @@ from __future__ import annotations
 
 import re
 import shutil
-import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
 
-import ctdbpy
 from ctdbpy.lab import Lab, wait_until
 from ctdbpy.lab.services import Cluster
 
 #: Far longer than any step here takes on a loaded machine.
 LIMIT_S = 60.0
 UNKNOWN = "UNKNOWN"
-PACKAGE = str(Path(ctdbpy.__file__).parents[1])
 
 
 class Stand:
@@ -34,9 +31,7 @@ class Stand:
         self.lab.up()
         self.cluster.configure()
         self.directory = self.lab.path("n0", "/cluster/.ctdb")
-        for host in self.lab.nodes:
-            self.cluster.start(host)
-        self.cluster.wait_healthy()
+        self.cluster.up()
 
     def holders(self) -> list[str]:
         """Nodes that hold the lock on the present file.
@@ -88,14 +83,6 @@ class Stand:
         wait_until("one node leads and holds the lock", is_one, timeout_s=LIMIT_S)
         return self.holders()[0]
 
-    def wait_logged(self, host: str, pattern: str) -> None:
-        log = self.cluster.log(host)
-        wait_until(
-            f"'{pattern}' in the log of '{host}'",
-            lambda: re.search(pattern, log.read_text(errors="replace")),
-            timeout_s=LIMIT_S,
-        )
-
     def logs(self) -> str:
         return "\n".join(f"--- {host}\n{self.cluster.log_end(host, 60)}" for host in self.lab.nodes)
 
@@ -124,8 +111,7 @@ def pair() -> Iterator[Stand]:
 
 def why(stand: Stand, host: str, about: str) -> str:
     """The output of `ctdbctl why` on a host about a node."""
-    argv = [sys.executable, "-m", "ctdbpy.cli", "why", about.removeprefix("n")]
-    return stand.lab.run(host, argv, timeout_s=LIMIT_S, check=False, env={"PYTHONPATH": PACKAGE}).stdout
+    return stand.lab.ctdbctl(host, "why", about.removeprefix("n")).stdout
 
 
 def others(stand: Stand, host: str) -> list[str]:
@@ -181,7 +167,9 @@ def test_after_the_lock_file_is_removed_there_is_one_cluster_again(trio: Stand) 
     before = trio.generation(old)
     with only_the_leader_checks(trio, old):
         (trio.directory / "lock").unlink()
-        trio.wait_logged(old, r"cluster lock '/cluster/\.ctdb/lock' is lost: cannot open lock file")
+        trio.cluster.wait_logged(
+            old, r"cluster lock '/cluster/\.ctdb/lock' is lost: cannot open lock file", timeout_s=LIMIT_S
+        )
     wait_until("a recovery", lambda: trio.generation(old) != before, timeout_s=LIMIT_S)
     trio.wait_one_cluster(trio.lab.nodes)
 
@@ -194,7 +182,7 @@ def test_after_the_lock_file_is_replaced_there_is_one_cluster_again(trio: Stand)
     fresh.touch()
     with only_the_leader_checks(trio, old):
         fresh.rename(trio.directory / "lock")
-        trio.wait_logged(old, r"is lost: .* is another file now")
+        trio.cluster.wait_logged(old, r"is lost: .* is another file now", timeout_s=LIMIT_S)
     wait_until("a recovery", lambda: trio.generation(old) != before, timeout_s=LIMIT_S)
     trio.wait_one_cluster(trio.lab.nodes)
 
@@ -223,7 +211,7 @@ def test_a_leader_without_its_cluster_file_system_is_replaced(trio: Stand) -> No
     old = trio.wait_one_cluster(trio.lab.nodes)
     trio.lab.run(old, ["mount", "-t", "tmpfs", "none", "/cluster"], timeout_s=LIMIT_S)
     try:
-        trio.wait_logged(old, r"is lost: cannot open lock file")
+        trio.cluster.wait_logged(old, r"is lost: cannot open lock file", timeout_s=LIMIT_S)
         assert trio.wait_one_cluster(trio.lab.nodes) != old
     finally:
         trio.lab.run(old, ["umount", "/cluster"], timeout_s=LIMIT_S)
@@ -279,7 +267,7 @@ def test_the_death_of_the_lock_helper_loses_the_lock(trio: Stand) -> None:
     held = re.search(rf"WRITE (\d+) \S+:{inode} 0 0$", locks, re.MULTILINE)
     assert held is not None
     trio.lab.run(old, ["kill", "-KILL", held[1]], timeout_s=LIMIT_S)
-    trio.wait_logged(old, rf"its helper \(process {held[1]}\) has ended")
+    trio.cluster.wait_logged(old, rf"its helper \(process {held[1]}\) has ended", timeout_s=LIMIT_S)
     wait_until("a recovery", lambda: trio.generation(old) != before, timeout_s=LIMIT_S)
     trio.wait_one_cluster(trio.lab.nodes)
 
@@ -296,7 +284,9 @@ def test_a_stalled_leader_gives_up_the_lock(which: str, request: pytest.FixtureR
     finally:
         stand.lab.run(old, ["kill", "-CONT", pid], timeout_s=LIMIT_S)
     # Which message comes first depends on what the daemon notices first: the lost lock, or the new leader.
-    stand.wait_logged(old, r"cluster lock .* is (lost: the daemon has been stalled for 2\.5 s|released)")
+    stand.cluster.wait_logged(
+        old, r"cluster lock .* is (lost: the daemon has been stalled for 2\.5 s|released)", timeout_s=LIMIT_S
+    )
     assert stand.wait_one_cluster(stand.lab.nodes) == new
 
 

@@ -262,7 +262,8 @@ def test_the_last_release_with_shares_exports_a_lun_and_a_domain_is_upgraded_and
                 break
         ctdbctl(lab, JOIN)
         ctdbctl(lab, "share add docs /clusterfs/docs")
-        ctdbctl(lab, "share add team /clusterfs/team --comment old --snapshots daily=2 --read '@LAB\\audit'")
+        rights = f"--write 'LAB\\{USER}' --read '@LAB\\audit'"
+        ctdbctl(lab, f"share add team /clusterfs/team --comment old --snapshots daily=2 {rights}")
         ctdbctl(lab, "config set CTDB_NFS_SERVER ganesha --script 60.nfs --yes")
         n0.shell("mkdir -m 777 /clusterfs/data")
         ctdbctl(lab, "export add /clusterfs/data '*'")

@@ -4,10 +4,7 @@
 from __future__ import annotations
 
 import json
-import subprocess
-import sys
 from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
 
@@ -15,7 +12,6 @@ from ctdbpy.lab import Lab, wait_until
 from ctdbpy.lab.services import Cluster
 
 LIMIT_S = 60.0
-PACKAGE = str(Path(__file__).resolve().parents[2])
 
 #: Debian's file with common changes by administrators, under option names of some years ago.
 CONF = """\
@@ -61,9 +57,7 @@ def configure(lab: Lab, cluster: Cluster) -> None:
 
 
 def start(lab: Lab, cluster: Cluster) -> None:
-    for host in lab.nodes:
-        cluster.start(host)
-    cluster.wait_healthy()
+    cluster.up()
 
 
 def stop(lab: Lab, cluster: Cluster) -> None:
@@ -101,13 +95,8 @@ def check_served(lab: Lab, cluster: Cluster) -> None:
     wait_until("one node has the public address", has_address, timeout_s=LIMIT_S)
 
 
-def ctdbctl(lab: Lab, host: str, *arguments: str) -> subprocess.CompletedProcess[str]:
-    argv = [sys.executable, "-m", "ctdbpy.cli", *arguments]
-    return lab.run(host, argv, timeout_s=LIMIT_S, check=False, env={"PYTHONPATH": PACKAGE})
-
-
 def running(lab: Lab, host: str) -> dict[str, str]:
-    facts: dict[str, str] = json.loads(ctdbctl(lab, host, "--json", "config", "show", "--running").stdout)
+    facts: dict[str, str] = json.loads(lab.ctdbctl(host, "--json", "config", "show", "--running").stdout)
     return facts
 
 
@@ -131,7 +120,7 @@ def test_debians_files_and_databases_are_taken_over_and_given_back(lab: Lab) -> 
     # The same cluster from one file: only the file's place has changed.
     for host in lab.nodes:
         lab.path(host, "/etc/ctdbpy").mkdir()
-        made = ctdbctl(lab, host, "config", "import", "-o", "/etc/ctdbpy/cluster.yaml")
+        made = lab.ctdbctl(host, "config", "import", "-o", "/etc/ctdbpy/cluster.yaml")
         assert made.returncode == 0, made.stderr
     start(lab, ours)
     check_values(lab, ours, "before", "ours")
@@ -157,7 +146,7 @@ def test_a_firewall_rule_between_nodes_is_named(lab: Lab) -> None:
     cluster = Cluster(lab, "ctdbpy", patient=True)
     cluster.configure()
     start(lab, cluster)
-    well = ctdbctl(lab, "n0", "config", "check")
+    well = lab.ctdbctl("n0", "config", "check")
     assert well.returncode == 0, well.stdout
     rules = (
         "table inet guarded { chain input { type filter hook input priority 0; policy accept; "
@@ -166,14 +155,14 @@ def test_a_firewall_rule_between_nodes_is_named(lab: Lab) -> None:
     lab.run("n1", ["nft", "-f", "-"], timeout_s=LIMIT_S, input=rules)
 
     def is_noticed() -> bool:
-        return "node 1: this node has no link to it" in ctdbctl(lab, "n0", "config", "check").stdout
+        return "node 1: this node has no link to it" in lab.ctdbctl("n0", "config", "check").stdout
 
     wait_until("'n0' misses 'n1'", is_noticed, timeout_s=LIMIT_S)
-    told = ctdbctl(lab, "n0", "config", "check")
+    told = lab.ctdbctl("n0", "config", "check")
     assert told.returncode == 1
     address = lab.address("n1", "private")
     assert f"TCP port 4379 of {address} does not answer within 2 s" in told.stdout
-    there = ctdbctl(lab, "n1", "config", "check", "--local")
+    there = lab.ctdbctl("n1", "config", "check", "--local")
     assert there.returncode == 1, there.stdout
     for protocol in ("TCP", "UDP"):
         (line,) = [line for line in there.stdout.splitlines() if f"{protocol} port 4379" in line]

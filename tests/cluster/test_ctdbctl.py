@@ -73,9 +73,7 @@ def cluster() -> Iterator[Cluster]:
     lab.up()
     try:
         cluster.configure()
-        for host in lab.nodes:
-            cluster.start(host)
-        cluster.wait_healthy()
+        cluster.up()
         yield cluster
     finally:
         lab.down()

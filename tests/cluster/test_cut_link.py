@@ -19,7 +19,7 @@ from ctdbpy.lab.services import Cluster
 from ctdbpy.wire.timeouts import link_allowance_s, pause_allowance_s
 from ctdbpy.wire.tunables import Tunables
 from tests.cluster.file_systems import shell
-from tests.cluster.test_fencing import LIMIT_S, Scene
+from tests.cluster.scene import LIMIT_S, Scene
 
 pytestmark = pytest.mark.long
 
@@ -45,9 +45,7 @@ def scene(timeouts) -> Iterator[Scene]:
             tunables=timeouts(),
         )
         cluster.configure()
-        for host in lab.nodes:
-            cluster.start(host)
-        cluster.wait_healthy()
+        cluster.up()
         Scene(cluster).serves(*lab.nodes)
         scene = Scene(cluster)
         yield scene
@@ -61,7 +59,7 @@ def scene(timeouts) -> Iterator[Scene]:
 def test_two_nodes_go_on_and_the_link_is_named(
     scene: Scene, end: str, what: str, limit_s: float, timeouts
 ) -> None:
-    lab, leader = scene.lab, scene.leader()
+    lab, leader = scene.lab, scene.cluster.leader()
     stays, leaves = scene.others(leader)
     ends = sorted((leader if end == "leader" else stays, leaves))
     shell(lab, ends[0], _DROP.format(peer=lab.address(ends[1], "private"), what=what))
@@ -89,10 +87,10 @@ def test_two_nodes_go_on_and_the_link_is_named(
     for host in lab.nodes:
         wait_until(
             f"'{host}' names the link",
-            lambda host=host: link in scene.ctdbctl(host, "why").stdout,  # type: ignore[misc]
+            lambda host=host: link in scene.lab.ctdbctl(host, "why").stdout,  # type: ignore[misc]
             timeout_s=LIMIT_S,
         )
-    print(scene.ctdbctl(leader, "why").stdout)
+    print(scene.lab.ctdbctl(leader, "why").stdout)
     for host in ends:
         shell(lab, host, "nft delete table inet wall")
     scene.serves(*lab.nodes)

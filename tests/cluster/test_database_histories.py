@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import json
 import shutil
-import sys
 from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
@@ -47,8 +46,7 @@ class Pair:
         return {line.partition(":")[0] for line in listed.splitlines()}
 
     def control(self, host: str, *words: str, check: bool = True) -> str:
-        program = [sys.executable, "-m", "ctdbpy.cli", *words]
-        return self.lab.run(host, program, timeout_s=120, check=check, env={"PYTHONPATH": str(_ROOT)}).stdout
+        return self.lab.ctdbctl(host, *words, check=check).stdout
 
     def says(self, host: str, words: str) -> str:
         """Wait until `status` has these words, and return it."""
@@ -195,9 +193,7 @@ def test_a_new_database_survives_a_power_cut_of_all_nodes_on_xfs() -> None:
     with Lab(nodes=2, clients=0, disk="xfs") as lab:
         cluster = Cluster(lab, "ctdbpy", scripts=["00.ctdb"], patient=True)
         cluster.configure()
-        for host in lab.nodes:
-            cluster.start(host)
-        cluster.wait_healthy()
+        cluster.up()
         cluster.tool("n0", "attach", "new.tdb", "persistent")
         for host in lab.nodes:
             lab.wait_for(host, f"grep -q new.tdb {_PERSISTENT}/.history.*")

@@ -3,9 +3,7 @@
 
 from __future__ import annotations
 
-import sys
 import time
-from pathlib import Path
 
 import pytest
 
@@ -15,8 +13,6 @@ from ctdbpy.lab.logins import allow_logins
 from ctdbpy.lab.services import Cluster
 
 pytestmark = pytest.mark.long
-
-_ROOT = Path(__file__).resolve().parents[2]
 
 
 class Stage:
@@ -36,8 +32,7 @@ class Stage:
             self.cluster.start(host)
 
     def ctdbctl(self, host, line):
-        argv = [sys.executable, "-m", "ctdbpy.cli", *line.split()]
-        done = self.lab.run(host, argv, timeout_s=120, check=False, env={"PYTHONPATH": str(_ROOT)})
+        done = self.lab.ctdbctl(host, *line.split())
         return " ".join((done.stdout + done.stderr).split())
 
     def shows(self, host, text):

@@ -8,7 +8,6 @@ The default PauseTolerance adds 12 s.
 from __future__ import annotations
 
 import json
-import subprocess
 import sys
 import time
 from collections.abc import Iterator, Sequence
@@ -19,43 +18,28 @@ import pytest
 
 from ctdbpy.lab import Lab, wait_until
 from ctdbpy.lab.services import PATIENT, Cluster
+from tests.cluster.scene import Scene
 
 LIMIT_S = 60.0
-LOST_S = 12.0
-_ROOT = str(Path(__file__).resolve().parents[2])
 
 
-class Scene:
+class SharedDisk(Scene):
     """The cluster, and the paths of its hosts to the disk."""
 
-    def __init__(self, cluster: Cluster) -> None:
-        self.cluster = cluster
-        self.lab = cluster.lab
-        self._begins = {host: cluster.log(host).stat().st_size for host in cluster.hosts}
+    timeout_s = LIMIT_S
 
     def path(self, state: str, *hosts: str) -> None:
         """Let these hosts' path to the disk be `works`, `hang` or `gone`."""
         for host in hosts or self.cluster.hosts:
             self.lab.path(host, "/tmp/path").write_text(state)
 
-    def log(self, host: str) -> str:
-        """What a node has logged since the scene began."""
-        return self.cluster.log(host).read_bytes()[self._begins[host] :].decode(errors="replace")
-
-    def ctdbctl(self, host: str, *arguments: str) -> subprocess.CompletedProcess[str]:
-        argv = [sys.executable, "-m", "ctdbpy.cli", *arguments]
-        return self.lab.run(host, argv, timeout_s=LIMIT_S, check=False, env={"PYTHONPATH": _ROOT})
-
-    def wait_said(self, host: str, text: str) -> None:
-        wait_until(f"'{host}' says {text!r}", lambda: text in self.log(host), timeout_s=LIMIT_S)
-
     def states(self, host: str) -> list[str]:
         """The states of all nodes, as this one sees them."""
-        nodes = json.loads(self.ctdbctl(host, "node", "list", "--json").stdout)["nodes"]
+        nodes = json.loads(self.lab.ctdbctl(host, "node", "list", "--json").stdout)["nodes"]
         return [node["state"] for node in nodes]
 
     def leader_and_others(self) -> Sequence[str]:
-        led = f"n{self.cluster.tool('n0', 'leader').stdout.strip()}"
+        led = self.cluster.leader()
         return led, *(host for host in self.cluster.hosts if host != led)
 
 
@@ -105,48 +89,48 @@ def running(tunables: dict[str, int], threshold: int) -> Iterator[Cluster]:
 
 
 @pytest.fixture
-def scene(cluster: Cluster) -> Iterator[Scene]:
-    scene = Scene(cluster)
+def scene(cluster: Cluster) -> Iterator[SharedDisk]:
+    scene = SharedDisk(cluster)
     yield scene
     for host in cluster.hosts:
         print(f"--- {host} said:\n{scene.log(host)}")
 
 
 @pytest.mark.release
-def test_a_node_that_is_cut_off_gives_up_and_keeps_its_power(scene: Scene) -> None:
+def test_a_node_that_is_cut_off_gives_up_and_keeps_its_power(scene: SharedDisk) -> None:
     led, victim, other = scene.leader_and_others()
     wait_until(
         "the disk tells of all",
-        lambda: scene.ctdbctl(led, "fence", "test", victim[1:]).returncode == 0,
+        lambda: scene.lab.ctdbctl(led, "fence", "test", victim[1:]).returncode == 0,
         timeout_s=LIMIT_S,
     )
     began_s = time.monotonic()
     scene.lab.cut(victim, "private", manner="silent")
-    scene.wait_said(led, "recovery done")
+    scene.wait_said("recovery done", led)
     print(f"the others went on after {time.monotonic() - began_s:.1f} s")
     assert "the shared disk says that the node has given up its records and addresses" in scene.log(led)
     assert scene.lab.power(victim) == "on"
     scene.cluster.wait_healthy([led, other])
     wait_until(
         "the network is named",
-        lambda: "its network is cut" in scene.ctdbctl(other, "why", victim[1:]).stdout,
+        lambda: "its network is cut" in scene.lab.ctdbctl(other, "why", victim[1:]).stdout,
         timeout_s=LIMIT_S,
     )
-    assert "its network is cut" in scene.ctdbctl(other, "status").stdout
+    assert "its network is cut" in scene.lab.ctdbctl(other, "status").stdout
     scene.lab.mend(victim)
     scene.cluster.wait_healthy()
 
 
 @pytest.mark.long
-def test_a_node_without_power_is_told_from_one_that_is_cut_off(scene: Scene) -> None:
+def test_a_node_without_power_is_told_from_one_that_is_cut_off(scene: SharedDisk) -> None:
     led, victim, other = scene.leader_and_others()
     scene.lab.power_off(victim)
-    scene.wait_said(led, f"cannot fence node {victim[1:]}: the shared disk: no answer in 5 s")
-    scene.wait_said(other, "it is off or hangs: it does not write to the shared disk either")
-    assert "does not write to the shared disk either" in scene.ctdbctl(other, "why", victim[1:]).stdout
-    said = scene.ctdbctl(led, "node", "confirm-off", victim[1:], "--yes")
+    scene.wait_said(f"cannot fence node {victim[1:]}: the shared disk: no answer in 5 s", led)
+    scene.wait_said("it is off or hangs: it does not write to the shared disk either", other)
+    assert "does not write to the shared disk either" in scene.lab.ctdbctl(other, "why", victim[1:]).stdout
+    said = scene.lab.ctdbctl(led, "node", "confirm-off", victim[1:], "--yes")
     assert said.returncode == 0, said.stderr
-    scene.wait_said(led, "recovery done")
+    scene.wait_said("recovery done", led)
     scene.lab.power_on(victim)
     scene.path("works", victim)
     argv = [sys.executable, str(Path(__file__).with_name("disk_path.py"))]
@@ -157,32 +141,32 @@ def test_a_node_without_power_is_told_from_one_that_is_cut_off(scene: Scene) -> 
 
 
 @pytest.mark.long
-def test_a_path_that_fails_over_in_time_changes_nothing(scene: Scene, timeouts) -> None:
+def test_a_path_that_fails_over_in_time_changes_nothing(scene: SharedDisk, timeouts) -> None:
     led, victim, _other = scene.leader_and_others()
     scene.path("hang", victim)
-    scene.wait_said(victim, f"does not answer; it counts as lost after {12 if timeouts() else 24} s")
-    assert "does not answer" in scene.ctdbctl(led, "status").stdout
+    scene.wait_said(f"does not answer; it counts as lost after {12 if timeouts() else 24} s", victim)
+    assert "does not answer" in scene.lab.ctdbctl(led, "status").stdout
     scene.path("works", victim)
-    scene.wait_said(victim, "the shared disk answers again")
+    scene.wait_said("the shared disk answers again", victim)
     assert scene.states(led) == ["OK"] * 3
     assert "recovery" not in scene.log(led)
 
 
 @pytest.mark.long
 def test_a_disk_that_one_node_has_lost_moves_its_addresses_and_one_that_all_have_lost_does_not(
-    scene: Scene,
+    scene: SharedDisk,
 ) -> None:
     led, victim, _other = scene.leader_and_others()
     scene.path("hang")
     for host in scene.cluster.hosts:
-        scene.wait_said(host, "no other node reaches it, so all keep serving")
+        scene.wait_said("no other node reaches it, so all keep serving", host)
     assert scene.states(led) == ["OK"] * 3
     scene.path("gone", victim)
     scene.path("works", *(host for host in scene.cluster.hosts if host != victim))
     wait_until(
         "the node is unhealthy", lambda: "UNHEALTHY" in scene.states(led)[int(victim[1:])], timeout_s=LIMIT_S
     )
-    assert "other nodes reach it" in scene.ctdbctl(led, "why", victim[1:]).stdout
+    assert "other nodes reach it" in scene.lab.ctdbctl(led, "why", victim[1:]).stdout
     assert scene.states(led).count("OK") == 2
     scene.path("works")
     scene.cluster.wait_healthy()
@@ -193,21 +177,21 @@ def test_a_disk_that_one_node_has_lost_moves_its_addresses_and_one_that_all_have
 @pytest.mark.long
 def test_a_disk_that_takes_40_seconds_changes_nothing_with_the_default_threshold(timeouts) -> None:
     with running(timeouts(**PATIENT), threshold=31) as cluster:
-        scene = Scene(cluster)
+        scene = SharedDisk(cluster)
         led, *others = scene.leader_and_others()
         # On a busy machine the disk is already slow while the daemons start.
         wait_until(
             "all nodes use the disk",
-            lambda: all(scene.ctdbctl(led, "fence", "test", host[1:]).returncode == 0 for host in others),
+            lambda: all(scene.lab.ctdbctl(led, "fence", "test", host[1:]).returncode == 0 for host in others),
             timeout_s=LIMIT_S,
         )
         for slow in ([others[0]], cluster.hosts):
-            scene = Scene(cluster)
+            scene = SharedDisk(cluster)
             scene.path("hang", *slow)
             time.sleep(40)  # This is the fault, not a wait for something.
             scene.path("works")
             for host in slow:
-                scene.wait_said(host, "the shared disk answers again")
+                scene.wait_said("the shared disk answers again", host)
                 assert f"it counts as lost after {60 if timeouts() else 72} s" in scene.log(host)
             assert scene.states(led) == ["OK"] * 3
             for host in cluster.hosts:
@@ -215,9 +199,11 @@ def test_a_disk_that_takes_40_seconds_changes_nothing_with_the_default_threshold
 
 
 @pytest.mark.long
-def test_the_warning_of_a_disk_that_is_still_empty_ends_when_all_nodes_have_started(scene: Scene) -> None:
+def test_the_warning_of_a_disk_that_is_still_empty_ends_when_all_nodes_have_started(
+    scene: SharedDisk,
+) -> None:
     def warns(text: str) -> bool:
-        return text in scene.ctdbctl("n0", "status").stdout
+        return text in scene.lab.ctdbctl("n0", "status").stdout
 
     cluster = scene.cluster
     for host in cluster.hosts:

@@ -69,21 +69,12 @@ class Drained:
 
     def begin(self) -> None:
         self.cluster.configure()
-        for host in self.lab.nodes:
-            self.cluster.start(host)
-        self.cluster.wait_healthy()
+        self.cluster.up()
         self.wait_counts([2, 2, 2])
-
-    def connect(self, host: str) -> Connection:
-        return Connection(self.lab.path(host, "/run/ctdb/ctdbd.socket"), timeout_s=LIMIT_S)
-
-    def carried(self, host: str) -> set[str]:
-        said = self.lab.run(host, ["ip", "-o", "-4", "addr", "show", "dev", "pub0"], timeout_s=LIMIT_S).stdout
-        return {word.partition("/")[0] for word in said.split()} & set(ADDRESSES)
 
     def wait_counts(self, wanted: list[int]) -> None:
         def counts() -> bool:
-            return [len(self.carried(host)) for host in self.lab.nodes] == wanted
+            return [len(self.cluster.hosted(host)) for host in self.lab.nodes] == wanted
 
         wait_until(f"nodes have {wanted} addresses", counts, timeout_s=LIMIT_S)
 
@@ -109,7 +100,7 @@ class Drained:
         return Talk(self.lab.spawn(host, program, log, env=environment), log)
 
     def flags(self, pnn: int) -> NodeFlag:
-        with self.connect("n0") as connection:
+        with self.cluster.connect("n0") as connection:
             return NodeFlag(connection.ask(Control.GET_NODEMAP).nodes[pnn].flags)
 
     def steps(self) -> list[Step]:
@@ -121,11 +112,11 @@ class Drained:
             self.reported_s[progress.step] = time.monotonic()
 
         self.progress.clear()
-        with self.connect(asked) as connection:
+        with self.cluster.connect(asked) as connection:
             drain(connection, pnn, on_progress=note, **how)  # type: ignore[arg-type]
 
     def resume(self, pnn: int) -> None:
-        with self.connect("n0") as connection:
+        with self.cluster.connect("n0") as connection:
             resume(connection, pnn)
         self.wait_counts([2, 2, 2])
 
@@ -142,7 +133,7 @@ def drained() -> Iterator[Drained]:
     "asked", ["n0", pytest.param("n1", marks=pytest.mark.long)], ids=["another node", "itself"]
 )
 def test_a_drained_node_is_stopped_without_addresses_and_clients(drained: Drained, asked: str) -> None:
-    program = drained.serve("n1", min(drained.carried("n1")), "smbd")
+    program = drained.serve("n1", min(drained.cluster.hosted("n1")), "smbd")
     leader = drained.cluster.leader("n0")
     drained.drain(1, asked=asked)
     log = drained.cluster.log(leader).read_text()
@@ -152,7 +143,7 @@ def test_a_drained_node_is_stopped_without_addresses_and_clients(drained: Draine
     assert drained.reported_s[Step.STOPPING] - drained.reported_s[Step.CLIENTS] >= 2, (
         "clients reconnect first"
     )
-    assert [len(drained.carried(host)) for host in drained.lab.nodes] == [3, 0, 3]
+    assert [len(drained.cluster.hosted(host)) for host in drained.lab.nodes] == [3, 0, 3]
     wait_until("only stopped", lambda: drained.flags(1) == NodeFlag.STOPPED, timeout_s=LIMIT_S)
     drained.resume(1)
     assert drained.flags(1) == NodeFlag(0)
@@ -173,11 +164,11 @@ def test_records_that_only_the_drained_node_had_are_not_lost(drained: Drained) -
 
 @pytest.mark.long
 def test_drain_waits_for_remaining_clients_and_cuts_them_off_only_if_asked(drained: Drained) -> None:
-    program = drained.serve("n1", min(drained.carried("n1")), "stubborn")
+    program = drained.serve("n1", min(drained.cluster.hosted("n1")), "stubborn")
     with pytest.raises(ClientError, match=r"1 clients' connections \(10.78.0.9 to .*\) are left after 0.3 s"):
         drained.drain(1, clients_limit_s=0.3)
     assert drained.flags(1) == NodeFlag.PERMANENTLY_DISABLED
-    assert drained.carried("n1") == set()
+    assert drained.cluster.hosted("n1") == set()
     assert program.poll() is None
     drained.drain(1, clients_limit_s=0.3, force=True)
     assert drained.flags(1) & NodeFlag.STOPPED
@@ -194,7 +185,7 @@ def test_the_last_node_that_can_serve_is_not_drained(drained: Drained) -> None:
     with pytest.raises(ClientError, match="no other node is healthy"):
         drained.drain(0)
     assert drained.flags(0) == NodeFlag(0)
-    with drained.connect("n0") as connection:
+    with drained.cluster.connect("n0") as connection:
         resume(connection, 1)
         resume(connection, 2)
     drained.wait_counts([2, 2, 2])
@@ -202,18 +193,18 @@ def test_the_last_node_that_can_serve_is_not_drained(drained: Drained) -> None:
 
 @pytest.mark.long
 def test_every_node_knows_why_an_address_is_where_it_is(drained: Drained) -> None:
-    moved = min(drained.carried("n1"))
+    moved = min(drained.cluster.hosted("n1"))
     drained.drain(1)
     for host in drained.lab.nodes:
-        with drained.connect(host) as connection:
+        with drained.cluster.connect(host) as connection:
             (found,) = connection.ask(Control.GET_PLACEMENTS, SockAddr(moved)).entries
             assert found.reason.text.startswith("node 1 is ")
-            assert moved in drained.carried(f"n{found.reason.pnn}")
+            assert moved in drained.cluster.hosted(f"n{found.reason.pnn}")
     drained.resume(1)
-    home = f"n{next(pnn for pnn in range(3) if moved not in drained.carried(f'n{pnn}'))}"
+    home = f"n{next(pnn for pnn in range(3) if moved not in drained.cluster.hosted(f'n{pnn}'))}"
     drained.cluster.tool("n2", "moveip", moved, home[1:])
     for host in drained.lab.nodes:
-        with drained.connect(host) as connection:
+        with drained.cluster.connect(host) as connection:
 
             def is_told(connection: Connection = connection) -> bool:
                 (found,) = connection.ask(Control.GET_PLACEMENTS, SockAddr(moved)).entries
@@ -234,7 +225,7 @@ def test_clients_that_are_just_connecting_learn_that_their_address_moved(drained
 
     Without a reset they would wait for their own timeout.
     """
-    cluster, address = drained.cluster, min(drained.carried("n1"))
+    cluster, address = drained.cluster, min(drained.cluster.hosted("n1"))
     server = drained.talk("n1", "serve", PORT)
     wait_said(server.log, "ready")
     client = drained.talk("c0", "connect", address, PORT)

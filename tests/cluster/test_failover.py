@@ -96,22 +96,14 @@ class Watched:
         said = self.cluster.tool(asked, "ip", "all").stdout.splitlines()[1:]
         return {address: f"n{pnn}" for address, pnn in (line.split() for line in said)}
 
-    def on_host(self, host: str) -> set[str]:
-        """The public addresses that a host's interface carries."""
-        said = self.lab.run(host, ["ip", "-o", "-4", "addr", "show", "dev", "pub0"], timeout_s=10).stdout
-        return {word.partition("/")[0] for word in said.split()} & set(ADDRESSES)
-
     def settle(self) -> None:
         """Wait until each node has two addresses, in the view of every node."""
 
         def is_even() -> bool:
-            hosted = [self.on_host(host) for host in self.lab.nodes]
+            hosted = [self.cluster.hosted(host) for host in self.lab.nodes]
             return [len(each) for each in hosted] == [2, 2, 2] and set.union(*hosted) == set(ADDRESSES)
 
         wait_until("addresses are spread", is_even, timeout_s=30)
-
-    def leader(self) -> str:
-        return f"n{self.cluster.tool('n0', 'leader').stdout.strip()}"
 
 
 @pytest.fixture
@@ -164,11 +156,11 @@ _IN_EVERY_RUN = {("power off", "leader"), ("private link cut", "other")}
 def test_addresses_move_and_clients_of_other_nodes_notice_nothing(
     watched: Watched, fault: str, is_leader: bool
 ) -> None:
-    leader = watched.leader()
+    leader = watched.cluster.leader()
     victim = leader if is_leader else next(host for host in watched.lab.nodes if host != leader)
     survivor = next(host for host in watched.lab.nodes if host not in (victim, leader))
-    kept = min(watched.on_host(survivor))
-    lost = watched.on_host(victim)
+    kept = min(watched.cluster.hosted(survivor))
+    lost = watched.cluster.hosted(victim)
     talk = watched.lab.path("c0", "/tmp/talk")
     talk.unlink(missing_ok=True)
     client = watched.lab.spawn("c0", [sys.executable, "-u", "-c", _TALK, kept], talk)
@@ -178,12 +170,12 @@ def test_addresses_move_and_clients_of_other_nodes_notice_nothing(
     fail(watched, victim)
 
     def is_taken() -> bool:
-        others = [watched.on_host(host) for host in watched.lab.nodes if host != victim]
+        others = [watched.cluster.hosted(host) for host in watched.lab.nodes if host != victim]
         return set.union(*others) == set(ADDRESSES)
 
     wait_until("its addresses are taken", is_taken, timeout_s=20)
     if fault == "private link cut":
-        wait_until("it hears of the takeover", lambda: not watched.on_host(victim), timeout_s=20)
+        wait_until("it hears of the takeover", lambda: not watched.cluster.hosted(victim), timeout_s=20)
     said, taken = len(talk.read_text()), watched.now()
     wait_until("the client has gone on", lambda: len(talk.read_text()) > said + 10, timeout_s=10)
     watched.wait_answered(lost, after=taken)
@@ -201,10 +193,10 @@ def test_addresses_move_and_clients_of_other_nodes_notice_nothing(
 
 
 def test_a_node_that_shuts_down_hands_its_addresses_over(watched: Watched) -> None:
-    victim = next(host for host in watched.lab.nodes if host != watched.leader())
-    lost = watched.on_host(victim)
+    victim = next(host for host in watched.lab.nodes if host != watched.cluster.leader())
+    lost = watched.cluster.hosted(victim)
     watched.cluster.stop(victim)
-    others = [watched.on_host(host) for host in watched.lab.nodes if host != victim]
+    others = [watched.cluster.hosted(host) for host in watched.lab.nodes if host != victim]
     assert set.union(*others) == set(ADDRESSES)
     watched.wait_answered(lost, after=watched.now())
     watched.cluster.start(victim)

@@ -8,22 +8,19 @@ So does a network power switch there, which is Net-SNMP's agent.
 from __future__ import annotations
 
 import json
-import subprocess
 import sys
 from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
 
 from ctdbpy.lab import Lab, power, wait_until
 from ctdbpy.lab.services import PATIENT, Cluster
 from tests.cluster.controllers import BOARD, CONTROLLER
-from tests.cluster.test_fencing import Scene
+from tests.cluster.scene import Scene
 
 LIMIT_S = 60.0
 SECRET = "a-secret"
 PORT = 6230
-_ROOT = str(Path(__file__).resolve().parents[2])
 #: Called as `control NUMBER ADDRESS get|set power [0|1]`.
 _CONTROL = """#!/bin/sh
 ask() {{ {python} -IS {power} "$1" "$2" "$3"; }}
@@ -92,20 +89,17 @@ def _start(cluster: Cluster, devices: list[list[str]], tunables: dict[str, int])
     cluster.wait_healthy()
 
 
-def ctdbctl(cluster: Cluster, host: str, *arguments: str) -> subprocess.CompletedProcess[str]:
-    argv = [sys.executable, "-m", "ctdbpy.cli", *arguments]
-    return cluster.lab.run(host, argv, timeout_s=LIMIT_S, check=False, env={"PYTHONPATH": _ROOT})
-
-
 @pytest.mark.release
 def test_a_node_that_its_controller_reports_off_is_not_waited_for(cluster: Cluster) -> None:
     """Node 1's first controller never answers."""
     for host in cluster.hosts:
-        assert ctdbctl(cluster, host, "tunable", "set", "PauseTolerance", "300").returncode == 0
+        assert cluster.lab.ctdbctl(host, "tunable", "set", "PauseTolerance", "300").returncode == 0
     wait_until(
         "the other nodes have seen node 1 on",
         lambda: (
-            json.loads(ctdbctl(cluster, "n0", "fence", "test", "1", "--json").stdout)["devices"][1]["state"]
+            json.loads(cluster.lab.ctdbctl("n0", "fence", "test", "1", "--json").stdout)["devices"][1][
+                "state"
+            ]
             == "on"
         ),
         timeout_s=LIMIT_S,
@@ -120,17 +114,19 @@ def test_a_node_that_its_controller_reports_off_is_not_waited_for(cluster: Clust
 @pytest.mark.release
 def test_devices_are_tested_and_a_lost_node_is_switched_off(cluster: Cluster) -> None:
     lab = cluster.lab
-    tested = ctdbctl(cluster, "n0", "fence", "test", "2", "--json")
+    tested = cluster.lab.ctdbctl("n0", "fence", "test", "2", "--json")
     assert tested.returncode == 0, tested.stdout + tested.stderr
     (found,) = json.loads(tested.stdout)["devices"]
     assert (found["state"], found["asked_by"]) == ("on", [0, 1])
     assert found["seconds"] > 0
     # The first device of node 1 does not answer, and that is known before it is needed.
-    tested = ctdbctl(cluster, "n0", "fence", "test", "1", "--json")
+    tested = cluster.lab.ctdbctl("n0", "fence", "test", "1", "--json")
     assert tested.returncode == 1
     first, second = json.loads(tested.stdout)["devices"]
     assert "cannot be reached" in first["error"] and second["state"] == "on"
-    assert "a fence device of node 1 does not work, another one does" in ctdbctl(cluster, "n0", "why").stdout
+    assert (
+        "a fence device of node 1 does not work, another one does" in cluster.lab.ctdbctl("n0", "why").stdout
+    )
 
     lab.freeze("n1")
     wait_until(
@@ -140,7 +136,7 @@ def test_devices_are_tested_and_a_lost_node_is_switched_off(cluster: Cluster) ->
     )
     assert lab.power("n1") == "off"
     cluster.wait_healthy(["n0", "n2"])
-    told = ctdbctl(cluster, "n0", "fence", "history").stdout
+    told = cluster.lab.ctdbctl("n0", "fence", "history").stdout
     assert "the next device is tried" in told and "says that it is off" in told, told
 
 
@@ -175,7 +171,7 @@ def test_the_cluster_waits_while_a_power_switch_has_no_power_or_lies(timeouts) -
         scene.wait_said("cannot fence node 2: snmp .* does not go off", leader)
         assert lab.power("n2") == "frozen" and "recovery done" not in scene.log(leader)
         for host in ("n0", "n1"):
-            first, repair = ctdbctl(cluster, host, "status").stdout.splitlines()[:2]
+            first, repair = cluster.lab.ctdbctl(host, "status").stdout.splitlines()[:2]
             assert f"waits until node 2 is fenced: snmp {address} outlet 7: " in first
             assert "confirm-off 2" in repair
 

@@ -10,23 +10,17 @@ from __future__ import annotations
 import os
 import re
 import signal
-import subprocess
 import sys
 from collections.abc import Callable, Iterator
-from pathlib import Path
 
 import pytest
 
-from ctdbpy.client.connection import DEFAULT_SOCKET, Connection
 from ctdbpy.errors import LabError
 from ctdbpy.lab import Lab, power, wait_until
 from ctdbpy.lab.services import PATIENT, Cluster
-from ctdbpy.wire.constants import RecoveryMode
-from ctdbpy.wire.controls import Control
+from tests.cluster.scene import FENCES, LIMIT_S, Scene
 
-LIMIT_S = 30.0
 #: The leader logs this about a node before it has it fenced.
-_FENCES = "is lost, and may still run"
 #: Writes the text that it is given, as soon as it can run again, like an smbd with a request in hand.
 _WRITER = """
 import os, sys
@@ -38,82 +32,6 @@ with open(requests) as told:
         os.pwrite(file, line.encode(), 0)
         print(line, end="", flush=True)
 """
-_ROOT = str(Path(__file__).resolve().parents[2])
-
-
-class Scene:
-    """The cluster, and its log lines since the scene began."""
-
-    def __init__(self, cluster: Cluster) -> None:
-        self.cluster = cluster
-        self.lab = cluster.lab
-        self._begins = {host: cluster.log(host).stat().st_size for host in cluster.hosts}
-
-    def leader(self) -> str:
-        said = self.cluster.tool("n0", "leader").stdout.strip()
-        assert said.isdigit(), f"the tool says: {said}"
-        return f"n{said}"
-
-    def others(self, *hosts: str) -> list[str]:
-        """All nodes but these."""
-        return [host for host in self.lab.nodes if host not in hosts]
-
-    def log(self, host: str) -> str:
-        """A node's log since the scene began."""
-        with self.cluster.log(host).open("rb") as file:
-            file.seek(self._begins[host])
-            return file.read().decode(errors="replace")
-
-    def wait_said(self, pattern: str, *hosts: str) -> str:
-        """Wait until one of these nodes has logged this. Returns the node."""
-
-        def who() -> str | None:
-            return next((host for host in hosts if re.search(pattern, self.log(host))), None)
-
-        return wait_until(f"one of {hosts} says {pattern!r}", who, timeout_s=LIMIT_S) or ""
-
-    def tells(self, host: str, *patterns: str) -> None:
-        """Check that a node's log has lines like these, in this order."""
-        lines = iter(self.log(host).splitlines())
-        for pattern in patterns:
-            assert any(re.search(pattern, line) for line in lines), f"'{host}' does not say {pattern!r}"
-
-    def nobody_is_fenced(self) -> None:
-        """Check that no node has logged that another one must be fenced."""
-        for host in self.lab.nodes:
-            assert _FENCES not in self.log(host), f"'{host}' fences"
-
-    def generation(self, host: str) -> int:
-        with Connection(self.lab.path(host, DEFAULT_SOCKET)) as connection:
-            return int(connection.ask(Control.GETVNNMAP).generation)
-
-    def recovers(self, host: str) -> bool:
-        with Connection(self.lab.path(host, DEFAULT_SOCKET)) as connection:
-            return connection.control(Control.GET_RECMODE).status != RecoveryMode.NORMAL
-
-    def serves(self, *hosts: str) -> None:
-        """Check that each of these nodes can change a record of a database that they all have."""
-        self.cluster.wait_healthy(hosts)
-        for host in hosts:
-            self.cluster.tool(host, "attach", "kept.tdb", "persistent")
-            self.cluster.tool(host, "pstore", "kept.tdb", "who", host)
-        for host in hosts:
-            assert self.cluster.tool(host, "pfetch", "kept.tdb", "who").stdout == f"{hosts[-1]}\n"
-
-    def ctdbctl(self, host: str, *arguments: str) -> subprocess.CompletedProcess[str]:
-        argv = [sys.executable, "-m", "ctdbpy.cli", *arguments]
-        return self.lab.run(host, argv, timeout_s=LIMIT_S, check=False, env={"PYTHONPATH": _ROOT})
-
-    def put_right(self, host: str) -> None:
-        """Give the host power and cables again, and run its daemon."""
-        self.lab.mend(host)
-        match self.lab.power(host):
-            case "off":
-                self.lab.power_on(host)
-            case "frozen":
-                self.lab.thaw(host)
-        if not self.cluster.runs(host):
-            self.cluster.start(host)
 
 
 @pytest.fixture
@@ -160,7 +78,7 @@ def test_a_cluster_that_starts_with_one_node_missing_fences_no_node(cluster: Clu
     scene.serves(*running)
     told = "".join(cluster.log(host).read_text() for host in running)
     assert re.search(r"recovery done in .* lmasters \[0, 1\]", told)
-    assert _FENCES not in told
+    assert FENCES not in told
     assert cluster.lab.power(missing) == "on"
     cluster.start(missing)
     cluster.wait_healthy()
@@ -179,7 +97,7 @@ _LOSSES: dict[str, Callable[[Lab, str], None]] = {
 def test_a_lost_node_is_switched_off_before_the_others_continue(
     scene: Scene, loss: str, is_leader: bool
 ) -> None:
-    lab, led = scene.lab, scene.leader()
+    lab, led = scene.lab, scene.cluster.leader()
     victim = led if is_leader else scene.others(led)[0]
     stay = scene.others(victim)
     running = lab.spawn(victim, ["sleep", "1000"], lab.path(victim, "/var/log/x"))
@@ -193,22 +111,22 @@ def test_a_lost_node_is_switched_off_before_the_others_continue(
     scene.tells(
         leads,
         f"node {victim[1:]} is silent",
-        f"node {victim[1:]} {_FENCES}: it is fenced before the recovery",
+        f"node {victim[1:]} {FENCES}: it is fenced before the recovery",
         f"node {victim[1:]} is fenced: the fence command says that it is off",
         "recovery begins",
         "recovery done in .* lmasters ",
     )
     (other,) = scene.others(victim, leads)
-    assert _FENCES not in scene.log(other), "the leader alone fences"
+    assert FENCES not in scene.log(other), "the leader alone fences"
     scene.serves(*stay)
     scene.put_right(victim)
     scene.serves(*lab.nodes)
-    assert scene.log(leads).count(_FENCES) == 1
+    assert scene.log(leads).count(FENCES) == 1
 
 
 @pytest.mark.long
 def test_a_node_with_a_killed_daemon_keeps_its_power(scene: Scene) -> None:
-    victim = scene.others(scene.leader())[0]
+    victim = scene.others(scene.cluster.leader())[0]
     stay = scene.others(victim)
     scene.cluster.kill(victim)
     scene.wait_said("recovery done", *stay)
@@ -223,7 +141,7 @@ def test_a_node_with_a_killed_daemon_keeps_its_power(scene: Scene) -> None:
 def test_while_the_fence_command_fails_all_nodes_wait_until_an_administrator_confirms(
     scene: Scene,
 ) -> None:
-    lab, leader = scene.lab, scene.leader()
+    lab, leader = scene.lab, scene.cluster.leader()
     victim, stays = scene.others(leader)
     number = victim[1:]
     before = scene.generation(leader)
@@ -242,13 +160,13 @@ def test_while_the_fence_command_fails_all_nodes_wait_until_an_administrator_con
             assert scene.recovers(host) and scene.generation(host) == before
         assert lab.power(victim) == "frozen"
         for question in ("why recovery", "events"):
-            told = scene.ctdbctl(leader, *question.split()).stdout
+            told = scene.lab.ctdbctl(leader, *question.split()).stdout
             assert f"cannot fence node {number}: " in told, told
             assert f"ctdbctl node confirm-off {number}" in told, told
-        wrong = scene.ctdbctl(stays, "node", "confirm-off", stays[1:], "--yes")
+        wrong = scene.lab.ctdbctl(stays, "node", "confirm-off", stays[1:], "--yes")
         assert wrong.returncode == 1 and "it runs" in wrong.stderr
         lab.power_off(victim)
-        said = scene.ctdbctl(stays, "node", "confirm-off", number, "--yes")
+        said = scene.lab.ctdbctl(stays, "node", "confirm-off", number, "--yes")
         assert said.returncode == 0, said.stderr
         scene.wait_said("recovery done", leader)
     finally:
@@ -262,7 +180,7 @@ def test_while_the_fence_command_fails_all_nodes_wait_until_an_administrator_con
 
 def test_a_request_that_a_paused_program_has_in_hand_is_never_carried_out(scene: Scene) -> None:
     lab, cluster = scene.lab, scene.cluster
-    victim = scene.others(scene.leader())[0]
+    victim = scene.others(scene.cluster.leader())[0]
     stay = scene.others(victim)
     requests, said = lab.path(victim, "/tmp/requests"), lab.path(victim, "/tmp/said")
     os.mkfifo(requests)

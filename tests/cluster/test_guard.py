@@ -44,9 +44,7 @@ def cluster() -> Iterator[Cluster]:
         # one kernel of a lab a paused process never loses it.
         with lab.path("n2", "/etc/ctdb/ctdb.conf").open("a", encoding="ascii") as conf:
             conf.write("\n[cluster]\nleader capability = false\n")
-        for host in lab.nodes:
-            cluster.start(host)
-        cluster.wait_healthy()
+        cluster.up()
         yield cluster
         cluster.wait_healthy()
 

@@ -7,7 +7,6 @@ import os
 import time
 from collections.abc import Iterator
 from dataclasses import replace
-from pathlib import Path
 
 import pytest
 
@@ -19,7 +18,6 @@ from ctdbpy.wire.controls import Control
 from tests.cluster.history import Change, Look, problems, stale_looks
 from tests.cluster.run import Run
 
-_ROOT = Path(__file__).resolve().parents[2]
 _TUNABLES = {"RerecoveryTimeout": 1, "ElectionTimeout": 1}
 # With "debian" these tests check that the checker finds nothing wrong with upstream's daemon either.
 _FLAVOUR = os.environ.get("CTDBPY_INTEROP_FLAVOUR", "ctdbpy")
@@ -91,9 +89,7 @@ def cluster() -> Iterator[Cluster]:
     with Lab(nodes=_NODES, clients=0) as lab:
         cluster = Cluster(lab, _FLAVOUR, tunables=_TUNABLES, patient=True)
         cluster.configure()
-        for host in lab.nodes:
-            cluster.start(host)
-        cluster.wait_healthy()
+        cluster.up()
         yield cluster
 
 

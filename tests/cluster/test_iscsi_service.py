@@ -14,7 +14,6 @@ from typing import Any, Final
 
 import pytest
 
-from ctdbpy.client.connection import DEFAULT_SOCKET, Connection
 from ctdbpy.config.services.iscsi_targets import parse
 from ctdbpy.lab import Lab, wait_until
 from ctdbpy.lab.lab import HostProcess
@@ -344,7 +343,7 @@ def test_a_node_with_an_initiator_is_drained(stage: Stage) -> None:
     writer = stage.initiator(address)
     writer.say("fill 200")
     writer.hear_writes(50)
-    drain = [sys.executable, "-P", "-m", "ctdbpy.cli", "node", "drain", "--wait", "--yes"]
+    drain = ["ctdbctl", "node", "drain", "--wait", "--yes"]
     said = stage.lab.run(host, drain, timeout_s=4 * LIMIT_S, env={"PYTHONPATH": _ROOT}).stdout
     assert said == f"node {host[1:]} is out of service\n"
     writer.hear_again()
@@ -398,7 +397,7 @@ def test_a_tgtd_that_cannot_be_restarted_loses_its_address_before_the_next_check
     address = ADDRESSES[0]
     host = stage.wait_served(address)
     stage.cluster.tool(host, "setvar", "MonitorInterval", "3600")
-    with Connection(stage.lab.path(host, DEFAULT_SOCKET)) as daemon:
+    with stage.cluster.connect(host) as daemon:
         for _ in range(9):  # Each check doubles the time to the next one.
             daemon.ask(Control.CHECK_HEALTH)
     stage.lab.shell(host, "mount --bind /bin/false $(command -v tgtd)")

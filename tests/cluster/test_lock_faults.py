@@ -50,9 +50,7 @@ class Site:
 
     def start(self) -> tuple[str, list[str]]:
         """Start all daemons, and a client on each node. Returns the leader and the other nodes."""
-        for host in self.lab.nodes:
-            self.cluster.start(host)
-        self.cluster.wait_healthy()
+        self.cluster.up()
         self.commits.start(*self.lab.nodes)
         self.commits.wait_for_commits(*self.lab.nodes)
         leader = self.cluster.leader("n0")
@@ -86,14 +84,6 @@ class Site:
         wait_until(f"the verdict of '{host}' has '{pattern}'", matches, timeout_s=LIMIT_S, pause_s=1.0)
         return said
 
-    def wait_logged(self, host: str, pattern: str) -> None:
-        log = self.cluster.log(host)
-        wait_until(
-            f"'{pattern}' is in the log of '{host}'",
-            lambda: log.exists() and re.search(pattern, log.read_text()),
-            timeout_s=LIMIT_S,
-        )
-
     def wait_all_well(self) -> None:
         """Wait until all nodes serve, and none has a warning. Then no commit may be missing."""
         self.cluster.wait_healthy()
@@ -102,13 +92,11 @@ class Site:
             self.wait_verdict(host, r"^OK")
         self.commits.assert_none_lost(*self.lab.nodes)
 
-    def hosted(self, host: str) -> set[str]:
-        """The public addresses that a host's interface carries."""
-        return set(re.findall(r"inet ([\d.]+)", self.lab.shell(host, "ip -4 addr show pub0"))) & {*ADDRESSES}
-
     def wait_serves_alone(self, host: str) -> None:
         wait_until(
-            f"'{host}' has all addresses", lambda: self.hosted(host) == {*ADDRESSES}, timeout_s=LIMIT_S
+            f"'{host}' has all addresses",
+            lambda: self.cluster.hosted(host) == {*ADDRESSES},
+            timeout_s=LIMIT_S,
         )
         self.commits.wait_for_commits(host)
 
@@ -162,12 +150,12 @@ def test_a_node_that_boots_without_private_link_and_mount_waits_for_both() -> No
         before = site.commits.acknowledged(odd)
         site.cluster.start(odd)
         site.commits.start(odd)
-        site.wait_logged(odd, "lies on a disk of this host")
+        site.cluster.wait_logged(odd, "lies on a disk of this host", timeout_s=LIMIT_S)
         said = site.wait_verdict(odd, r"^ERROR: node . does not serve, .* lies on a disk of this host")
         assert "mount the cluster file system on that node" in said
         assert "mount the cluster file system" in site.control(odd, "why")
         site.commits.wait_for_commits(good)
-        assert not site.hosted(odd)
+        assert not site.cluster.hosted(odd)
         assert site.commits.acknowledged(odd) == before
 
         lab.mend(odd)
@@ -207,7 +195,9 @@ def test_a_lock_that_answers_after_12_s_is_taken() -> None:
             site.cluster.start(host)
         site.commits.start(*site.lab.nodes)
         site.wait_all_well()
-        site.wait_logged(site.cluster.leader("n0"), r"is slow: taking it took \d\d")
+        site.cluster.wait_logged(
+            site.cluster.leader("n0"), r"is slow: taking it took \d\d", timeout_s=LIMIT_S
+        )
 
 
 @pytest.mark.long
@@ -221,7 +211,7 @@ def test_a_lock_that_is_slower_than_its_timeout_names_the_setting() -> None:
             assert "raise 'cluster lock timeout'" in said
             assert "one file" not in said
             assert "raise 'cluster lock timeout'" in site.control(host, "why")
-            assert not site.hosted(host)
+            assert not site.cluster.hosted(host)
 
 
 @pytest.mark.long
@@ -258,7 +248,7 @@ def test_a_majority_serves_while_a_lock_helper_hangs_and_cannot_be_killed() -> N
         argv = [sys.executable, "-m", "tests.cluster.hung_mount", "/cluster"]
         mount = site.lab.spawn(leader, argv, site.lab.path(leader, "/tmp/hung"), env=ENVIRONMENT)
         try:
-            site.wait_logged(leader, "an earlier lock helper .* does not end")
+            site.cluster.wait_logged(leader, "an earlier lock helper .* does not end", timeout_s=LIMIT_S)
             said = site.wait_verdict(leader, r"^WARNING: .*cannot take cluster lock")
             assert CHECK_THE_LOCK in said
             assert "one file" not in said
@@ -293,7 +283,7 @@ def test_two_nodes_that_lose_each_other_while_their_lock_hangs_wait_for_the_lock
         leader, (other,) = site.start()
         site.watch_addresses()
         with paused_file_system(site):
-            site.wait_logged(leader, "does not answer")
+            site.cluster.wait_logged(leader, "does not answer", timeout_s=LIMIT_S)
             site.lab.cut(other, "private", manner="silent")
             for host in site.lab.nodes:
                 said = site.wait_verdict(

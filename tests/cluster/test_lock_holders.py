@@ -34,9 +34,7 @@ def serving(tolerance_s: int, addresses: Sequence[str] = ()) -> Iterator[Cluster
         samba = Samba(lab, options={"posix locking": "no"})
         cluster.configure()
         samba.configure()
-        for host in lab.nodes:
-            cluster.start(host)
-        cluster.wait_healthy()
+        cluster.up()
         samba.add_user(USER, PASSWORD)
         for host in lab.nodes:
             samba.start(host)

@@ -8,7 +8,6 @@ import sys
 
 import pytest
 
-from ctdbpy.client.connection import Connection
 from ctdbpy.lab import Lab, wait_until
 from ctdbpy.lab.services import Cluster
 from ctdbpy.store.maintenance import read_maintenance
@@ -34,14 +33,13 @@ class Site:
         self.cluster.wait_healthy()
 
     def run(self, host, words, *more, code=0):
-        argv = [sys.executable, "-P", "-m", "ctdbpy.cli", *words.split(), *more]
-        result = self.lab.run(host, argv, timeout_s=180, check=False)
+        result = self.lab.ctdbctl(host, *words.split(), *more)
         assert result.returncode == code, result.stdout + result.stderr
         return result.stdout + result.stderr
 
     def view(self, host, pnn):
         """A node's flags and the text of its record, as a host sees them."""
-        with Connection(self.lab.path(host, "/run/ctdb/ctdbd.socket")) as connection:
+        with self.cluster.connect(host) as connection:
             node = connection.ask(Control.GET_NODEMAP).nodes[pnn]
             path = self.lab.path(host, f"/var/lib/ctdb/persistent/{DATABASE}.{connection.pnn}")
             record = read_maintenance(path, node.address.host)

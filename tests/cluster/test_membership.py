@@ -14,13 +14,13 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
-from ctdbpy.client.connection import DEFAULT_SOCKET, Connection
 from ctdbpy.lab import Lab, wait_until
 from ctdbpy.lab.services import Cluster
 from ctdbpy.wire.constants import RecoveryMode
 from ctdbpy.wire.controls import Control
 from tests.cluster.history import Change, Loss, problems, survived
 from tests.cluster.run import Run
+from tests.cluster.scene import Scene
 
 _NODES = 3
 _KEYS = 20
@@ -72,43 +72,19 @@ def test_a_host_that_is_cut_off_may_not_change_records_beside_the_others() -> No
 # -- a cluster and its log --------------------------------------------------------------------------------
 
 
-class Scene:
+class Workload(Scene):
     """A cluster with clients at work, and the logs since the scene began."""
 
     def __init__(self, cluster: Cluster, database: str) -> None:
-        self.cluster = cluster
-        self.lab = cluster.lab
+        super().__init__(cluster)
         self.run = Run(cluster, database, keys=_KEYS)
         self._losses: list[Loss] = []
-        self._begins = {host: cluster.log(host).stat().st_size for host in self.lab.nodes}
         self.run.start_everywhere(_CLIENTS, _CHANGES)
         self.run.wait_for_changes(_WORK)
-
-    def leader(self, asked: str = "n0") -> str:
-        """The leader according to a node, as n0, n1 ..."""
-        said = self.cluster.tool(asked, "leader").stdout.strip()
-        assert said.isdigit(), f"the tool says: {said}"
-        return f"n{said}"
-
-    def others(self, *hosts: str) -> list[str]:
-        """All nodes but these."""
-        return [host for host in self.lab.nodes if host not in hosts]
 
     def lose(self, host: str, begin_ns: int, stale_until_ns: int = 0) -> None:
         """Note that the others continued without a host, from then until now."""
         self._losses.append(Loss(host, begin_ns, time.monotonic_ns(), stale_until_ns))
-
-    def log(self, host: str) -> str:
-        """A node's log since the scene began."""
-        with self.cluster.log(host).open("rb") as file:
-            file.seek(self._begins[host])
-            return file.read().decode(errors="replace")
-
-    def wait_for_line(self, host: str, pattern: str) -> None:
-        """Wait until a node has logged a matching line."""
-        wait_until(
-            f"'{host}' says {pattern!r}", lambda: re.search(pattern, self.log(host)) is not None, timeout_s=30
-        )
 
     def count(self, host: str, pattern: str) -> int:
         """How many matching lines a node has logged."""
@@ -122,12 +98,6 @@ class Scene:
             timeout_s=60,
         )
 
-    def tells(self, host: str, *patterns: str) -> None:
-        """Check that a node's log has lines like these, in this order."""
-        lines = iter(self.log(host).splitlines())
-        for pattern in patterns:
-            assert any(re.search(pattern, line) for line in lines), f"'{host}' does not say {pattern!r}"
-
     def check(self) -> None:
         """Check that there is one cluster, with clients at work on all nodes, and that no change was lost."""
         self.cluster.wait_healthy()
@@ -140,7 +110,7 @@ class Scene:
     def _is_one(self) -> bool:
         seen = set()
         for host in self.lab.nodes:
-            with Connection(self.lab.path(host, DEFAULT_SOCKET)) as connection:
+            with self.cluster.connect(host) as connection:
                 flags = tuple(node.flags for node in connection.ask(Control.GET_NODEMAP).nodes)
                 recmode = connection.control(Control.GET_RECMODE).status
                 generation = connection.ask(Control.GETVNNMAP).generation
@@ -148,7 +118,7 @@ class Scene:
         return len(seen) == 1 and next(iter(seen))[:2] == ((0,) * _NODES, RecoveryMode.NORMAL)
 
 
-Begin = Callable[[str], Scene]
+Begin = Callable[[str], Workload]
 
 
 @pytest.fixture
@@ -158,9 +128,7 @@ def cluster() -> Iterator[Cluster]:
         # Tests wait for bans to end.
         cluster = Cluster(lab, "ctdbpy", cluster_lock=False, tunables={"RecoveryBanPeriod": 5}, priority=True)
         cluster.configure()
-        for host in lab.nodes:
-            cluster.start(host)
-        cluster.wait_healthy()
+        cluster.up()
         yield cluster
 
 
@@ -170,10 +138,10 @@ def begin(cluster: Cluster) -> Iterator[Begin]:
 
     If the test fails, the logs are shown.
     """
-    scenes: list[Scene] = []
+    scenes: list[Workload] = []
 
-    def of(database: str) -> Scene:
-        scenes.append(Scene(cluster, database))
+    def of(database: str) -> Workload:
+        scenes.append(Workload(cluster, database))
         return scenes[-1]
 
     yield of
@@ -188,11 +156,11 @@ def begin(cluster: Cluster) -> Iterator[Begin]:
 
 def test_a_leader_cut_off_from_two_stops_and_comes_back(begin: Begin) -> None:
     scene = begin("cut.tdb")
-    lost = scene.leader()
+    lost = scene.cluster.leader()
     stay = scene.others(lost)
     began_ns = time.monotonic_ns()
     scene.lab.cut(lost, "all", manner="silent")
-    scene.wait_for_line(lost, "suspended until the next recovery")
+    scene.wait_said("suspended until the next recovery", lost)
     stopped = scene.run.count(lost)
     scene.run.wait_for_changes(_WORK, *stay)
     assert scene.run.count(lost) == stopped, "a node alone serves nobody"
@@ -206,7 +174,7 @@ def test_a_leader_cut_off_from_two_stops_and_comes_back(begin: Begin) -> None:
         "resumed service after a suspension: lost contact",
     )
     scene.tells(
-        scene.leader(),
+        scene.cluster.leader(),
         f"node {lost[1:]} is silent: no heartbeat",
         "this node leads, in term",
         "recovery begins: ",
@@ -220,11 +188,11 @@ def test_a_leader_cut_off_from_two_stops_and_comes_back(begin: Begin) -> None:
 @pytest.mark.long
 def test_a_node_without_its_private_link_is_cut_off_although_the_public_one_is_up(begin: Begin) -> None:
     scene = begin("pulled.tdb")
-    lost = scene.others(scene.leader())[0]
+    lost = scene.others(scene.cluster.leader())[0]
     stay = scene.others(lost)
     began_ns = time.monotonic_ns()
     scene.lab.cut(lost, "private", manner="pulled")
-    scene.wait_for_line(lost, "suspended until the next recovery")
+    scene.wait_said("suspended until the next recovery", lost)
     stopped = scene.run.count(lost)
     scene.run.wait_for_changes(_WORK, *stay)
     assert scene.run.count(lost) == stopped, "a node alone serves nobody"
@@ -242,16 +210,16 @@ def test_a_leader_with_a_one_way_link_to_a_node_continues_without_that_node(
     begin: Begin, manner: str
 ) -> None:
     scene = begin(f"{manner}.tdb")
-    leader = scene.leader()
+    leader = scene.cluster.leader()
     lost, stays = scene.others(leader)
     began_ns = time.monotonic_ns()
     mute, deaf = (leader, lost) if manner == "mute" else (lost, leader)
     scene.lab.silence(mute, deaf, "private")
-    scene.wait_for_line(lost, "suspended until the next recovery")
+    scene.wait_said("suspended until the next recovery", lost)
     stopped = scene.run.count(lost)
     scene.run.wait_for_changes(_WORK, leader, stays)
     assert scene.run.count(lost) == stopped, "a node that the leader does not hear must not serve"
-    assert scene.leader(stays) == leader
+    assert scene.cluster.leader(stays) == leader
     scene.lab.mend(mute)
     scene.lose(lost, began_ns)
     scene.check()
@@ -266,11 +234,11 @@ def test_a_leader_with_a_one_way_link_to_a_node_continues_without_that_node(
 @pytest.mark.long
 def test_if_two_nodes_lose_each_other_one_way_the_leader_bans_one(begin: Begin) -> None:
     scene = begin("mesh.tdb")
-    leader = scene.leader()
+    leader = scene.cluster.leader()
     mute, deaf = scene.others(leader)
     began_ns = time.monotonic_ns()
     scene.lab.silence(mute, deaf, "private")
-    scene.wait_for_line(leader, "is banned")
+    scene.wait_said("is banned", leader)
     lost = mute if f"node {mute[1:]} is banned" in scene.log(leader) else deaf
     scene.run.wait_for_changes(_WORK, *scene.others(lost))
     stopped = scene.run.count(lost)
@@ -292,7 +260,7 @@ def test_if_two_nodes_lose_each_other_one_way_the_leader_bans_one(begin: Begin) 
 @pytest.mark.long
 def test_a_host_that_was_paused_for_five_seconds_comes_back(begin: Begin) -> None:
     scene = begin("paused.tdb")
-    lost = scene.leader()
+    lost = scene.cluster.leader()
     stay = scene.others(lost)
     began_ns = time.monotonic_ns()
     scene.lab.freeze(lost)
@@ -306,7 +274,7 @@ def test_a_host_that_was_paused_for_five_seconds_comes_back(begin: Begin) -> Non
     scene.tells(lost, "this node leads no more")
     scene.tells(lost, "suspended .*: this host was paused", "resumed service after a suspension")
     scene.tells(
-        scene.leader(),
+        scene.cluster.leader(),
         f"node {lost[1:]} is silent: no heartbeat",
         "this node leads, in term",
         "recovery done in ",
@@ -317,7 +285,7 @@ def test_a_host_that_was_paused_for_five_seconds_comes_back(begin: Begin) -> Non
 @pytest.mark.long
 def test_a_flapping_link_does_not_stop_the_others_each_time(begin: Begin) -> None:
     scene = begin("flaps.tdb")
-    leader = scene.leader()
+    leader = scene.cluster.leader()
     lost = scene.others(leader)[0]
     number = lost[1:]
     settled = rf"recovery done in .* lmasters \[0, 1, 2\]|node {number} is banned for"
@@ -343,7 +311,7 @@ def test_a_flapping_link_does_not_stop_the_others_each_time(begin: Begin) -> Non
 @pytest.mark.long
 def test_a_node_with_a_full_disk_is_left_out_at_once_when_it_joins_and_as_a_member(begin: Begin) -> None:
     scene = begin("full.tdb")
-    cluster, leader = scene.cluster, scene.leader()
+    cluster, leader = scene.cluster, scene.cluster.leader()
     lost = scene.others(leader)[0]
     began_ns = time.monotonic_ns()
     cluster.stop(lost)
@@ -353,7 +321,7 @@ def test_a_node_with_a_full_disk_is_left_out_at_once_when_it_joins_and_as_a_memb
     cluster.lab.run(lost, ["sh", "-ec", f"{disk}; {folders}"], timeout_s=10)
     try:
         cluster.start(lost)
-        scene.wait_for_line(leader, f"node {lost[1:]} is banned for .*[Nn]o space left")
+        scene.wait_said(f"node {lost[1:]} is banned for .*[Nn]o space left", leader)
         assert scene.count(leader, "recovery failed") == 1
         scene.run.wait_for_changes(_WORK, *scene.others(lost))
         cluster.lab.run(lost, ["mount", "-o", "remount,size=100m", "/var/lib/ctdb"], timeout_s=10)
@@ -380,10 +348,10 @@ def test_a_node_with_a_full_disk_is_left_out_at_once_when_it_joins_and_as_a_memb
 @pytest.mark.long
 def test_a_daemon_killed_during_a_recovery_does_not_stop_it(begin: Begin) -> None:
     scene = begin("killed.tdb")
-    leader = scene.leader()
+    leader = scene.cluster.leader()
     victim, stays = scene.others(leader)
     _kill_while_recovering(scene, victim, stays)
-    assert scene.leader() == leader
+    assert scene.cluster.leader() == leader
     scene.tells(
         leader,
         "recovery begins: ",
@@ -397,10 +365,10 @@ def test_a_daemon_killed_during_a_recovery_does_not_stop_it(begin: Begin) -> Non
 
 def test_a_leader_killed_during_its_recovery_is_replaced(begin: Begin) -> None:
     scene = begin("leaderless.tdb")
-    leader = scene.leader()
+    leader = scene.cluster.leader()
     _kill_while_recovering(scene, leader, scene.others(leader)[0])
     scene.tells(
-        scene.leader(),
+        scene.cluster.leader(),
         f"leader {leader[1:]} (is gone|cannot be reached)",
         "this node leads, in term",
         "recovery begins: ",
@@ -410,18 +378,18 @@ def test_a_leader_killed_during_its_recovery_is_replaced(begin: Begin) -> None:
     )
 
 
-def _kill_while_recovering(scene: Scene, victim: str, stays: str) -> None:
+def _kill_while_recovering(scene: Workload, victim: str, stays: str) -> None:
     """The client that holds a record keeps its chain locked, so the recovery cannot end before that."""
     holder = Run(scene.cluster, f"held-{scene.run.database}", keys=1)
     held = holder.start(stays, 10, "--freeze")
     wait_until("the record is held", lambda: holder.said("holds"), timeout_s=30)
-    leader = scene.leader()
+    leader = scene.cluster.leader()
     scene.lab.spawn(stays, ["ctdb", "recover"], scene.lab.path(stays, "/var/log/recover"))
-    scene.wait_for_line(leader, "recovery begins")
+    scene.wait_said("recovery begins", leader)
     assert "recovery done" not in scene.log(leader)
     began_ns = time.monotonic_ns()
     scene.cluster.kill(victim)
-    scene.wait_for_line(stays, f"node {victim[1:]} .*DISCONNECTED")
+    scene.wait_said(f"node {victim[1:]} .*DISCONNECTED", stays)
     held.kill()
     scene.run.wait_for_changes(_WORK, *scene.others(victim))
     scene.lose(victim, began_ns)
@@ -431,9 +399,9 @@ def _kill_while_recovering(scene: Scene, victim: str, stays: str) -> None:
     scene.check()
 
 
-def _tells_of_a_loss(scene: Scene, lost: str) -> None:
+def _tells_of_a_loss(scene: Workload, lost: str) -> None:
     scene.tells(
-        scene.leader(),
+        scene.cluster.leader(),
         f"node {lost[1:]} flags OK -> DISCONNECTED",
         "recovery begins: the link to node ",
         "recovery done in ",

@@ -67,9 +67,7 @@ def test_memory_levels_off_over_a_thousand_recoveries():
             priority=True,
         )
         cluster.configure()
-        for host in lab.nodes:
-            cluster.start(host)
-        cluster.wait_healthy()
+        cluster.up()
         leader = cluster.leader("n0")
         follower, victim = (host for host in lab.nodes if host != leader)
         committers = Committers(cluster)

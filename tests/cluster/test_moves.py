@@ -59,12 +59,8 @@ class Nodes:
         with self.connect("n0") as connection:
             return {finding.cause for finding in evaluate(collect(connection)).findings}
 
-    def on_host(self, host: str) -> set[str]:
-        said = self.lab.run(host, ["ip", "-o", "-4", "addr", "show", "dev", "pub0"], timeout_s=LIMIT_S).stdout
-        return {word.partition("/")[0] for word in said.split()} & set(ADDRESSES)
-
     def places(self) -> list[set[str]]:
-        return [self.on_host(host) for host in self.lab.nodes]
+        return [self.cluster.hosted(host) for host in self.lab.nodes]
 
     def counts(self) -> list[int]:
         return [len(each) for each in self.places()]
@@ -97,7 +93,7 @@ def test_a_shared_fault_moves_nothing_and_the_fault_of_one_node_only_its_address
 
     nodes.lab.shell("n1", "touch /tmp/broken")
     nodes.check("n1")
-    wait_until("n1 has no address", lambda: not nodes.on_host("n1"), timeout_s=LIMIT_S)
+    wait_until("n1 has no address", lambda: not nodes.cluster.hosted("n1"), timeout_s=LIMIT_S)
     nodes.lab.shell("n1", "rm /tmp/broken")
     nodes.check("n1")
     wait_until("n1 has its addresses again", lambda: nodes.places() == places, timeout_s=LIMIT_S)
@@ -109,7 +105,7 @@ def test_a_shared_fault_moves_nothing_and_the_fault_of_one_node_only_its_address
 def test_a_leader_that_returns_gets_its_own_addresses_from_the_next_leader(nodes: Nodes) -> None:
     places, released = nodes.places(), nodes.released()
     leader = nodes.cluster.leader("n0")
-    own = nodes.on_host(leader)
+    own = nodes.cluster.hosted(leader)
     nodes.cluster.kill(leader)
     wait_until(
         "the others have all addresses", lambda: sorted(nodes.counts()) == [0, 3, 3], timeout_s=LIMIT_S
@@ -126,9 +122,7 @@ def test_an_address_that_cannot_be_put_back_moves_with_a_warning_and_returns_by_
     with Lab(nodes=2, clients=0) as lab:
         cluster = Cluster(lab, "ctdbpy", public_addresses=[f"{each}/64" for each in addresses], patient=True)
         cluster.configure()
-        for host in lab.nodes:
-            cluster.start(host)
-        cluster.wait_healthy()
+        cluster.up()
 
         def wait_for(counts: list[int], warning: str) -> None:
             def is_so() -> bool:

@@ -15,7 +15,7 @@ import pytest
 from ctdbpy.lab import Lab, wait_until
 from ctdbpy.lab.services import Cluster
 from tests.cluster.file_systems import shell
-from tests.cluster.test_fencing import LIMIT_S, Scene
+from tests.cluster.scene import LIMIT_S, Scene
 from tests.cluster.test_upgrade import first_release  # noqa: F401
 
 _LARGE = "x" * 5000
@@ -107,7 +107,7 @@ def names_the_mtu(scene: Scene, host: str) -> None:
     """Check that the first finding of `status` is the MTU, and that no repair is about anything else."""
 
     def findings() -> list[dict[str, str]]:
-        answer = json.loads(scene.ctdbctl(host, "--json", "status", "--check").stdout)
+        answer = json.loads(scene.lab.ctdbctl(host, "--json", "status", "--check").stdout)
         found: list[dict[str, str]] = answer["verdict"]["findings"]
         # A node that has never joined is unhealthy, too.
         is_right = all("MTU" in each["repair"] or "just started" in each["text"] for each in found)
@@ -120,7 +120,7 @@ def names_the_mtu(scene: Scene, host: str) -> None:
 def test_a_leader_that_gets_no_large_packets_is_left_out_until_the_repair() -> None:
     with configured() as scene:
         scene = start(scene)
-        bad = scene.leader()
+        bad = scene.cluster.leader()
         good = scene.others(bad)
         lose_large(scene.lab, bad, "in")
         store_large(scene, good[0])
@@ -128,7 +128,7 @@ def test_a_leader_that_gets_no_large_packets_is_left_out_until_the_repair() -> N
         generation = scene.generation(good[0])
         names_the_mtu(scene, bad)
         names_the_mtu(scene, good[0])
-        assert "wrong MTU" in scene.ctdbctl(good[1], "why", bad[1:]).stdout
+        assert "wrong MTU" in scene.lab.ctdbctl(good[1], "why", bad[1:]).stdout
         assert scene.generation(good[0]) == generation
         assert not any("its link is up" in scene.log(host) for host in scene.lab.nodes)
         repair(scene.lab, bad)
@@ -150,7 +150,7 @@ def test_a_leader_that_gets_no_large_packets_is_left_out_until_the_repair() -> N
 def test_the_others_go_on(role: str, ways: str, options: dict[str, Any]) -> None:
     with configured(**options) as scene:
         scene = start(scene)
-        bad = scene.leader() if role == "leader" else scene.others(scene.leader())[0]
+        bad = scene.cluster.leader() if role == "leader" else scene.others(scene.cluster.leader())[0]
         lose_large(scene.lab, bad, ways)
         store_large(scene, bad if ways == "out" else scene.others(bad)[0])
         is_left_out(scene, bad)
@@ -165,7 +165,7 @@ def test_the_others_go_on_where_udp_is_blocked() -> None:
         for host in scene.lab.nodes:
             rule(scene.lab, host, "in", "udp dport 4379 drop")
         scene = start(scene)
-        bad = scene.leader()
+        bad = scene.cluster.leader()
         lose_large(scene.lab, bad)
         store_large(scene, bad)
         is_left_out(scene, bad)

@@ -53,9 +53,7 @@ def cluster() -> Iterator[Cluster]:
     with Lab(nodes=3, clients=0) as lab:
         cluster = Cluster(lab, "ctdbpy", patient=True)
         cluster.configure()
-        for host in lab.nodes:
-            cluster.start(host)
-        cluster.wait_healthy()
+        cluster.up()
         yield cluster
         for host in lab.nodes:
             print(f"--- {host} said:\n{cluster.log_end(host, 40)}")
@@ -77,13 +75,6 @@ def wait_recovering(cluster: Cluster, host: str) -> None:
 def begin_recovery(cluster: Cluster, host: str) -> None:
     cluster.lab.spawn(host, ["ctdb", "recover"], cluster.lab.path(host, "/tmp/recover"))
     wait_recovering(cluster, host)
-
-
-def wait_logged(cluster: Cluster, host: str, pattern: str) -> None:
-    def is_logged() -> bool:
-        return re.search(pattern, cluster.log(host).read_text()) is not None
-
-    wait_until(f"'{host}' logs {pattern!r}", is_logged, timeout_s=LIMIT_S)
 
 
 def test_a_recovery_gives_the_program_its_second_record(cluster: Cluster) -> None:
@@ -130,10 +121,12 @@ def test_a_program_that_never_lets_go_is_named_and_the_other_nodes_go_on(
     holder = Holder(cluster, host)
     begin_recovery(cluster, host)
     process = rf"process {holder.pid} \(python[\d.]*\)"
-    wait_logged(cluster, host, rf"cannot freeze 'outer.tdb': a record is locked by {process}")
-    status = [sys.executable, "-m", "ctdbpy.cli", "status"]
+    cluster.wait_logged(
+        host, rf"cannot freeze 'outer.tdb': a record is locked by {process}", timeout_s=LIMIT_S
+    )
+    status = ["ctdbctl", "status"]
     assert re.search(process, cluster.lab.run(host, status, timeout_s=LIMIT_S, check=False).stdout)
-    wait_logged(cluster, host, rf"killed {process}: .* this node is banned")
+    cluster.wait_logged(host, rf"killed {process}: .* this node is banned", timeout_s=LIMIT_S)
     assert Holder(cluster, hosts[0]).finish() == 1
     cluster.tool(host, "unban")
     cluster.wait_healthy()

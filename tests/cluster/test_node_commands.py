@@ -42,9 +42,7 @@ def test_added_addresses_and_removed_nodes_stay_so_after_a_restart():
             lab, "ctdbpy", public_addresses=["10.78.0.200/24"], cluster_file=True, secure=True, patient=True
         )
         cluster.configure()
-        for host in lab.nodes:
-            cluster.start(host)
-        cluster.wait_healthy()
+        cluster.up()
 
         def run(line, code=0):
             done = lab.run("n0", ["ctdbctl", *line.split()], timeout_s=120, check=False)

@@ -15,7 +15,7 @@ from ctdbpy.lab import Lab, power, wait_until
 from ctdbpy.lab.services import Cluster
 from tests.cluster import pacemaker
 from tests.cluster.pacemaker import Pacemaker
-from tests.cluster.test_fencing import Scene
+from tests.cluster.scene import Scene
 
 pytestmark = [
     pytest.mark.long,
@@ -43,11 +43,6 @@ def configuration(lab: Lab, command: Path, tunables: dict[str, int]) -> str:
     return "\n".join(["quorum: majority", f"tunables: {tunables}", "nodes:", *nodes, *more]) + "\n"
 
 
-def ctdbctl(lab: Lab, *arguments: str, host: str = "n0") -> subprocess.CompletedProcess[str]:
-    argv = [sys.executable, "-m", "ctdbpy.cli", *arguments]
-    return lab.run(host, argv, timeout_s=LIMIT_S, check=False, env=_ENVIRON)
-
-
 def command(lab: Lab, program: Path, deed: str, host: str) -> subprocess.CompletedProcess[str]:
     """Run a fence command for a host, as the daemon does."""
     argv = [str(program), deed, host[1:], lab.address(host, "private")]
@@ -70,10 +65,10 @@ def test_one_side_decides_and_the_other_follows(timeouts) -> None:
             cluster.start(host)
         cluster.wait_healthy()
 
-        tested = ctdbctl(lab, "fence", "test", "2", "--json")
+        tested = lab.ctdbctl("n0", "fence", "test", "2", "--json")
         (device,) = json.loads(tested.stdout)["devices"]
         assert (device["state"], device["error"]) == ("on", None), tested
-        checked = ctdbctl(lab, "config", "check", "--local")
+        checked = lab.ctdbctl("n0", "config", "check", "--local")
         assert "Pacemaker decides which nodes are fenced, and ctdbpyd waits for it" in checked.stderr, checked
         refused = command(lab, _FENCE, "off", "n2")
         assert refused.returncode == 1 and "it decides itself" in refused.stderr
@@ -93,11 +88,11 @@ def test_one_side_decides_and_the_other_follows(timeouts) -> None:
                 lambda file=file: "node-down 2 n2" in file.read_text(),  # type: ignore[misc]
                 timeout_s=LIMIT_S,
             )
-            assert "the cluster goes on without it" in ctdbctl(lab, "events", host=host).stdout
+            assert "the cluster goes on without it" in lab.ctdbctl(host, "events").stdout
 
         # Now ctdbpyd decides, and Pacemaker's devices carry it out.
         stack.run("crm_attribute --type crm_config --name stonith-enabled --update false")
-        checked = ctdbctl(lab, "config", "check", "--local")
+        checked = lab.ctdbctl("n0", "config", "check", "--local")
         assert checked.returncode == 1 and "which fences no nodes" in checked.stdout
         refused = command(lab, _WAIT, "off", "n1")
         assert refused.returncode == 1 and "it fences no nodes" in refused.stderr
@@ -122,7 +117,7 @@ def test_a_fence_since_the_last_heartbeat_ends_the_pause_tolerance_and_nothing_e
             (etc / "cluster.yaml").write_text(configuration(lab, _WAIT, {"PauseTolerance": 300}))
             cluster.start(host)
         cluster.wait_healthy()
-        assert ctdbctl(lab, "fence", "test", "2").returncode == 0
+        assert lab.ctdbctl("n0", "fence", "test", "2").returncode == 0
         scene = Scene(cluster)
 
         # Pacemaker sees the node as offline, but cannot fence it yet.

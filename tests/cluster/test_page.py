@@ -154,11 +154,6 @@ def check_screens(browser: Browser, name: str) -> None:
         assert browser.value("document.documentElement.scrollWidth") <= width
 
 
-def ctdbctl(cluster: Cluster, host: str, *words: str) -> str:
-    argv = [sys.executable, "-m", "ctdbpy.cli", *words]
-    return cluster.lab.run(host, argv, timeout_s=20).stdout
-
-
 def row(name: str) -> str:
     """JavaScript for the text of a node's row."""
     rows = "[...document.querySelectorAll('.nodes tbody tr')]"
@@ -195,7 +190,7 @@ def test_over_the_network_a_token_logs_in(cluster: Cluster) -> None:
         lambda: "listening" in lab.path("n0", "/var/log/ctdb/api.log").read_text(),
         timeout_s=20,
     )
-    ctdbctl(cluster, "n0", "api", "grant", "anna", "--token", "-o", "/run/anna.pem")
+    cluster.lab.ctdbctl("n0", "api", "grant", "anna", "--token", "-o", "/run/anna.pem", check=True)
     credentials = Credentials.parse(lab.path("n0", "/run/anna.pem").read_text(), "anna.pem")
     token = credentials.token
     url = f"https://{lab.address('n0')}:{PORT}"
@@ -227,7 +222,7 @@ def test_an_address_is_moved_by_a_click(cluster: Cluster, browser: Browser) -> N
     see(browser, "#ask-body", "Why:")
     browser.click(f'[data-move][data-node="{target}"]')
     browser.wait(f"{row(NAMES[target])}.includes('{address}')")
-    found = json.loads(ctdbctl(cluster, "n0", "--json", "ip", "list"))
+    found = json.loads(cluster.lab.ctdbctl("n0", "--json", "ip", "list", check=True).stdout)
     assert {each["address"]: each["node"] for each in found["addresses"]}[address] == target
 
 
@@ -255,11 +250,13 @@ def test_a_node_is_disabled_and_resumed_by_keyboard(browser: Browser) -> None:
 
 @pytest.mark.long
 def test_a_recovery_is_run_by_a_click(cluster: Cluster, browser: Browser) -> None:
-    before = ctdbctl(cluster, "n0", "--only", "generation", "cluster", "lmasters")
+    before = cluster.lab.ctdbctl("n0", "--only", "generation", "cluster", "lmasters", check=True).stdout
     browser.click("[data-all=recover]")
     browser.click("#ask [data-sure]")
     browser.wait("document.querySelector('.tasks .done')?.innerText.includes('Run a recovery')")
-    assert ctdbctl(cluster, "n0", "--only", "generation", "cluster", "lmasters") != before
+    assert (
+        cluster.lab.ctdbctl("n0", "--only", "generation", "cluster", "lmasters", check=True).stdout != before
+    )
 
 
 @pytest.mark.long
@@ -376,7 +373,7 @@ def test_the_title_of_a_hidden_tab_follows_the_verdict(cluster: Cluster, browser
     see(browser, "title", "✓ OK")
     hide()
     for name in NAMES:
-        ctdbctl(cluster, "n0", "node", "disable", name, "--yes")
+        cluster.lab.ctdbctl("n0", "node", "disable", name, "--yes", check=True)
     see(browser, "title", "✕ ERROR")
     browser.call("Page.bringToFront")
     see(browser, "#incident-list", "Outage")

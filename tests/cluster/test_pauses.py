@@ -73,9 +73,7 @@ def staged(nodes: int, tolerance_s: int) -> Iterator[Stage]:
         samba = Samba(lab)
         cluster.configure()
         samba.configure()
-        for host in lab.nodes:
-            cluster.start(host)
-        cluster.wait_healthy()
+        cluster.up()
         for host in lab.nodes:
             lab.run(
                 host, ["ctdbctl", "tunable", "set", "PauseTolerance", str(tolerance_s)], timeout_s=LIMIT_S

@@ -86,9 +86,7 @@ def test_acknowledged_commits_survive_power_cuts_of_all_nodes(disk):
         committers = Committers(cluster)
         cluster.configure()
         for cuts in range(3):
-            for host in lab.nodes:
-                cluster.start(host)
-            cluster.wait_healthy()
+            cluster.up()
             if cuts:
                 committers.assert_none_lost(*lab.nodes)
             if cuts == 2:

@@ -181,9 +181,7 @@ def test_a_full_run_before_the_first_start_and_a_gentle_one_beside_the_daemons(t
         cluster.configure()
         assert "qualified (full test of 3 nodes" in ctdbctl("n0", f"qualify {PLACE} --full --html /tmp/page")
         assert "jitter, ms" in lab.path("n0", "/tmp/page").read_text()
-        for host in lab.nodes:
-            cluster.start(host)
-        cluster.wait_healthy()
+        cluster.up()
         begins = {host: len(cluster.log(host).read_text()) for host in lab.nodes}
         # A shell completes the name of a directory with a slash.
         compared = ctdbctl("n1", f"qualify {PLACE}/ --gentle --compare")

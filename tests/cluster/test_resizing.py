@@ -49,25 +49,14 @@ class Stand:
 
     def serving(self) -> set[str]:
         """Machines that answer for a public address, or on which records can be changed."""
-        return {host for host in self.lab.nodes if self.holds(host) or self.changes_records(host)}
-
-    def holds(self, host: str) -> list[str]:
-        said = self.lab.run(host, ["ip", "-json", "address", "show", "pub0"], timeout_s=LIMIT_S).stdout
-        found = [each["local"] for link in json.loads(said) for each in link["addr_info"]]
-        return [each for each in found if each in ADDRESSES]
+        return {host for host in self.lab.nodes if self.cluster.hosted(host) or self.changes_records(host)}
 
     def changes_records(self, host: str) -> bool:
         return "Recovery mode:NORMAL" in self.cluster.tool(host, "status", check=False).stdout
 
-    def leader(self) -> str:
-        return f"n{self.cluster.tool('n0', 'leader').stdout.strip()}"
-
     def quorum(self, host: str) -> str:
         """A node's quorum, as one word."""
-        python, package = self.cluster._daemon_command(host)
-        said = self.lab.run(
-            host, [python[0], "-m", "ctdbpy.cli", "--json", "status"], timeout_s=LIMIT_S, env=package
-        ).stdout
+        said = self.lab.ctdbctl(host, "--json", "status", check=True).stdout
         answer = json.loads(said)["quorum"]
         return "" if answer is None or answer["changes_to"] else str(answer["quorum"])
 
@@ -88,12 +77,12 @@ def stand() -> Iterator[Stand]:
 @pytest.mark.long
 def test_after_growth_to_three_nodes_one_side_of_a_cut_serves(stand: Stand) -> None:
     stand.grow()
-    leader = stand.leader()
+    leader = stand.cluster.leader()
     others = {host for host in stand.lab.nodes if host != leader}
     stand.lab.cut(leader, "private")
     try:
         wait_until("the others go on", lambda: stand.serving() == others, timeout_s=LIMIT_S)
-        held = [address for host in stand.lab.nodes for address in stand.holds(host)]
+        held = [address for host in stand.lab.nodes for address in stand.cluster.hosted(host)]
         assert sorted(held) == list(ADDRESSES)
     finally:
         stand.lab.mend(leader)
@@ -110,11 +99,11 @@ def test_after_shrinking_to_two_nodes_one_node_survives_the_other(stand: Stand) 
     stand.cluster.tool("n0", "reloadnodes")
     stand.cluster.wait_healthy(["n0", "n1"])
     stand.wait_quorum("lock", ["n0", "n1"])
-    victim = stand.leader()
+    victim = stand.cluster.leader()
     stand.cluster.kill(victim)
     (survivor,) = {"n0", "n1"} - {victim}
     wait_until(
         "the survivor serves all addresses",
-        lambda: stand.changes_records(survivor) and sorted(stand.holds(survivor)) == list(ADDRESSES),
+        lambda: stand.changes_records(survivor) and sorted(stand.cluster.hosted(survivor)) == list(ADDRESSES),
         timeout_s=LIMIT_S,
     )

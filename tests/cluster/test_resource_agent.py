@@ -18,7 +18,6 @@ import pytest
 
 from ctdbpy.cli.compat.ctdb.resource_agent import STRANDED_AFTER_S
 from ctdbpy.lab import Lab, wait_until
-from tests.cluster.test_pacemaker import ctdbctl
 
 AGENT = "/usr/lib/ocf/resource.d/heartbeat/CTDB"
 
@@ -164,14 +163,14 @@ def test_our_settings_outlast_the_agent_and_a_node_without_a_quorum_fails_its_mo
     assert on_all(lab, "start") == [OK] * 3
     assert quorums(lab) == {"lock"}
     for name, value in (("quorum", "majority"), ("MonitorInterval", "1 min")):
-        done = ctdbctl(lab, "config", "set", name, value, "--yes")
+        done = lab.ctdbctl("n0", "config", "set", name, value, "--yes")
         assert done.returncode == 0 and "stored on node 0, 1, 2" in done.stdout, done
     getvar = ["ctdb", "getvar", "MonitorInterval"]
     assert lab.run("n2", getvar, timeout_s=LIMIT_S).stdout.split()[-1] == "60"
-    refused = ctdbctl(lab, "config", "set", "fence-command", "/bin/true", "--yes")
+    refused = lab.ctdbctl("n0", "config", "set", "fence-command", "/bin/true", "--yes")
     assert refused.returncode == 1 and "without TLS" in refused.stderr, refused
     assert "fence" not in lab.path("n0", "/etc/ctdb/ctdbpy.conf").read_text()
-    own = ctdbctl(lab, "config", "set", "fence-command", "/bin/true", "--node", "0", "--dry-run")
+    own = lab.ctdbctl("n0", "config", "set", "fence-command", "/bin/true", "--node", "0", "--dry-run")
     assert own.returncode == 0 and "/bin/true (after a restart)" in own.stdout, own
     for host in lab.nodes:
         restart(lab, host)
@@ -181,7 +180,7 @@ def test_our_settings_outlast_the_agent_and_a_node_without_a_quorum_fails_its_mo
         lambda: quorums(lab) == {"majority"},
         timeout_s=LIMIT_S,
     )
-    checked = ctdbctl(lab, "config", "check")
+    checked = lab.ctdbctl("n0", "config", "check")
     assert checked.returncode == 0, checked
 
     for host in ("n2", "n1"):

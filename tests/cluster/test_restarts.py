@@ -133,9 +133,7 @@ def test_no_lookup_waits_for_the_winbindd_of_a_node_that_is_out_of_service() -> 
         cluster = Cluster(lab, "ctdbpy", scripts=["49.winbind"], public_addresses=addresses, patient=True)
         cluster.configure()
         Samba(lab).configure()
-        for host in lab.nodes:
-            cluster.start(host)
-        cluster.wait_healthy()
+        cluster.up()
         for number, (leave, come_back) in enumerate([("stop", "continue"), ("ban 600", "unban")]):
             cluster.tool("n2", *leave.split())
             # No cache knows this id, so winbindd reads a database.

@@ -35,9 +35,7 @@ def cluster():
             tolerates_pauses=True,
         )
         cluster.configure()
-        for host in lab.nodes:
-            cluster.start(host)
-        cluster.wait_healthy()
+        cluster.up()
         yield cluster
 
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import json
 import re
-import subprocess
 import sys
 from collections.abc import Iterator
 from pathlib import Path
@@ -33,13 +32,8 @@ def lab() -> Iterator[Lab]:
         yield built
 
 
-def ctdbctl(lab: Lab, host: str, *arguments: str) -> subprocess.CompletedProcess[str]:
-    argv = [sys.executable, "-m", "ctdbpy.cli", *arguments]
-    return lab.run(host, argv, timeout_s=LIMIT_S, check=False, env={"PYTHONPATH": ROOT})
-
-
 def status(lab: Lab, host: str) -> dict[str, Any]:
-    found: dict[str, Any] = json.loads(ctdbctl(lab, host, "--json", "status").stdout)
+    found: dict[str, Any] = json.loads(lab.ctdbctl(host, "--json", "status").stdout)
     return found
 
 
@@ -53,7 +47,7 @@ def start(lab: Lab) -> Cluster:
     cluster.configure()
     for host in lab.nodes:
         lab.path(host, "/etc/ctdbpy").mkdir()
-        made = ctdbctl(lab, host, "config", "import", "-o", "/etc/ctdbpy/cluster.yaml")
+        made = lab.ctdbctl(host, "config", "import", "-o", "/etc/ctdbpy/cluster.yaml")
         assert made.returncode == 0, made.stderr
         cluster.start(host)
     cluster.wait_healthy()
@@ -71,7 +65,7 @@ def test_a_running_cluster_becomes_secure_while_clients_write(lab: Lab) -> None:
     run.wait_for_changes(300)
 
     # The key comes to one node after the other.
-    assert ctdbctl(lab, "n0", "cluster", "key", "make").returncode == 0
+    assert lab.ctdbctl("n0", "cluster", "key", "make").returncode == 0
     key = lab.path("n0", "/etc/ctdbpy/cluster.key").read_bytes()
     for host in lab.nodes[1:]:
         run.wait_for_changes(50)
@@ -99,7 +93,7 @@ def test_a_running_cluster_becomes_secure_while_clients_write(lab: Lab) -> None:
         )
     )
     assert "link security" in file.read_text()
-    applied = ctdbctl(lab, "n0", "config", "apply", "--yes", "/tmp/secure.yaml")
+    applied = lab.ctdbctl("n0", "config", "apply", "--yes", "/tmp/secure.yaml")
     assert applied.returncode == 0, applied.stderr
     assert "restart" not in applied.stdout.replace("at once", "")
     cluster.tool("n1", "attach", DATABASE, "persistent")

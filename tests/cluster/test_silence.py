@@ -35,28 +35,22 @@ class Sessions:
         samba = Samba(lab)
         samba.configure()
         self.cluster.configure()
-        for host in lab.nodes:
-            self.cluster.start(host)
-        self.cluster.wait_healthy()
+        self.cluster.up()
         samba.add_user("anna", "secret")
         for host in lab.nodes:
             samba.start(host)
         wait_until(
             "addresses are spread",
-            lambda: all(len(self.carried(host)) == 1 for host in lab.nodes),
+            lambda: all(len(self.cluster.hosted(host)) == 1 for host in lab.nodes),
             timeout_s=LIMIT_S,
         )
         self.leader = self.cluster.leader("n0")
         self._log = lab.path("c0", "/tmp/writer")
-        files = [f"{host}@{self.carried(host)[0]}" for host in lab.nodes]
+        files = [f"{host}@{min(self.cluster.hosted(host))}" for host in lab.nodes]
         writer = f"{sys.executable} -m benchmarks.outages.writer share anna secret {' '.join(files)}"
         # The writer ends with its standard input.
         lab.spawn("c0", ["sh", "-c", f"sleep infinity | {writer}"], self._log, env={"PYTHONPATH": ROOT})
         assert self.lost() == dict.fromkeys(lab.nodes, 0)
-
-    def carried(self, host):
-        said = self.lab.run(host, ["ip", "-o", "-4", "addr", "show", "dev", "pub0"], timeout_s=10).stdout
-        return [word.partition("/")[0] for word in said.split() if word.startswith("10.78.0.20")]
 
     def lost(self):
         """Wait until every client has written some more. Returns their lost sessions, by their first node."""
@@ -68,11 +62,6 @@ class Sessions:
         )
         assert not [each for host in before for each in self._records(host) if each["errors"]]
         return {host: sum(each["sessions_lost"] for each in self._records(host)) for host in before}
-
-    def wait_logged(self, host, text):
-        wait_until(
-            f"'{host}' logs '{text}'", lambda: text in self.cluster.log(host).read_text(), timeout_s=30
-        )
 
     def paused_smbds(self, host):
         return self.lab.run(host, ["pgrep", "-r", "T", "^smbd"], timeout_s=10, check=False).stdout.split()
@@ -94,9 +83,9 @@ def test_a_silent_switch_costs_no_session_and_a_cut_node_only_its_own():
         for host in lab.nodes:
             lab.cut(host, "private", manner="silent")
         for host in lab.nodes:
-            sessions.wait_logged(host, "public addresses are silent")
+            sessions.cluster.wait_logged(host, "public addresses are silent", timeout_s=30)
             wait_until("its smbd is paused", lambda host=host: sessions.paused_smbds(host), timeout_s=30)
-            (address,) = sessions.carried(host)
+            (address,) = sessions.cluster.hosted(host)
             assert lab.run("c0", ["ping", "-c1", "-W0.3", address], timeout_s=10, check=False).returncode
         for host in lab.nodes:
             lab.mend(host)
@@ -104,9 +93,9 @@ def test_a_silent_switch_costs_no_session_and_a_cut_node_only_its_own():
 
         cut = next(host for host in lab.nodes if host != sessions.cluster.leader("n0"))
         lab.cut(cut, "private", manner="silent")
-        sessions.wait_logged(cut, "another host has taken over")
+        sessions.cluster.wait_logged(cut, "another host has taken over", timeout_s=30)
         assert sessions.lost() == {host: int(host == cut) for host in lab.nodes}
-        assert not sessions.carried(cut) and not sessions.paused_smbds(cut)
+        assert not sessions.cluster.hosted(cut) and not sessions.paused_smbds(cut)
 
 
 def test_the_survivor_of_two_nodes_keeps_its_sessions():
@@ -121,7 +110,7 @@ def test_a_pause_of_all_hosts_costs_no_session(nodes):
     with sessions_on(nodes) as sessions:
         lab = sessions.lab
         # The leader of two has the cluster lock in place of a lease, so its address is not silenced.
-        (address,) = sessions.carried(next(host for host in lab.nodes if host != sessions.leader))
+        (address,) = sessions.cluster.hosted(next(host for host in lab.nodes if host != sessions.leader))
         for host in lab.nodes:
             lab.freeze(host)
         ping = ["ping", "-c1", "-W0.3", address]

@@ -4,10 +4,8 @@
 from __future__ import annotations
 
 import json
-import sys
 from collections.abc import Iterator
 from functools import partial
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -27,9 +25,7 @@ def stage() -> Iterator[SiteStage]:
 
 
 def ctdbctl(stage: SiteStage, host: str, *arguments: str, works: bool = True) -> str:
-    argv = [sys.executable, "-m", "ctdbpy.cli", *arguments]
-    environment = {"PYTHONPATH": str(Path(__file__).resolve().parents[2])}
-    done = stage.lab.run(host, argv, timeout_s=LIMIT_S, check=False, env=environment)
+    done = stage.lab.ctdbctl(host, *arguments)
     assert (done.returncode == 0) is works, done.stdout + done.stderr
     return done.stdout if works else " ".join((done.stdout + done.stderr).split())
 

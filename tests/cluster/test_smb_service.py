@@ -56,15 +56,12 @@ class Served:
         share = len(ADDRESSES) // len(self.lab.nodes)
         wait_until(
             "addresses are spread",
-            lambda: [len(self.on_host(host)) for host in self.lab.nodes] == [share] * len(self.lab.nodes),
+            lambda: (
+                [len(self.cluster.hosted(host)) for host in self.lab.nodes] == [share] * len(self.lab.nodes)
+            ),
             timeout_s=LIMIT_S,
         )
         self.check_served()
-
-    def on_host(self, host: str) -> set[str]:
-        """The public addresses that a host's interface carries."""
-        said = self.lab.run(host, ["ip", "-o", "-4", "addr", "show", "dev", "pub0"], timeout_s=10).stdout
-        return {word.partition("/")[0] for word in said.split()} & set(ADDRESSES)
 
     def check_served(self) -> None:
         """Check that the client gets a session and a tree at every address."""
@@ -87,10 +84,10 @@ class Served:
             lambda: reason in self.cluster.tool(host, "scriptstatus", "monitor").stdout,
             timeout_s=LIMIT_S,
         )
-        wait_until(f"'{host}' has no address", lambda: not self.on_host(host), timeout_s=LIMIT_S)
+        wait_until(f"'{host}' has no address", lambda: not self.cluster.hosted(host), timeout_s=LIMIT_S)
         wait_until(
             "others have them",
-            lambda: set.union(*map(self.on_host, self.lab.nodes)) == set(ADDRESSES),
+            lambda: set.union(*map(self.cluster.hosted, self.lab.nodes)) == set(ADDRESSES),
             timeout_s=LIMIT_S,
         )
         self.check_served()
@@ -139,7 +136,7 @@ def test_a_kernel_client_keeps_copying_while_its_address_moves(served: Served) -
         for moves in range(1, 4):
             so_many = moves * FILES // 5
             wait_until(f"{so_many} are copied", lambda least=so_many: count() >= least, timeout_s=2 * LIMIT_S)  # type: ignore[misc]
-            host = next(each for each in served.lab.nodes if address not in served.on_host(each))
+            host = next(each for each in served.lab.nodes if address not in served.cluster.hosted(each))
             served.cluster.tool("n0", "moveip", address, host[1:])
 
         def said() -> str:
@@ -185,14 +182,14 @@ def test_a_share_that_goes_on_hanging_makes_the_node_unhealthy_and_blocks_only_o
 
 @pytest.mark.release
 def test_a_killed_smbd_loses_its_addresses_only_when_no_restart_is_left(served: Served) -> None:
-    held, log = served.on_host("n2"), served.cluster.log("n2")
+    held, log = served.cluster.hosted("n2"), served.cluster.log("n2")
     before = len(log.read_text())
     served.lab.run("n2", ["pkill", "-KILL", "smbd"], timeout_s=10)
     wait_until(
         "smbd is restarted", lambda: "smbd has crashed; restarts" in log.read_text(), timeout_s=LIMIT_S
     )
     served.check_served()
-    assert served.on_host("n2") == held
+    assert served.cluster.hosted("n2") == held
     assert "UNHEALTHY" not in log.read_text()[before:]
     served.samba.start("n2")  # An administrator who starts it, too, does no harm.
     served.lab.run("n2", ["pkill", "-KILL", "smbd"], timeout_s=10)
@@ -216,10 +213,10 @@ def test_an_address_at_which_smbd_does_not_listen_moves_nothing() -> None:
         served.samba = Samba(lab, options={"bind interfaces only": "yes", "interfaces": "lo priv0"})
         served.check_served = lambda: None
         served.begin()
-        places = {host: served.on_host(host) for host in lab.nodes}
+        places = {host: served.cluster.hosted(host) for host in lab.nodes}
         for host, (address,) in places.items():
             lab.wait_for(
                 host, f"ctdbctl status | tr -s ' \\n' ' ' | grep 'smbd does not listen at {address}'"
             )
-        assert {host: served.on_host(host) for host in lab.nodes} == places
+        assert {host: served.cluster.hosted(host) for host in lab.nodes} == places
         assert not any("cannot use smbd" in served.cluster.log(host).read_text() for host in lab.nodes)

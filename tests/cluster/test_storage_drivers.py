@@ -13,7 +13,6 @@ from ctdbpy.lab import Lab, wait_until
 from ctdbpy.lab.services import Cluster
 from ctdbpy.lab.stack import Stack, StackSpec
 from ctdbpy.lab.stack.storage import CephFs
-from tests.cluster.test_fence_devices import ctdbctl
 from tests.cluster.test_storage import LIMIT_S, keep_writing, nas, releases, take_over
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(3600)]
@@ -72,12 +71,6 @@ def daemons_cut_off(lab, host):
         lab.shell(each, "nft delete table inet blocked")
 
 
-def wait_log(stack, host, text):
-    wait_until(
-        f"{host} logs '{text}'", lambda: text in stack.cluster.log(host).read_text(), timeout_s=LIMIT_S
-    )
-
-
 def probe(lab, host):
     """What `cluster init` and `migrate` find on a host."""
     return json.loads(lab.run(host, ["python3", "-c", _PROBE], timeout_s=LIMIT_S).stdout)
@@ -128,7 +121,9 @@ def test_on_cephfs_after_a_blackout_each_node_evicts_its_earlier_boot_and_keeps_
         take_over(lab, "n0", "/cluster/file")
         stack.wait_serving()
         for host in lab.nodes:
-            wait_log(stack, host, f"has released the earlier boot of node {host[1:]}")
+            stack.cluster.wait_logged(
+                host, f"has released the earlier boot of node {host[1:]}", timeout_s=LIMIT_S
+            )
             assert len(new := clients_of(lab, host)) == 1 and not new & old[host]
             assert lab.shell(host, "cat /cluster/file") == "new"
 
@@ -177,13 +172,13 @@ def test_on_cephfs_other_file_systems_are_neither_evicted_nor_needed_and_a_kille
         # As when a container is killed, no guard is left to say that the daemon has ended.
         before, pid = clients_of(lab, victim), cluster.pid(victim)
         lab.shell(victim, f"pids=$(pgrep --parent {pid}); kill -STOP {pid}; kill -KILL $pids {pid}")
-        wait_log(stack, leader, f"node {victim[1:]} is fenced")
+        stack.cluster.wait_logged(leader, f"node {victim[1:]} is fenced", timeout_s=LIMIT_S)
         cluster.start(victim)
         stack.wait_serving()
         assert clients_of(lab, victim) == before
 
         lab.power_off(victim)
-        wait_log(stack, leader, "has released lost node")
+        stack.cluster.wait_logged(leader, "has released lost node", timeout_s=LIMIT_S)
         assert clients_of(lab, victim, "other") and not clients_of(lab, victim)
         stack.boot(victim)
         stack.wait_serving()
@@ -228,7 +223,7 @@ def test_on_cephfs_the_cluster_goes_on_after_the_session_timeout_if_the_eviction
         leader, victim = roles(stack)
         (address,) = stack.holders()[victim]
         lab.power_off(victim)
-        wait_log(stack, leader, "the cluster goes on without fencing it")
+        stack.cluster.wait_logged(leader, "the cluster goes on without fencing it", timeout_s=LIMIT_S)
         lab.wait_for(leader, f"smbclient -N -L //{address}")
         assert not releases(stack)
 
@@ -259,7 +254,9 @@ def test_on_cephfs_only_a_confirmed_eviction_that_covers_all_shares_replaces_a_s
         writer = keep_writing(lab, victim, "/cluster/file")
         lab.freeze(victim, silent=True)
         take_over(lab, leader, "/cluster/file")
-        wait_log(stack, leader, "is fenced: CephFS says that it has evicted the node")
+        stack.cluster.wait_logged(
+            leader, "is fenced: CephFS says that it has evicted the node", timeout_s=LIMIT_S
+        )
         lab.wait_for(leader, f"smbclient -N -L //{address}")
         print(cluster.log_end(leader, 30))
         assert "the next device is tried" in cluster.log(leader).read_text()
@@ -283,7 +280,7 @@ def test_on_cephfs_rights_that_are_revoked_later_are_reported_until_they_are_bac
 
         def wait_until_tested(refusal):
             def agrees():
-                tested = ctdbctl(cluster, "n0", "fence", "test", "1")
+                tested = cluster.lab.ctdbctl("n0", "fence", "test", "1")
                 print(tested.stdout, tested.stderr)
                 return refusal in tested.stdout + tested.stderr if refusal else tested.returncode == 0
 
@@ -292,15 +289,13 @@ def test_on_cephfs_rights_that_are_revoked_later_are_reported_until_they_are_bac
         grant("allow *", "allow r")
         cluster = Cluster(lab, "ctdbpy", storage_driver=CephFs.driver, patient=True)
         cluster.configure()
-        for host in lab.nodes:
-            cluster.start(host)
-        cluster.wait_healthy()
+        cluster.up()
         wait_until(
             "status names the key",
-            lambda: "ceph_key_refused" in ctdbctl(cluster, "n0", "status", "--json").stdout,
+            lambda: "ceph_key_refused" in cluster.lab.ctdbctl("n0", "status", "--json").stdout,
             timeout_s=45,
         )
-        assert "refuses 'osd blocklist'" in ctdbctl(cluster, "n0", "status").stdout
+        assert "refuses 'osd blocklist'" in cluster.lab.ctdbctl("n0", "status").stdout
         grant("allow *", f"{blocklist} with blocklistop=add")
         wait_until_tested("")
         grant("allow rw", blocklist)
@@ -353,7 +348,7 @@ def test_on_glusterfs_a_brick_that_was_cut_off_drops_the_locks_of_the_ended_conn
         holder = lab.spawn(leader, ["python3", "-c", _HOLD], lab.path(leader, "/var/log/holder"))
         lab.wait_for(leader, "grep held /var/log/holder")
         lab.cut(victim, "private", manner="silent")
-        wait_log(stack, leader, "has released lost node")
+        stack.cluster.wait_logged(leader, "has released lost node", timeout_s=LIMIT_S)
         holder.kill()
         lab.mend(victim)
         stack.wait_serving()

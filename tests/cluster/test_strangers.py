@@ -36,9 +36,7 @@ class Site:
         self.cluster.configure()
         self.outsider = lab.nodes[3]
         lab.path(self.outsider, KEY_FILE).unlink()
-        for host in self.cluster.hosts:
-            self.cluster.start(host)
-        self.cluster.wait_healthy()
+        self.cluster.up()
         self.run = self.start_clients("secretive.tdb", *self.cluster.hosts)
 
     def start_clients(self, database: str, *hosts: str) -> Run:

@@ -51,11 +51,6 @@ class Site:
             script.write_text(_SCRIPT)
             script.chmod(0o755)
 
-    def hosted(self, host: str) -> set[str]:
-        """The public addresses that a host's interface carries."""
-        said = self.lab.run(host, ["ip", "-o", "-4", "addr", "show", "dev", "pub0"], timeout_s=30).stdout
-        return {word.partition("/")[0] for word in said.split()} & set(_ADDRESSES)
-
     def events(self, host: str) -> int:
         """How many events a host's script has logged."""
         return len(self.lab.path(host, "/tmp/events").read_text().splitlines())
@@ -110,14 +105,14 @@ def test_daemons_keep_running_when_their_package_is_replaced() -> None:
         run.wait_for_changes(2000)
         events = site.events("n0")
         cluster.tool("n0", "disable")
-        wait_until("n0 has given its addresses away", lambda: not site.hosted("n0"), timeout_s=60)
+        wait_until("n0 has given its addresses away", lambda: not site.cluster.hosted("n0"), timeout_s=60)
         wait_until(
             "others have them",
-            lambda: site.hosted("n1") | site.hosted("n2") == set(_ADDRESSES),
+            lambda: site.cluster.hosted("n1") | site.cluster.hosted("n2") == set(_ADDRESSES),
             timeout_s=60,
         )
         cluster.tool("n0", "enable")
-        wait_until("n0 has an address again", lambda: site.hosted("n0"), timeout_s=60)
+        wait_until("n0 has an address again", lambda: site.cluster.hosted("n0"), timeout_s=60)
         assert site.events("n0") > events
         cluster.tool("n1", "recover")
         run.wait_for_changes(2000)

@@ -201,11 +201,7 @@ class Stack:
 
     def holders(self) -> dict[str, list[str]]:
         """Return the public addresses that the kernel of each node has. All nodes have to be running."""
-        found = {}
-        for host in self.lab.nodes:
-            words = self.lab.shell(host, "ip -brief -4 address show dev pub0").split()
-            found[host] = [address for address in self.addresses if f"{address}/24" in words]
-        return found
+        return {host: sorted(self.cluster.hosted(host)) for host in self.lab.nodes}
 
     def is_balanced(self) -> bool:
         """Return whether each node has one public address, and no two have the same."""
