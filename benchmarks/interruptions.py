@@ -36,7 +36,7 @@ class Run:
         double: How long two hosts answered for one address, during the repair too.
         late: Acknowledged blocks that older data has overwritten.
         lost: Acknowledged blocks that are not there.
-        course: What happened to the interrupted client.
+        course: The errors of the interrupted client.
         fencing: Whether the cluster has a fence command.
         off: Whether the host was switched off.
     """
@@ -187,7 +187,7 @@ def strike(served: Served, name: str, number: int) -> Run:
         interruption=interruption,
         others=spared,
         back=back,
-        double=served.double_s(began_ns),
+        double=served.double_s(),
         late=late,
         lost=lost,
         course=tuple(course),

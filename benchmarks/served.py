@@ -4,19 +4,20 @@
 from __future__ import annotations
 
 import json
-import select
 import shutil
+import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from pathlib import Path
 from types import TracebackType
-from typing import Any, Self
+from typing import Self
 
-from benchmarks.blocks import spoilt
+from benchmarks.outages.writer import Record, damaged
 from benchmarks.side import NODES
 from benchmarks.views import Pipe
-from ctdbpy.errors import LabError
 from ctdbpy.lab import Lab, wait_until
+from ctdbpy.lab.clients import arp_watch
 from ctdbpy.lab.services import Cluster, Samba
 
 ADDRESSES = tuple(f"10.78.0.{200 + number}" for number in range(NODES))
@@ -56,9 +57,8 @@ class Served:
             priority=True,
         )
         self.samba = Samba(self.lab)
-        self._pipes: dict[str, Pipe] = {}
-        self._said: dict[str, list[dict[str, Any]]] = {}
-        self._answered: list[dict[str, Any]] = []
+        self._writer: Pipe | None = None
+        self._records: dict[str, list[Record]] = {address: [] for address in ADDRESSES}
         self._spoilt: set[tuple[str, int]] = set()
 
     def __enter__(self) -> Self:
@@ -77,8 +77,8 @@ class Served:
         if error is not None:
             self._say_logs()
         try:
-            for pipe in self._pipes.values():
-                pipe.close()
+            if self._writer:
+                self._writer.finish()
         finally:
             self.lab.down()
 
@@ -99,13 +99,11 @@ class Served:
                 # Only now, when there is an smbd for the script to check.
                 self.lab.path(host, _SCRIPT).symlink_to(_DEBIANS)
         self.wait_spread()
-        for address in ADDRESSES:
-            argv = [address, "share", f"f{address}", _acknowledged(address), USER, PASSWORD]
-            argv = ["-m", "benchmarks.smb_client", *argv]
-            self._pipes[address] = Pipe(self.lab, "c0", argv, f"client-{address}.log")
-            self._said[address] = []
-        argv = ["-m", "benchmarks.arp_prober", "pub0", *ADDRESSES]
-        self._pipes["arp"] = Pipe(self.lab, "c1", argv, "arp.log")
+        argv = ["-m", "benchmarks.outages.writer", "share", USER, PASSWORD]
+        argv += [f"{address}@{address}@busy" for address in ADDRESSES]
+        self._writer = Pipe(self.lab, "c0", argv, "writer.log")
+        threading.Thread(target=self._read, args=[self._writer], daemon=True).start()
+        self._arp = arp_watch.Watch(self.lab, "c1", ADDRESSES)
 
     # -- questions --------------------------------------------------------------------------------
 
@@ -136,34 +134,25 @@ class Served:
 
     def wait_writing(self, since_ns: int, *, for_ns: int = 0) -> None:
         """Wait until every client is writing, and has done so at least `for_ns` after `since_ns`."""
-        deadline_s = time.monotonic() + LIMIT_S
-        while not all(
-            said and said[-1]["at_ns"] > since_ns + for_ns and not self._is_late(said)
-            for said in self._said.values()
-        ):
-            if time.monotonic() > deadline_s:
-                late = {address: said[-1:] for address, said in self._said.items()}
-                raise LabError(f"cannot wait longer for the clients: they last wrote {late}")
-            self._read()
 
-    @staticmethod
-    def _is_late(said: list[dict[str, Any]]) -> bool:
-        return bool(time.monotonic_ns() - said[-1]["at_ns"] > 500_000_000)
+        def all_write() -> bool:
+            after_s = max((since_ns + for_ns) / 1e9, time.monotonic() - 0.5)
+            return all(each and each[-1].ended_s > after_s for each in self._records.values())
+
+        wait_until("all clients write", all_write, timeout_s=LIMIT_S, pause_s=0.1)
 
     def longest(self, address: str, since_ns: int, until_ns: int) -> tuple[float, list[str]]:
-        """Return the longest time in seconds that a client could not write, and what happened to it."""
-        found, course = 0, []
-        for line in self._said[address]:
-            is_meant = line["at_ns"] > since_ns and line["at_ns"] - line["longest_us"] * 1000 < until_ns
-            if is_meant and line["longest_us"] > found:
-                found, course = line["longest_us"], line.get("course", [])
-        return found / 1e6, course
-
-    def double_s(self, since_ns: int) -> float:
-        """Return the longest time for which two hosts answered for one address."""
-        return (
-            max((line["double_us"] for line in self._answered if line["at_ns"] > since_ns), default=0) / 1e6
+        """Return the longest time in seconds that a client could not write, and its errors meanwhile."""
+        return max(
+            (each.wait_s, each.errors)
+            for each in self._records[address]
+            if each.ended_s > since_ns / 1e9 and each.began_s < until_ns / 1e9
         )
+
+    def double_s(self) -> float:
+        """Return the longest time for which two hosts answered for one address, since the last call."""
+        answers = self._arp.new_answers()
+        return max(arp_watch.longest_double_s(answers, each) for each in ADDRESSES)
 
     def spoilt(self) -> tuple[int, int]:
         """Return how many acknowledged blocks were spoilt since the last call: (late, lost).
@@ -171,11 +160,11 @@ class Served:
         Late means that an earlier attempt to write the same block has overwritten it.
         """
         counts = {True: 0, False: 0}
-        for address in self._said:
-            # Read the acknowledgements first. Otherwise a block that is written meanwhile would look lost.
-            attempts = self.lab.path("c0", _acknowledged(address)).read_bytes()
-            data = self.lab.path("n0", f"/cluster/share/f{address}").read_bytes()
-            for number, is_late in spoilt(data, attempts):
+        for address in ADDRESSES:
+            # Copy the records first. Otherwise a block that is written meanwhile would look lost.
+            records = list(self._records[address])
+            data = self.lab.path("n0", f"/cluster/share/{address}").read_bytes()
+            for number, is_late in damaged(records, data):
                 if (address, number) not in self._spoilt:
                     self._spoilt.add((address, number))
                     counts[is_late] += 1
@@ -197,13 +186,12 @@ class Served:
         self.lab.run(host, ["rm", "-f", "/run/samba/smbd.pid"], timeout_s=LIMIT_S)
         self.samba.start(host)
 
-    def _read(self) -> None:
-        names = {pipe: name for name, pipe in self._pipes.items()}
-        for pipe in select.select(list(names), [], [], 0.2)[0]:
-            lines = [json.loads(line) for line in pipe.read()]
-            if pipe.has_ended:
-                raise LabError(f"cannot go on without '{names[pipe]}': {pipe.log.read_text()[-800:]}")
-            (self._answered if names[pipe] == "arp" else self._said[names[pipe]]).extend(lines)
+    def _read(self, writer: Pipe) -> None:
+        with closing(writer):
+            while not writer.has_ended:
+                for line in writer.read():
+                    record = Record(**json.loads(line))
+                    self._records[record.file].append(record)
 
     def keep_logs(self, folder: Path, name: str) -> None:
         """Copy the daemons' logs."""
@@ -216,7 +204,3 @@ class Served:
         for host in self.lab.nodes:
             print(f"--- {self.flavour} {host}:\n{self.cluster.log_end(host, 40)}", flush=True)
             print(self.samba.log_end(host), flush=True)
-
-
-def _acknowledged(address: str) -> str:
-    return f"/var/log/acknowledged-{address}"

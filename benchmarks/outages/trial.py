@@ -11,9 +11,8 @@ from contextlib import closing
 from dataclasses import dataclass
 from typing import Final
 
-from benchmarks.blocks import ATTEMPT, spoilt
 from benchmarks.outages.faults import Fault
-from benchmarks.outages.writer import Record
+from benchmarks.outages.writer import Record, damaged
 from benchmarks.views import Pipe
 from ctdbpy.errors import LabError
 from ctdbpy.lab.services import PASSWORD
@@ -93,9 +92,7 @@ def sum_up(records: Sequence[Record], stored: Mapping[str, bytes], began_s: floa
     felt = [record for record in records if record.ended_s > began_s]
     lost = 0
     for file in {record.file for record in records}:
-        acknowledged = [record for record in records if record.file == file and record.is_acknowledged]
-        attempts = b"".join(ATTEMPT.pack(record.attempt) for record in acknowledged)
-        lost += len(list(spoilt(stored.get(file, b""), attempts)))
+        lost += len(damaged((each for each in records if each.file == file), stored.get(file, b"")))
     return Outcome(
         wait_s=max(record.wait_s for record in felt),
         sessions_lost=sum(record.sessions_lost for record in felt),

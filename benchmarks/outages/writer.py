@@ -1,13 +1,13 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """SMB clients that behave like an application on Windows: a program on the lab's client host.
 
-    python -m benchmarks.outages.writer SHARE USER PASSWORD FILE@ADDRESS[@new]...
+    python -m benchmarks.outages.writer SHARE USER PASSWORD FILE@ADDRESS[@new|@busy]...
 
 Each client holds a session, and its file open for writing. Five times a second it saves a small file (open,
 write, close), and appends a numbered record to the open file, which it flushes. It waits 60 s for an answer.
 If its session ends, it connects again every 0.1 s, reopens the file, and repeats the record.
 With `@new` it stands for clients that arrive: once a second it logs in, opens a file that all such clients
-share, writes one record, and leaves.
+share, writes one record, and leaves. With `@busy` it pauses for only 20 ms.
 
 The program prints a `Record` as a line of JSON for each one that the server has acknowledged. When its stdin
 ends, it prints one for each unfinished record, and ends.
@@ -20,13 +20,14 @@ import os
 import sys
 import threading
 import time
+from collections.abc import Iterable
 from contextlib import closing
 from dataclasses import asdict, dataclass, field
 from typing import Final
 
 from impacket import nt_errors
 
-from benchmarks.blocks import BLOCK_BYTES, block
+from benchmarks.blocks import ATTEMPT, BLOCK_BYTES, block, spoilt
 from ctdbpy.lab.clients import smb
 
 COMMON_FILE: Final = "common"
@@ -65,6 +66,12 @@ class Record:
     @property
     def wait_s(self) -> float:
         return self.ended_s - self.began_s
+
+
+def damaged(records: Iterable[Record], data: bytes) -> list[tuple[int, bool]]:
+    """Compare one client's records with its file: see `blocks.spoilt`."""
+    attempts = b"".join(ATTEMPT.pack(each.attempt) for each in records if each.is_acknowledged)
+    return list(spoilt(data, attempts))
 
 
 class Client:
@@ -131,6 +138,12 @@ class Client:
             self._connection, self._handle = None, b""
 
 
+class BusyClient(Client):
+    """It notices short outages, too."""
+
+    pause_s = 0.02
+
+
 class NewClients(Client):
     """A session for each record. None of them counts as lost."""
 
@@ -162,9 +175,10 @@ def _end_by_failure(failure: threading.ExceptHookArgs) -> None:
 def main() -> None:
     """Run the clients that the command line names."""
     share, user, password, *wanted = sys.argv[1:]
+    kinds = {"": Client, "new": NewClients, "busy": BusyClient}
     clients = [
-        (NewClients if is_new else Client)(file, address, share, user, password)
-        for file, address, *is_new in (each.split("@") for each in wanted)
+        kinds["".join(kind)](file, address, share, user, password)
+        for file, address, *kind in (each.split("@") for each in wanted)
     ]
     threading.excepthook = _end_by_failure
     for client in clients:

@@ -13,7 +13,6 @@ import argparse
 import re
 import statistics
 import subprocess
-import sys
 import time
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterator
@@ -24,7 +23,7 @@ from typing import Final
 
 from ctdbpy.errors import LabError
 from ctdbpy.lab import Lab, wait_until
-from ctdbpy.lab.clients.arp_watch import Answer, longest_double_s, longest_silence_s, read_answers
+from ctdbpy.lab.clients.arp_watch import Answer, Watch, longest_double_s, longest_silence_s
 from ctdbpy.lab.services import Cluster
 
 #: The cluster must be well within this time after each fault and each repair. If a node dies just after its
@@ -84,8 +83,6 @@ class Churn:
         self._faults = [fault for fault in FAULTS if fault.name not in without]
         self._namespaces: dict[str, Path] = {}
         self._cards = {f"02:00:00:01:00:{int(host[1:]):02x}": host for host in lab.nodes}
-        self._watch_log = lab.path("c0", "/tmp/arp")
-        self._watch_read = 0
         self._log_read: dict[str, int] = {}
         self._step = 0
 
@@ -98,10 +95,7 @@ class Churn:
             self._meet(host)
             self.cluster.start(host)
         self.cluster.wait_healthy()
-        argv = [sys.executable, "-m", "ctdbpy.lab.clients.arp_watch", str(self._watch_s), "pub0"]
-        argv += [self.lab.address("c0"), *self.addresses]
-        root = str(Path(__file__).resolve().parents[2])
-        self.lab.spawn("c0", argv, self._watch_log, env={"PYTHONPATH": root})
+        self._arp = Watch(self.lab, "c0", self.addresses, self._watch_s)
         self._settle("the start", time.monotonic())
 
     def run(self, steps: int) -> None:
@@ -238,12 +232,12 @@ class Churn:
 
     def _answers_that_fit(self, text: str, where: dict[str, set[str]]) -> list[Answer]:
         """Wait until only an address's own host answers for it. Returns the answers since the last call."""
-        answers = self._answers()
+        answers = self._arp.new_answers()
         asked = max((each.question for each in answers), default=0)
         misfits = ["nobody has answered yet"]
 
         def fits() -> bool:
-            answers.extend(self._answers())
+            answers.extend(self._arp.new_answers())
             last = max((each.question for each in answers), default=0)
             if last < asked + 3:
                 return False
@@ -264,15 +258,6 @@ class Churn:
         except LabError:
             raise AssertionError(f"step {self._step} ({text}): {'; '.join(misfits[:5])}") from None
         return answers
-
-    def _answers(self) -> list[Answer]:
-        """The answers since the last call, without the last line, which may be incomplete."""
-        with self._watch_log.open("rb") as log:
-            log.seek(self._watch_read)
-            data = log.read()
-        data = data[: data.rfind(b"\n") + 1]
-        self._watch_read += len(data)
-        return read_answers(data.decode())
 
     def _reasons(self) -> dict[str, str]:
         """By address, where it went last since the last call, if some log gives a reason."""

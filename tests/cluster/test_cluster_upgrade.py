@@ -3,16 +3,19 @@
 
 from __future__ import annotations
 
+import json
 import re
 import shutil
 import subprocess
 import sys
+from base64 import b64decode
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
 
+from benchmarks.outages.writer import Record, damaged
 from ctdbpy import __version__
 from ctdbpy.lab import wait_until
 from ctdbpy.lab.bed import INITIATOR, TARGET
@@ -30,25 +33,6 @@ ROOT = Path(__file__).resolve().parents[2]
 #: The way of docs/how-to/upgrade.md for 0.1.0, and for 0.2.0 in a domain.
 UNPACKED = "PYTHONPATH=new/usr/lib/python3/dist-packages new/usr/bin/ctdbctl"
 SMB_CONF = "[global]\nclustering = yes\nnetbios name = NAS\n[docs]\npath = /clusterfs/docs\nread only = no\n"
-#: Writes numbered blocks to an open file, and prints each number when the server has acknowledged it.
-SMB_WRITER = """
-import itertools, sys, time
-from contextlib import closing
-from ctdbpy.errors import LabError
-from ctdbpy.lab.clients import smb
-address, user, password = sys.argv[1:]
-numbers = itertools.count()
-while True:
-    try:
-        with closing(smb.SmbConnection(address, "docs", user, password, connect_timeout_s=3)) as connection:
-            handle = connection.call(smb.create(address, smb.READ_AND_WRITE, smb.OPEN_IF)).handle
-            for number in numbers:
-                connection.call(smb.write(handle, 8 * number, b"%08d" % number))
-                print(number, flush=True)
-                time.sleep(0.1)
-    except (OSError, LabError):
-        time.sleep(0.5)
-"""
 #: Samba's own client commits transactions, and notes those that were acknowledged.
 COMMITTER = """
 n=0
@@ -128,10 +112,10 @@ def start_writers(lab, stack, directory, user):
     """A client writes at each public address until `stack` closes. Returns the files with their notes."""
     blocks = [directory / address for address in booted.ADDRESSES]
     for path in blocks:
-        argv = lab.client.network_argv(sys.executable, "-c", SMB_WRITER, path.name, user, PASSWORD)
-        writer = subprocess.Popen(
-            ["setpriv", "--pdeathsig", "KILL", *argv], stdout=stack.enter_context(path.open("w"))
-        )
+        words = ["-m", "benchmarks.outages.writer", "docs", user, PASSWORD, f"{path.name}@{path.name}"]
+        with path.open("w") as notes:
+            argv = lab.client.network_argv(sys.executable, *words)
+            writer = subprocess.Popen(argv, cwd=ROOT, stdin=subprocess.PIPE, stdout=notes)
         stack.callback(stack.enter_context(writer).kill)
     return blocks
 
@@ -150,12 +134,9 @@ def start_initiator(lab, stack, notes):
 
 def check_blocks(node, blocks):
     for path in blocks:
-        data, numbers = (
-            node.shell(f"cat /clusterfs/docs/{path.name}"),
-            list(map(int, path.read_text().split())),
-        )
-        print(f"{path.name}: {len(numbers)} acknowledged writes")
-        assert [each for each in numbers if data[8 * each : 8 * each + 8] != f"{each:08d}"] == []
+        records = [Record(**json.loads(line)) for line in path.read_text().split("\n")[:-1]]
+        print(f"{path.name}: {len(records)} acknowledged writes")
+        assert records and not damaged(records, b64decode(node.shell(f"base64 /clusterfs/docs/{path.name}")))
 
 
 def check_commits(lab, commits):

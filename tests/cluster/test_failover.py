@@ -5,12 +5,16 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable, Iterator
-from pathlib import Path
 
 import pytest
 
 from ctdbpy.lab import HostProcess, Lab, wait_until
-from ctdbpy.lab.clients.arp_watch import INTERVAL_S, Answer, longest_double_s, longest_silence_s, read_answers
+from ctdbpy.lab.clients.arp_watch import (
+    Watch,
+    longest_double_s,
+    longest_silence_s,
+    read_answers,
+)
 from ctdbpy.lab.services import Cluster
 
 ADDRESSES = [f"10.78.0.{number}" for number in range(200, 206)]
@@ -54,17 +58,13 @@ class Watched:
         self.lab = lab
         addresses = [f"{address}/24" for address in ADDRESSES]
         self.cluster = Cluster(lab, "ctdbpy", public_addresses=addresses, cluster_lock=False, priority=True)
-        self._watch_log = lab.path("c0", "/tmp/arp")
 
     def begin(self) -> None:
         self.cluster.configure()
         for host in self.lab.nodes:
             self.start(host)
         self.cluster.wait_healthy()
-        argv = [sys.executable, "-m", "ctdbpy.lab.clients.arp_watch", str(INTERVAL_S), "pub0"]
-        argv += [self.lab.address("c0"), *ADDRESSES]
-        root = str(Path(__file__).resolve().parents[2])
-        self.lab.spawn("c0", argv, self._watch_log, env={"PYTHONPATH": root})
+        self.arp = Watch(self.lab, "c0", ADDRESSES)
         self.settle()
         self.wait_answered(set(ADDRESSES), after=-1)
 
@@ -76,20 +76,17 @@ class Watched:
         self.lab.power_on(host)
         self.start(host)
 
-    def answers(self) -> list[Answer]:
-        return read_answers(self._watch_log.read_text())
-
     def wait_answered(self, addresses: set[str], *, after: int) -> None:
         """Wait until each of these addresses has answered a later question than number `after`."""
         wait_until(
             f"{sorted(addresses)} answer",
-            lambda: addresses <= {each.address for each in self.answers() if each.question > after},
+            lambda: addresses <= {each.address for each in self.arp.answers() if each.question > after},
             timeout_s=20,
         )
 
     def now(self) -> int:
         """The number of the last question that was answered."""
-        return max(each.question for each in self.answers())
+        return max(each.question for each in self.arp.answers())
 
     def where(self, asked: str) -> dict[str, str]:
         """By address, the node that has it according to one node."""
@@ -182,7 +179,7 @@ def test_addresses_move_and_clients_of_other_nodes_notice_nothing(
     end = watched.now()
     assert client.poll() is None, talk.read_text()
     client.kill()
-    answers = watched.answers()
+    answers = watched.arp.answers()
     for address in ADDRESSES:
         if address not in lost:
             assert longest_silence_s(answers, address, since=begin, until=end) <= DOUBLE_MAX_S, address

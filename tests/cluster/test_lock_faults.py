@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from ctdbpy.lab import Lab, wait_until
-from ctdbpy.lab.clients.arp_watch import Answer, longest_double_s, read_answers
+from ctdbpy.lab.clients.arp_watch import Watch, longest_double_s
 from ctdbpy.lab.services import Cluster
 from tests.cluster.committer import Committers
 
@@ -106,18 +106,13 @@ class Site:
         return [line for log in logs for line in re.findall(r".*(?:election|recovery|suspended).*", log)]
 
     def watch_addresses(self) -> None:
-        argv = [sys.executable, "-m", "ctdbpy.lab.clients.arp_watch", str(ARP_INTERVAL_S), "pub0"]
-        argv += [self.lab.address("c0"), *ADDRESSES]
-        self.lab.spawn("c0", argv, self.lab.path("c0", "/tmp/answers"), env=ENVIRONMENT)
-        wait_until("the client hears the addresses", self._answers, timeout_s=LIMIT_S)
+        self._arp = Watch(self.lab, "c0", ADDRESSES, ARP_INTERVAL_S)
+        wait_until("the client hears the addresses", self._arp.answers, timeout_s=LIMIT_S)
 
     def assert_one_host_for_each_address(self) -> None:
         """An address that moves may answer one question from both hosts."""
         for address in ADDRESSES:
-            assert longest_double_s(self._answers(), address, interval_s=ARP_INTERVAL_S) <= ARP_INTERVAL_S
-
-    def _answers(self) -> list[Answer]:
-        return read_answers(self.lab.path("c0", "/tmp/answers").read_text())
+            assert longest_double_s(self._arp.answers(), address, interval_s=ARP_INTERVAL_S) <= ARP_INTERVAL_S
 
 
 @contextmanager

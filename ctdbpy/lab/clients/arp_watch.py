@@ -15,6 +15,9 @@ import time
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from itertools import count, pairwise
+from pathlib import Path
+
+from ctdbpy.lab.lab import Lab
 
 INTERVAL_S = 0.02
 _ARP = 0x0806
@@ -30,6 +33,26 @@ class Answer:
     question: int
     address: str
     card: str
+
+
+class Watch:
+    """This program on a host of a lab. It ends with the lab."""
+
+    def __init__(self, lab: Lab, host: str, addresses: Iterable[str], interval_s: float = INTERVAL_S) -> None:
+        self._log, self._position = lab.path(host, "/tmp/arp"), 0
+        argv = [sys.executable, "-m", __name__, str(interval_s), "pub0", lab.address(host), *addresses]
+        lab.spawn(host, argv, self._log, env={"PYTHONPATH": str(Path(__file__).resolve().parents[3])})
+
+    def answers(self) -> list[Answer]:
+        return read_answers(self._log.read_text(encoding="ascii"))
+
+    def new_answers(self) -> list[Answer]:
+        """The answers since the last call."""
+        with self._log.open("rb") as log:
+            log.seek(self._position)
+            data = log.read()
+        self._position += data.rfind(b"\n") + 1
+        return read_answers(data.decode())
 
 
 def read_answers(text: str) -> list[Answer]:

@@ -9,13 +9,11 @@ from pathlib import Path
 
 import pytest
 
-from benchmarks.arp_prober import Seen
 from benchmarks.blocks import ATTEMPT, block, spoilt
 from benchmarks.interruptions import FAULTS, Run, load, render
 from ctdbpy.errors import LabError
+from ctdbpy.lab.clients.arp_watch import Answer, longest_double_s
 
-ONE, TWO = b"\2\0\0\0\0\1", b"\2\0\0\0\0\2"
-MS = 1_000_000
 RUN = Run(
     flavour="ctdbpy",
     fault="power",
@@ -32,29 +30,12 @@ RUN = Run(
 )
 
 
-def probe(answers: list[tuple[bytes, int]]) -> list[int | None]:
-    seen = Seen()
-    return [seen.note(hardware, at_ms * MS) for hardware, at_ms in answers]
-
-
-def test_one_host_after_the_other_is_no_double_answer() -> None:
-    answers = [(ONE, 1000), (ONE, 1010), (TWO, 1020), (TWO, 1030), (ONE, 2000), (ONE, 2010)]
-    assert probe(answers) == [0, None, 0, None, 0, None]
-
-
-def test_two_hosts_that_answer_in_turn_are_double_for_that_time() -> None:
-    by_turns = [each for at in range(1000, 1500, 10) for each in ((ONE, at), (TWO, at + 1))]
-    alone = [(TWO, at) for at in range(1500, 1600, 10)]
-    lengths = [length for length in probe(by_turns + alone) if length is not None]
-    assert 480 * MS < max(lengths) <= 490 * MS
-    # One line for each increase, not for each answer.
-    assert len(lengths) <= 52
-
-
-def test_a_second_double_answer_is_counted_separately() -> None:
-    moments = (1000, 1010, 1020, 9000, 9010, 9020)
-    by_turns = [each for at in moments for each in ((ONE, at), (TWO, at + 1))]
-    assert 10 * MS <= max(length or 0 for length in probe(by_turns)) <= 20 * MS
+@pytest.mark.parametrize(
+    ("cards", "questions"), [("a a b b a", 0), ("a ab ab ab b", 3), ("ab ab b ab a ab", 2)]
+)
+def test_only_an_unbroken_run_of_answers_by_two_cards_counts_as_double(cards, questions):
+    answers = [Answer(number, "x", card) for number, each in enumerate(cards.split()) for card in each]
+    assert longest_double_s(answers, "x", interval_s=1) == questions
 
 
 def test_late_blocks_and_lost_ones_are_distinguished() -> None:
