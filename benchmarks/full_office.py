@@ -11,6 +11,7 @@ from __future__ import annotations
 import argparse
 import itertools
 import resource
+import sys
 import threading
 import time
 from collections.abc import Callable, Sequence
@@ -29,9 +30,13 @@ FILES, LOGINS = 60, 400
 TIMEOUT_S = 240.0
 #: Vacuuming runs every 10 s, and needs two runs for a deleted record.
 VACUUM_S = 20.0
-STOP, CONTINUE, JOIN, LOGIN = "stop, s", "continue, s", "join, s", "login, CPU ms"
+DRAIN, RESUME, JOIN, LOGIN = "drain, s", "resume, s", "join, s", "login, CPU ms"
+COMMANDS = {
+    "debian": ("ctdb disable; ctdb stop", "ctdb continue; ctdb enable"),
+    "ctdbpy": ("ctdbctl node drain --yes", "ctdbctl node resume"),
+}
 TARGETS = [
-    Target("ctdbpy", each, 1 if each == LOGIN else 0.5, at_least=False) for each in (STOP, JOIN, LOGIN)
+    Target("ctdbpy", each, 1 if each == LOGIN else 0.5, at_least=False) for each in (DRAIN, JOIN, LOGIN)
 ]
 
 
@@ -65,12 +70,10 @@ class Office:
 
     def measure(self) -> dict[str, float]:
         def tool(command: str) -> Callable[[], object]:
-            return lambda: self.lab.run(LEAVING, ["ctdb", command], timeout_s=TIMEOUT_S)
+            return lambda: self.lab.shell(LEAVING, command, timeout_s=TIMEOUT_S)
 
-        found = {
-            STOP: self._longest_wait_s(tool("stop"), 2),
-            CONTINUE: self._longest_wait_s(tool("continue"), 3),
-        }
+        drain, resume = map(tool, COMMANDS[self.cluster.flavour])
+        found = {DRAIN: self._longest_wait_s(drain, 2), RESUME: self._longest_wait_s(resume, 3)}
         self._longest_wait_s(lambda: self.cluster.stop(LEAVING), 2)
         return found | {JOIN: self._longest_wait_s(lambda: self.cluster.start(LEAVING), 3)}
 
@@ -134,7 +137,12 @@ def _rounds(flavour: str, clients: int, count: int) -> list[dict[str, float]]:
         office, began_s = Office(lab, flavour, cleanup), time.monotonic()
         office.fill(clients)
         once = {"fill, s": time.monotonic() - began_s, LOGIN: office.login_cpu_ms()}
-        return [office.measure() | once for _ in range(count)]
+        rounds = []
+        for _ in range(count):
+            rounds.append(office.measure() | once)
+            figures = "; ".join(f"{name}: {value:.2f}" for name, value in rounds[-1].items())
+            print(f"{flavour}, {clients} connections: {figures}", file=sys.stderr, flush=True)
+        return rounds
 
 
 def main(argv: Sequence[str] | None = None) -> int:

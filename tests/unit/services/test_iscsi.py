@@ -97,6 +97,7 @@ class Iscsi:
         self.state = self.stand.state / "lasting" / "iscsi"
         self.stand.program("tgtd", "exec sleep 600")
         self.stand.program("tgtadm", "")
+        self.stand.program("ip", f"echo '1: lo inet {ADDRESS}/8'")
         self._socket = directory / "socket"
         self.daemon = Daemon(self._socket)
         self._is_open = True
@@ -162,7 +163,7 @@ EVENTS = [
 def test_without_targets_there_is_nothing_to_do(iscsi: Iscsi, event: tuple[str, ...]) -> None:
     iscsi.file.unlink()
     assert iscsi.run(*event) == Ended(0, "")
-    assert iscsi.stand.calls() == []
+    assert iscsi.stand.calls() == [f"ip -o address show to {ADDRESS}"] * (event[0] == "takeip")
 
 
 # -- serving ------------------------------------------------------------------------------------------------

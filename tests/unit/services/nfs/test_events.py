@@ -304,7 +304,9 @@ def test_startup_reports_settings_with_which_nfsv4_clients_lose_their_locks(
 ) -> None:
     nfs.version_4(parameters)
     ended = nfs.event("startup")
-    assert nfs.event("check") == ended, "config check has the same"
+    assert nfs.event("check") == Ended(0, "TROUBLE: " * bool(reason) + ended.said), (
+        "config check has the same"
+    )
     assert ended.status == 0
     assert (
         ended.said.startswith("NFSv4 clients lose their locks when an address moves: ")
