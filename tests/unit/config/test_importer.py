@@ -146,7 +146,7 @@ options = st.fixed_dictionaries(
     optional={
         (row.section, row.option): st.sampled_from(SAMPLES[row.read]) if row.read in SAMPLES else numbers
         for row in SETTINGS
-        if row.option not in ("nodes list", "node address")
+        if row.option not in ("nodes list", "node address", "second address")
         and row.option not in ("watchdog timeout", "disk heartbeat threshold")
         and row.read not in (read_command, read_device, read_directory, read_script)
     },
