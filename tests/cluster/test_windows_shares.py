@@ -20,7 +20,6 @@ from ctdbpy.lab import wait_until
 from ctdbpy.lab.clients import smb
 from ctdbpy.lab.clients.handles import HandleClient
 from ctdbpy.lab.clients.smb_security import Kerberos
-from ctdbpy.lab.namespaces import kernel
 from ctdbpy.lab.services import PASSWORD, USER
 from ctdbpy.lab.stack.booted import ADDRESSES
 from ctdbpy.lab.stack.domain import ADMIN_PASSWORD, REALM
@@ -100,16 +99,6 @@ def power_loss(lab, address):
         )
 
 
-@contextmanager
-def in_network(host):
-    with open(f"/proc/{host.pid}/ns/net", "rb") as theirs, open("/proc/thread-self/ns/net", "rb") as ours:
-        kernel.enter_network(theirs.fileno())
-        try:
-            yield
-        finally:
-            kernel.enter_network(ours.fileno())
-
-
 @pytest.mark.release(large=True)
 def test_permissions_are_kept_as_set_and_bind_all_nodes_also_after_a_failover(lab):
     ctl(lab, r"share add hr /clusterfs/hr --write '@LAB\sales' --read '@LAB\audit'")
@@ -142,7 +131,7 @@ def test_permissions_are_kept_as_set_and_bind_all_nodes_also_after_a_failover(la
     with power_loss(lab, ADDRESSES[0]):
         check(ADDRESSES[0])
 
-    assert "Explorer" in ctl(lab, r"""--json share set hr --write "LAB\\o'hara" --read '@LAB\sales'""")
+    assert "share grant" in ctl(lab, r"""--json share set hr --write "LAB\\o'hara" --read '@LAB\sales'""")
     assert works(lab, "hr", "o'hara", "put /etc/passwd new") and works(lab, "hr", USER, "get new /dev/null")
     assert smbclient(lab, "hr", USER, "del open/a") == smbclient(lab, "hr", "dan", "ls") == "ACCESS_DENIED"
     refusal = lab.nodes[0].run(r"ctdbctl share set hr --write 'LAB\sales'").stderr
@@ -256,7 +245,7 @@ def test_the_cases_for_macs_pass_as_on_one_plain_smbd(lab):
 def test_a_windows_machine_is_offered_only_channels_to_its_public_address(lab):
     kerberos = Kerberos(USER, PASSWORD, REALM, lab.controller.public, "nas")
     for address in ADDRESSES:
-        with in_network(lab.client), closing(HandleClient(address, "IPC$", kerberos=kerberos)) as client:
+        with lab.client.network(), closing(HandleClient(address, "IPC$", kerberos=kerberos)) as client:
             assert client.connection.channel_addresses() == [address]
             sessions = json.loads(node_of(lab, address).shell("smbstatus --json"))["sessions"]
             session = sessions[str(client.connection.session)]
@@ -310,7 +299,7 @@ def test_an_export_by_one_command_keeps_a_lock_against_smb_and_through_a_power_l
         )
         lab.nodes[0].shell("chmod 666 /clusterfs/both/held")
         with (
-            in_network(lab.client),
+            lab.client.network(),
             closing(smb.SmbConnection(there, "both", f"LAB\\{USER}", PASSWORD)) as windows,
         ):
             handle = windows.call(smb.create("held", smb.READ_AND_WRITE, smb.OPEN)).handle
