@@ -56,6 +56,7 @@ def test_it_depends_on_the_libraries_that_the_project_needs(package: Path) -> No
     wanted = tomllib.loads(tree.text(Path("pyproject.toml")))["project"]["dependencies"]
     depends, recommends = (_control(package)[field] for field in ("Depends", "Recommends"))
     assert "impacket" not in depends, "only 'ctdbctl share test' needs it"
+    recommends = recommends.replace("apprise", "python3-apprise")  # Debian names it after its program.
     asked = {
         name.replace("-", "_").lower() for name in re.findall(r"python3-(\S+)", f"{depends} {recommends}")
     }
