@@ -19,39 +19,46 @@ from ctdbpy.daemon.helpers.fencer.ipc import FenceAction
 from tests.unit.daemon.conftest import wait_until
 from tests.unit.daemon.helpers.fencer.conftest import LIMIT_S, Box, Process, ipmi
 
-_GROUPS = Path("/sys/fs/cgroup/memory")
+_VERSION_2 = Path("/sys/fs/cgroup")
+_VERSION_1 = _VERSION_2 / "memory"
 _LIMIT_BYTES = 96 << 20
+#: Each version of cgroups has two of these.
+_LIMITS = {"limit_in_bytes": _LIMIT_BYTES, "oom_control": 1, "high": _LIMIT_BYTES, "swap.max": 0}
 _SO_TIMESTAMP = 29
 _TIME = struct.Struct("ll")
 _HOG = "kept = []\nwhile True: kept.append(bytearray(b'x') * (1 << 16))"
 
-pytestmark = pytest.mark.skipif(
-    not os.access(_GROUPS / "memory.oom_control", os.W_OK),
-    reason="needs root and the memory controller of cgroups version 1",
-)
 
-
-def _own_group() -> Path:
-    """The group of this process."""
-    groups = (line.split(":") for line in Path("/proc/self/cgroup").read_text().splitlines())
-    return _GROUPS / next(path for _number, kinds, path in groups if kinds == "memory").lstrip("/")
+def _parent_group() -> Path:
+    """In version 2 of cgroups, only the top one can have both processes and limited groups."""
+    if os.access(_VERSION_1 / "memory.oom_control", os.W_OK):
+        groups = (line.split(":") for line in Path("/proc/self/cgroup").read_text().splitlines())
+        return _VERSION_1 / next(path for _number, kinds, path in groups if kinds == "memory").lstrip("/")
+    controllers = _VERSION_2 / "cgroup.subtree_control"
+    if not (os.access(controllers, os.W_OK) and "memory" in controllers.read_text()):
+        pytest.skip("needs root and the memory controller of cgroups")
+    return _VERSION_2
 
 
 class Group:
     """Processes that share little memory. If it is used up, they wait for more; none is killed."""
 
     def __init__(self) -> None:
-        self._path = _own_group() / f"ctdbpy-test-{os.getpid()}"
+        self._path = _parent_group() / f"ctdbpy-test-{os.getpid()}"
         self._path.mkdir()
-        (self._path / "memory.limit_in_bytes").write_text(str(_LIMIT_BYTES))
-        (self._path / "memory.oom_control").write_text("1")
+        for name, value in _LIMITS.items():
+            if (file := self._path / f"memory.{name}").exists():
+                file.write_text(str(value))
 
     def add(self, pid: int) -> None:
         (self._path / "cgroup.procs").write_text(str(pid))
 
     @property
     def is_full(self) -> bool:
-        return "under_oom 1" in (self._path / "memory.oom_control").read_text()
+        if self._path.is_relative_to(_VERSION_1):
+            return "under_oom 1" in (self._path / "memory.oom_control").read_text()
+        # Version 2 lets processes exceed the limit, and makes them sleep for each further allocation.
+        return int((self._path / "memory.current").read_text()) > _LIMIT_BYTES * 1.05
 
     def remove(self) -> None:
         wait_until(lambda: not (self._path / "cgroup.procs").read_text(), "all its processes end")
