@@ -89,6 +89,8 @@ def test_every_figure_of_the_readme_is_that_of_its_measurement() -> None:
     page = " ".join(tree.text(Path("docs/reference/performance.md")).split())
     rows = re.findall(r"(?m)^\| [^|]+ \| ([\d.,]+)(?: s|/s)? \| ([\d.,]+)(?: s|/s)? \|$", tree.text(README))
     assert rows == [re.search(each, page).groups() for each in FIGURES]
+    (nfs_wait,) = re.findall(r"\| not measured \| (\S+) s", tree.text(README))
+    assert f"| the lock node loses power | {nfs_wait} s" in page
 
 
 def test_every_page_is_in_the_nearest_index() -> None:
