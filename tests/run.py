@@ -40,7 +40,7 @@ class Tier:
     limit_s: int
 
 
-GATE = Tier((), "about 11 minutes", 3000)
+GATE = Tier((), "about 15 minutes", 3000)
 RELEASE = Tier(("--release",), "about two hours", 14400)
 LONG = Tier(("--long",), "about ten hours", 43200)
 
