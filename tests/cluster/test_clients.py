@@ -116,7 +116,8 @@ def test_clients_of_all_protocols_are_listed_with_their_nodes(nas):
         ("SMB", nas.lab.address("c0"), nas.addresses["n1"], 1, USER, ("share",)),
         ("iSCSI", nas.lab.address("c1"), nas.addresses["n0"], 0, None, ()),
     ]
-    assert len(nas.ctl("clients", "--user", USER.upper()).splitlines()) == 2
+    clients, nodes = nas.ctl("clients", "--user", USER.upper()).split("\n\n")
+    assert len(clients.splitlines()) == len(nodes.splitlines()) == 2
     assert "50.samba" in nas.ctl("script", "status", "-n", "1")
 
 
