@@ -16,6 +16,7 @@ from typing import Self
 from benchmarks.outages.writer import Record, damaged
 from benchmarks.side import NODES
 from benchmarks.views import Pipe
+from ctdbpy.errors import LabError
 from ctdbpy.lab import Lab, wait_until
 from ctdbpy.lab.clients import arp_watch
 from ctdbpy.lab.services import Cluster, Samba
@@ -136,6 +137,8 @@ class Served:
         """Wait until every client is writing, and has done so at least `for_ns` after `since_ns`."""
 
         def all_write() -> bool:
+            if self._writer and self._writer.has_ended:
+                raise LabError(f"cannot go on without the clients: {self._writer.log.read_text()[-800:]}")
             after_s = max((since_ns + for_ns) / 1e9, time.monotonic() - 0.5)
             return all(each and each[-1].ended_s > after_s for each in self._records.values())
 
@@ -151,7 +154,8 @@ class Served:
 
     def double_s(self) -> float:
         """Return the longest time for which two hosts answered for one address, since the last call."""
-        answers = self._arp.new_answers()
+        if not (answers := self._arp.new_answers()):
+            raise LabError("cannot tell whether two hosts have answered: the ARP watch has heard nothing")
         return max(arp_watch.longest_double_s(answers, each) for each in ADDRESSES)
 
     def spoilt(self) -> tuple[int, int]:
