@@ -317,9 +317,11 @@ class Lab:
         """Run lines of shell on a host and return their output. Raises `LabError` when one fails."""
         return self.run(host, ["sh", "-ec", script], timeout_s=timeout_s).stdout
 
-    def ctdbctl(self, host: str, *words: str, check: bool = False) -> subprocess.CompletedProcess[str]:
+    def ctdbctl(
+        self, host: str, *words: str, timeout_s: float, check: bool = False
+    ) -> subprocess.CompletedProcess[str]:
         """Run `ctdbctl` on a host, as `run` does."""
-        return self.run(host, ["ctdbctl", *words], timeout_s=_SHELL_TIMEOUT_S, check=check)
+        return self.run(host, ["ctdbctl", *words], timeout_s=timeout_s, check=check)
 
     def wait_for(self, host: str, script: str, *, timeout_s: float = _SHELL_TIMEOUT_S) -> None:
         """Repeat lines of shell on a host until they succeed. Raises `LabError` with their last output."""

@@ -47,7 +47,7 @@ class Stage:
         wait_until("the API listens", lambda: "with TLS" in log.read_text(), timeout_s=60)
 
     def ctdbctl(self, host, line):
-        result = self.lab.ctdbctl(host, *line.split())
+        result = self.lab.ctdbctl(host, *line.split(), timeout_s=150)
         print(host, line, result.stdout[:600], result.stderr)
         return result.stdout + result.stderr
 

@@ -23,7 +23,9 @@ def test_one_node_serves_with_the_vote_and_a_stale_one_waits():
 
         def shows(host, text):
             wait_until(
-                f"{host}: {text}", lambda: text in scene.lab.ctdbctl(host, "status").stdout, timeout_s=LIMIT_S
+                f"{host}: {text}",
+                lambda: text in scene.lab.ctdbctl(host, "status", timeout_s=LIMIT_S).stdout,
+                timeout_s=LIMIT_S,
             )
 
         cluster.up()

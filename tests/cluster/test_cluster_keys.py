@@ -50,7 +50,7 @@ class Keyed:
 
     def ctdbctl(self, host: str, *arguments: str, code: int = 0) -> str:
         """Run ctdbctl on a host."""
-        done = self.lab.ctdbctl(host, *arguments)
+        done = self.lab.ctdbctl(host, *arguments, timeout_s=60)
         assert done.returncode == code, f"{arguments}: {done.stdout}{done.stderr}"
         return done.stdout
 

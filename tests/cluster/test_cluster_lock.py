@@ -111,7 +111,7 @@ def pair() -> Iterator[Stand]:
 
 def why(stand: Stand, host: str, about: str) -> str:
     """The output of `ctdbctl why` on a host about a node."""
-    return stand.lab.ctdbctl(host, "why", about.removeprefix("n")).stdout
+    return stand.lab.ctdbctl(host, "why", about.removeprefix("n"), timeout_s=LIMIT_S).stdout
 
 
 def others(stand: Stand, host: str) -> list[str]:

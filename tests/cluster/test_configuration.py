@@ -96,7 +96,9 @@ def check_served(lab: Lab, cluster: Cluster) -> None:
 
 
 def running(lab: Lab, host: str) -> dict[str, str]:
-    facts: dict[str, str] = json.loads(lab.ctdbctl(host, "--json", "config", "show", "--running").stdout)
+    facts: dict[str, str] = json.loads(
+        lab.ctdbctl(host, "--json", "config", "show", "--running", timeout_s=LIMIT_S).stdout
+    )
     return facts
 
 
@@ -120,7 +122,7 @@ def test_debians_files_and_databases_are_taken_over_and_given_back(lab: Lab) -> 
     # The same cluster from one file: only the file's place has changed.
     for host in lab.nodes:
         lab.path(host, "/etc/ctdbpy").mkdir()
-        made = lab.ctdbctl(host, "config", "import", "-o", "/etc/ctdbpy/cluster.yaml")
+        made = lab.ctdbctl(host, "config", "import", "-o", "/etc/ctdbpy/cluster.yaml", timeout_s=LIMIT_S)
         assert made.returncode == 0, made.stderr
     start(lab, ours)
     check_values(lab, ours, "before", "ours")
@@ -146,7 +148,7 @@ def test_a_firewall_rule_between_nodes_is_named(lab: Lab) -> None:
     cluster = Cluster(lab, "ctdbpy", patient=True)
     cluster.configure()
     start(lab, cluster)
-    well = lab.ctdbctl("n0", "config", "check")
+    well = lab.ctdbctl("n0", "config", "check", timeout_s=LIMIT_S)
     assert well.returncode == 0, well.stdout
     rules = (
         "table inet guarded { chain input { type filter hook input priority 0; policy accept; "
@@ -155,14 +157,17 @@ def test_a_firewall_rule_between_nodes_is_named(lab: Lab) -> None:
     lab.run("n1", ["nft", "-f", "-"], timeout_s=LIMIT_S, input=rules)
 
     def is_noticed() -> bool:
-        return "node 1: this node has no link to it" in lab.ctdbctl("n0", "config", "check").stdout
+        return (
+            "node 1: this node has no link to it"
+            in lab.ctdbctl("n0", "config", "check", timeout_s=LIMIT_S).stdout
+        )
 
     wait_until("'n0' misses 'n1'", is_noticed, timeout_s=LIMIT_S)
-    told = lab.ctdbctl("n0", "config", "check")
+    told = lab.ctdbctl("n0", "config", "check", timeout_s=LIMIT_S)
     assert told.returncode == 1
     address = lab.address("n1", "private")
     assert f"TCP port 4379 of {address} does not answer within 2 s" in told.stdout
-    there = lab.ctdbctl("n1", "config", "check", "--local")
+    there = lab.ctdbctl("n1", "config", "check", "--local", timeout_s=LIMIT_S)
     assert there.returncode == 1, there.stdout
     for protocol in ("TCP", "UDP"):
         (line,) = [line for line in there.stdout.splitlines() if f"{protocol} port 4379" in line]

@@ -87,10 +87,10 @@ def test_two_nodes_go_on_and_the_link_is_named(
     for host in lab.nodes:
         wait_until(
             f"'{host}' names the link",
-            lambda host=host: link in scene.lab.ctdbctl(host, "why").stdout,  # type: ignore[misc]
+            lambda host=host: link in scene.lab.ctdbctl(host, "why", timeout_s=LIMIT_S).stdout,  # type: ignore[misc]
             timeout_s=LIMIT_S,
         )
-    print(scene.lab.ctdbctl(leader, "why").stdout)
+    print(scene.lab.ctdbctl(leader, "why", timeout_s=LIMIT_S).stdout)
     for host in ends:
         shell(lab, host, "nft delete table inet wall")
     scene.serves(*lab.nodes)

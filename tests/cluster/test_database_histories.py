@@ -46,7 +46,7 @@ class Pair:
         return {line.partition(":")[0] for line in listed.splitlines()}
 
     def control(self, host: str, *words: str, check: bool = True) -> str:
-        return self.lab.ctdbctl(host, *words, check=check).stdout
+        return self.lab.ctdbctl(host, *words, check=check, timeout_s=120).stdout
 
     def says(self, host: str, words: str) -> str:
         """Wait until `status` has these words, and return it."""

@@ -32,7 +32,7 @@ class Stage:
             self.cluster.start(host)
 
     def ctdbctl(self, host, line):
-        done = self.lab.ctdbctl(host, *line.split())
+        done = self.lab.ctdbctl(host, *line.split(), timeout_s=120)
         return " ".join((done.stdout + done.stderr).split())
 
     def shows(self, host, text):

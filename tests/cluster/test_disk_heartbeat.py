@@ -35,7 +35,9 @@ class SharedDisk(Scene):
 
     def states(self, host: str) -> list[str]:
         """The states of all nodes, as this one sees them."""
-        nodes = json.loads(self.lab.ctdbctl(host, "node", "list", "--json").stdout)["nodes"]
+        nodes = json.loads(self.lab.ctdbctl(host, "node", "list", "--json", timeout_s=LIMIT_S).stdout)[
+            "nodes"
+        ]
         return [node["state"] for node in nodes]
 
     def leader_and_others(self) -> Sequence[str]:
@@ -101,7 +103,7 @@ def test_a_node_that_is_cut_off_gives_up_and_keeps_its_power(scene: SharedDisk) 
     led, victim, other = scene.leader_and_others()
     wait_until(
         "the disk tells of all",
-        lambda: scene.lab.ctdbctl(led, "fence", "test", victim[1:]).returncode == 0,
+        lambda: scene.lab.ctdbctl(led, "fence", "test", victim[1:], timeout_s=LIMIT_S).returncode == 0,
         timeout_s=LIMIT_S,
     )
     began_s = time.monotonic()
@@ -113,10 +115,10 @@ def test_a_node_that_is_cut_off_gives_up_and_keeps_its_power(scene: SharedDisk) 
     scene.cluster.wait_healthy([led, other])
     wait_until(
         "the network is named",
-        lambda: "its network is cut" in scene.lab.ctdbctl(other, "why", victim[1:]).stdout,
+        lambda: "its network is cut" in scene.lab.ctdbctl(other, "why", victim[1:], timeout_s=LIMIT_S).stdout,
         timeout_s=LIMIT_S,
     )
-    assert "its network is cut" in scene.lab.ctdbctl(other, "status").stdout
+    assert "its network is cut" in scene.lab.ctdbctl(other, "status", timeout_s=LIMIT_S).stdout
     scene.lab.mend(victim)
     scene.cluster.wait_healthy()
 
@@ -127,8 +129,11 @@ def test_a_node_without_power_is_told_from_one_that_is_cut_off(scene: SharedDisk
     scene.lab.power_off(victim)
     scene.wait_said(f"cannot fence node {victim[1:]}: the shared disk: no answer in 5 s", led)
     scene.wait_said("it is off or hangs: it does not write to the shared disk either", other)
-    assert "does not write to the shared disk either" in scene.lab.ctdbctl(other, "why", victim[1:]).stdout
-    said = scene.lab.ctdbctl(led, "node", "confirm-off", victim[1:], "--yes")
+    assert (
+        "does not write to the shared disk either"
+        in scene.lab.ctdbctl(other, "why", victim[1:], timeout_s=LIMIT_S).stdout
+    )
+    said = scene.lab.ctdbctl(led, "node", "confirm-off", victim[1:], "--yes", timeout_s=LIMIT_S)
     assert said.returncode == 0, said.stderr
     scene.wait_said("recovery done", led)
     scene.lab.power_on(victim)
@@ -145,7 +150,7 @@ def test_a_path_that_fails_over_in_time_changes_nothing(scene: SharedDisk, timeo
     led, victim, _other = scene.leader_and_others()
     scene.path("hang", victim)
     scene.wait_said(f"does not answer; it counts as lost after {12 if timeouts() else 24} s", victim)
-    assert "does not answer" in scene.lab.ctdbctl(led, "status").stdout
+    assert "does not answer" in scene.lab.ctdbctl(led, "status", timeout_s=LIMIT_S).stdout
     scene.path("works", victim)
     scene.wait_said("the shared disk answers again", victim)
     assert scene.states(led) == ["OK"] * 3
@@ -166,7 +171,7 @@ def test_a_disk_that_one_node_has_lost_moves_its_addresses_and_one_that_all_have
     wait_until(
         "the node is unhealthy", lambda: "UNHEALTHY" in scene.states(led)[int(victim[1:])], timeout_s=LIMIT_S
     )
-    assert "other nodes reach it" in scene.lab.ctdbctl(led, "why", victim[1:]).stdout
+    assert "other nodes reach it" in scene.lab.ctdbctl(led, "why", victim[1:], timeout_s=LIMIT_S).stdout
     assert scene.states(led).count("OK") == 2
     scene.path("works")
     scene.cluster.wait_healthy()
@@ -182,7 +187,10 @@ def test_a_disk_that_takes_40_seconds_changes_nothing_with_the_default_threshold
         # On a busy machine the disk is already slow while the daemons start.
         wait_until(
             "all nodes use the disk",
-            lambda: all(scene.lab.ctdbctl(led, "fence", "test", host[1:]).returncode == 0 for host in others),
+            lambda: all(
+                scene.lab.ctdbctl(led, "fence", "test", host[1:], timeout_s=LIMIT_S).returncode == 0
+                for host in others
+            ),
             timeout_s=LIMIT_S,
         )
         for slow in ([others[0]], cluster.hosts):
@@ -203,7 +211,7 @@ def test_the_warning_of_a_disk_that_is_still_empty_ends_when_all_nodes_have_star
     scene: SharedDisk,
 ) -> None:
     def warns(text: str) -> bool:
-        return text in scene.lab.ctdbctl("n0", "status").stdout
+        return text in scene.lab.ctdbctl("n0", "status", timeout_s=LIMIT_S).stdout
 
     cluster = scene.cluster
     for host in cluster.hosts:

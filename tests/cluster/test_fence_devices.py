@@ -93,13 +93,16 @@ def _start(cluster: Cluster, devices: list[list[str]], tunables: dict[str, int])
 def test_a_node_that_its_controller_reports_off_is_not_waited_for(cluster: Cluster) -> None:
     """Node 1's first controller never answers."""
     for host in cluster.hosts:
-        assert cluster.lab.ctdbctl(host, "tunable", "set", "PauseTolerance", "300").returncode == 0
+        assert (
+            cluster.lab.ctdbctl(host, "tunable", "set", "PauseTolerance", "300", timeout_s=LIMIT_S).returncode
+            == 0
+        )
     wait_until(
         "the other nodes have seen node 1 on",
         lambda: (
-            json.loads(cluster.lab.ctdbctl("n0", "fence", "test", "1", "--json").stdout)["devices"][1][
-                "state"
-            ]
+            json.loads(cluster.lab.ctdbctl("n0", "fence", "test", "1", "--json", timeout_s=LIMIT_S).stdout)[
+                "devices"
+            ][1]["state"]
             == "on"
         ),
         timeout_s=LIMIT_S,
@@ -114,18 +117,19 @@ def test_a_node_that_its_controller_reports_off_is_not_waited_for(cluster: Clust
 @pytest.mark.release
 def test_devices_are_tested_and_a_lost_node_is_switched_off(cluster: Cluster) -> None:
     lab = cluster.lab
-    tested = cluster.lab.ctdbctl("n0", "fence", "test", "2", "--json")
+    tested = cluster.lab.ctdbctl("n0", "fence", "test", "2", "--json", timeout_s=LIMIT_S)
     assert tested.returncode == 0, tested.stdout + tested.stderr
     (found,) = json.loads(tested.stdout)["devices"]
     assert (found["state"], found["asked_by"]) == ("on", [0, 1])
     assert found["seconds"] > 0
     # The first device of node 1 does not answer, and that is known before it is needed.
-    tested = cluster.lab.ctdbctl("n0", "fence", "test", "1", "--json")
+    tested = cluster.lab.ctdbctl("n0", "fence", "test", "1", "--json", timeout_s=LIMIT_S)
     assert tested.returncode == 1
     first, second = json.loads(tested.stdout)["devices"]
     assert "cannot be reached" in first["error"] and second["state"] == "on"
     assert (
-        "a fence device of node 1 does not work, another one does" in cluster.lab.ctdbctl("n0", "why").stdout
+        "a fence device of node 1 does not work, another one does"
+        in cluster.lab.ctdbctl("n0", "why", timeout_s=LIMIT_S).stdout
     )
 
     lab.freeze("n1")
@@ -136,7 +140,7 @@ def test_devices_are_tested_and_a_lost_node_is_switched_off(cluster: Cluster) ->
     )
     assert lab.power("n1") == "off"
     cluster.wait_healthy(["n0", "n2"])
-    told = cluster.lab.ctdbctl("n0", "fence", "history").stdout
+    told = cluster.lab.ctdbctl("n0", "fence", "history", timeout_s=LIMIT_S).stdout
     assert "the next device is tried" in told and "says that it is off" in told, told
 
 
@@ -171,7 +175,7 @@ def test_the_cluster_waits_while_a_power_switch_has_no_power_or_lies(timeouts) -
         scene.wait_said("cannot fence node 2: snmp .* does not go off", leader)
         assert lab.power("n2") == "frozen" and "recovery done" not in scene.log(leader)
         for host in ("n0", "n1"):
-            first, repair = cluster.lab.ctdbctl(host, "status").stdout.splitlines()[:2]
+            first, repair = cluster.lab.ctdbctl(host, "status", timeout_s=LIMIT_S).stdout.splitlines()[:2]
             assert f"waits until node 2 is fenced: snmp {address} outlet 7: " in first
             assert "confirm-off 2" in repair
 

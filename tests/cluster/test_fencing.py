@@ -160,13 +160,13 @@ def test_while_the_fence_command_fails_all_nodes_wait_until_an_administrator_con
             assert scene.recovers(host) and scene.generation(host) == before
         assert lab.power(victim) == "frozen"
         for question in ("why recovery", "events"):
-            told = scene.lab.ctdbctl(leader, *question.split()).stdout
+            told = scene.lab.ctdbctl(leader, *question.split(), timeout_s=LIMIT_S).stdout
             assert f"cannot fence node {number}: " in told, told
             assert f"ctdbctl node confirm-off {number}" in told, told
-        wrong = scene.lab.ctdbctl(stays, "node", "confirm-off", stays[1:], "--yes")
+        wrong = scene.lab.ctdbctl(stays, "node", "confirm-off", stays[1:], "--yes", timeout_s=LIMIT_S)
         assert wrong.returncode == 1 and "it runs" in wrong.stderr
         lab.power_off(victim)
-        said = scene.lab.ctdbctl(stays, "node", "confirm-off", number, "--yes")
+        said = scene.lab.ctdbctl(stays, "node", "confirm-off", number, "--yes", timeout_s=LIMIT_S)
         assert said.returncode == 0, said.stderr
         scene.wait_said("recovery done", leader)
     finally:

@@ -33,7 +33,7 @@ class Site:
         self.cluster.wait_healthy()
 
     def run(self, host, words, *more, code=0):
-        result = self.lab.ctdbctl(host, *words.split(), *more)
+        result = self.lab.ctdbctl(host, *words.split(), *more, timeout_s=180)
         assert result.returncode == code, result.stdout + result.stderr
         return result.stdout + result.stderr
 

@@ -107,7 +107,7 @@ def names_the_mtu(scene: Scene, host: str) -> None:
     """Check that the first finding of `status` is the MTU, and that no repair is about anything else."""
 
     def findings() -> list[dict[str, str]]:
-        answer = json.loads(scene.lab.ctdbctl(host, "--json", "status", "--check").stdout)
+        answer = json.loads(scene.lab.ctdbctl(host, "--json", "status", "--check", timeout_s=LIMIT_S).stdout)
         found: list[dict[str, str]] = answer["verdict"]["findings"]
         # A node that has never joined is unhealthy, too.
         is_right = all("MTU" in each["repair"] or "just started" in each["text"] for each in found)
@@ -128,7 +128,7 @@ def test_a_leader_that_gets_no_large_packets_is_left_out_until_the_repair() -> N
         generation = scene.generation(good[0])
         names_the_mtu(scene, bad)
         names_the_mtu(scene, good[0])
-        assert "wrong MTU" in scene.lab.ctdbctl(good[1], "why", bad[1:]).stdout
+        assert "wrong MTU" in scene.lab.ctdbctl(good[1], "why", bad[1:], timeout_s=LIMIT_S).stdout
         assert scene.generation(good[0]) == generation
         assert not any("its link is up" in scene.log(host) for host in scene.lab.nodes)
         repair(scene.lab, bad)

@@ -65,10 +65,10 @@ def test_one_side_decides_and_the_other_follows(timeouts) -> None:
             cluster.start(host)
         cluster.wait_healthy()
 
-        tested = lab.ctdbctl("n0", "fence", "test", "2", "--json")
+        tested = lab.ctdbctl("n0", "fence", "test", "2", "--json", timeout_s=LIMIT_S)
         (device,) = json.loads(tested.stdout)["devices"]
         assert (device["state"], device["error"]) == ("on", None), tested
-        checked = lab.ctdbctl("n0", "config", "check", "--local")
+        checked = lab.ctdbctl("n0", "config", "check", "--local", timeout_s=LIMIT_S)
         assert "Pacemaker decides which nodes are fenced, and ctdbpyd waits for it" in checked.stderr, checked
         refused = command(lab, _FENCE, "off", "n2")
         assert refused.returncode == 1 and "it decides itself" in refused.stderr
@@ -88,11 +88,11 @@ def test_one_side_decides_and_the_other_follows(timeouts) -> None:
                 lambda file=file: "node-down 2 n2" in file.read_text(),  # type: ignore[misc]
                 timeout_s=LIMIT_S,
             )
-            assert "the cluster goes on without it" in lab.ctdbctl(host, "events").stdout
+            assert "the cluster goes on without it" in lab.ctdbctl(host, "events", timeout_s=LIMIT_S).stdout
 
         # Now ctdbpyd decides, and Pacemaker's devices carry it out.
         stack.run("crm_attribute --type crm_config --name stonith-enabled --update false")
-        checked = lab.ctdbctl("n0", "config", "check", "--local")
+        checked = lab.ctdbctl("n0", "config", "check", "--local", timeout_s=LIMIT_S)
         assert checked.returncode == 1 and "which fences no nodes" in checked.stdout
         refused = command(lab, _WAIT, "off", "n1")
         assert refused.returncode == 1 and "it fences no nodes" in refused.stderr
@@ -117,7 +117,7 @@ def test_a_fence_since_the_last_heartbeat_ends_the_pause_tolerance_and_nothing_e
             (etc / "cluster.yaml").write_text(configuration(lab, _WAIT, {"PauseTolerance": 300}))
             cluster.start(host)
         cluster.wait_healthy()
-        assert lab.ctdbctl("n0", "fence", "test", "2").returncode == 0
+        assert lab.ctdbctl("n0", "fence", "test", "2", timeout_s=LIMIT_S).returncode == 0
         scene = Scene(cluster)
 
         # Pacemaker sees the node as offline, but cannot fence it yet.

@@ -190,7 +190,9 @@ def test_over_the_network_a_token_logs_in(cluster: Cluster) -> None:
         lambda: "listening" in lab.path("n0", "/var/log/ctdb/api.log").read_text(),
         timeout_s=20,
     )
-    cluster.lab.ctdbctl("n0", "api", "grant", "anna", "--token", "-o", "/run/anna.pem", check=True)
+    cluster.lab.ctdbctl(
+        "n0", "api", "grant", "anna", "--token", "-o", "/run/anna.pem", check=True, timeout_s=20
+    )
     credentials = Credentials.parse(lab.path("n0", "/run/anna.pem").read_text(), "anna.pem")
     token = credentials.token
     url = f"https://{lab.address('n0')}:{PORT}"
@@ -222,7 +224,7 @@ def test_an_address_is_moved_by_a_click(cluster: Cluster, browser: Browser) -> N
     see(browser, "#ask-body", "Why:")
     browser.click(f'[data-move][data-node="{target}"]')
     browser.wait(f"{row(NAMES[target])}.includes('{address}')")
-    found = json.loads(cluster.lab.ctdbctl("n0", "--json", "ip", "list", check=True).stdout)
+    found = json.loads(cluster.lab.ctdbctl("n0", "--json", "ip", "list", check=True, timeout_s=20).stdout)
     assert {each["address"]: each["node"] for each in found["addresses"]}[address] == target
 
 
@@ -250,12 +252,17 @@ def test_a_node_is_disabled_and_resumed_by_keyboard(browser: Browser) -> None:
 
 @pytest.mark.long
 def test_a_recovery_is_run_by_a_click(cluster: Cluster, browser: Browser) -> None:
-    before = cluster.lab.ctdbctl("n0", "--only", "generation", "cluster", "lmasters", check=True).stdout
+    before = cluster.lab.ctdbctl(
+        "n0", "--only", "generation", "cluster", "lmasters", check=True, timeout_s=20
+    ).stdout
     browser.click("[data-all=recover]")
     browser.click("#ask [data-sure]")
     browser.wait("document.querySelector('.tasks .done')?.innerText.includes('Run a recovery')")
     assert (
-        cluster.lab.ctdbctl("n0", "--only", "generation", "cluster", "lmasters", check=True).stdout != before
+        cluster.lab.ctdbctl(
+            "n0", "--only", "generation", "cluster", "lmasters", check=True, timeout_s=20
+        ).stdout
+        != before
     )
 
 
@@ -373,7 +380,7 @@ def test_the_title_of_a_hidden_tab_follows_the_verdict(cluster: Cluster, browser
     see(browser, "title", "✓ OK")
     hide()
     for name in NAMES:
-        cluster.lab.ctdbctl("n0", "node", "disable", name, "--yes", check=True)
+        cluster.lab.ctdbctl("n0", "node", "disable", name, "--yes", check=True, timeout_s=20)
     see(browser, "title", "✕ ERROR")
     browser.call("Page.bringToFront")
     see(browser, "#incident-list", "Outage")

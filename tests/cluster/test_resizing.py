@@ -56,7 +56,7 @@ class Stand:
 
     def quorum(self, host: str) -> str:
         """A node's quorum, as one word."""
-        said = self.lab.ctdbctl(host, "--json", "status", check=True).stdout
+        said = self.lab.ctdbctl(host, "--json", "status", check=True, timeout_s=LIMIT_S).stdout
         answer = json.loads(said)["quorum"]
         return "" if answer is None or answer["changes_to"] else str(answer["quorum"])
 

@@ -163,14 +163,16 @@ def test_our_settings_outlast_the_agent_and_a_node_without_a_quorum_fails_its_mo
     assert on_all(lab, "start") == [OK] * 3
     assert quorums(lab) == {"lock"}
     for name, value in (("quorum", "majority"), ("MonitorInterval", "1 min")):
-        done = lab.ctdbctl("n0", "config", "set", name, value, "--yes")
+        done = lab.ctdbctl("n0", "config", "set", name, value, "--yes", timeout_s=90.0)
         assert done.returncode == 0 and "stored on node 0, 1, 2" in done.stdout, done
     getvar = ["ctdb", "getvar", "MonitorInterval"]
     assert lab.run("n2", getvar, timeout_s=LIMIT_S).stdout.split()[-1] == "60"
-    refused = lab.ctdbctl("n0", "config", "set", "fence-command", "/bin/true", "--yes")
+    refused = lab.ctdbctl("n0", "config", "set", "fence-command", "/bin/true", "--yes", timeout_s=90.0)
     assert refused.returncode == 1 and "without TLS" in refused.stderr, refused
     assert "fence" not in lab.path("n0", "/etc/ctdb/ctdbpy.conf").read_text()
-    own = lab.ctdbctl("n0", "config", "set", "fence-command", "/bin/true", "--node", "0", "--dry-run")
+    own = lab.ctdbctl(
+        "n0", "config", "set", "fence-command", "/bin/true", "--node", "0", "--dry-run", timeout_s=90.0
+    )
     assert own.returncode == 0 and "/bin/true (after a restart)" in own.stdout, own
     for host in lab.nodes:
         restart(lab, host)
@@ -180,7 +182,7 @@ def test_our_settings_outlast_the_agent_and_a_node_without_a_quorum_fails_its_mo
         lambda: quorums(lab) == {"majority"},
         timeout_s=LIMIT_S,
     )
-    checked = lab.ctdbctl("n0", "config", "check")
+    checked = lab.ctdbctl("n0", "config", "check", timeout_s=90.0)
     assert checked.returncode == 0, checked
 
     for host in ("n2", "n1"):

@@ -33,7 +33,7 @@ def lab() -> Iterator[Lab]:
 
 
 def status(lab: Lab, host: str) -> dict[str, Any]:
-    found: dict[str, Any] = json.loads(lab.ctdbctl(host, "--json", "status").stdout)
+    found: dict[str, Any] = json.loads(lab.ctdbctl(host, "--json", "status", timeout_s=LIMIT_S).stdout)
     return found
 
 
@@ -47,7 +47,7 @@ def start(lab: Lab) -> Cluster:
     cluster.configure()
     for host in lab.nodes:
         lab.path(host, "/etc/ctdbpy").mkdir()
-        made = lab.ctdbctl(host, "config", "import", "-o", "/etc/ctdbpy/cluster.yaml")
+        made = lab.ctdbctl(host, "config", "import", "-o", "/etc/ctdbpy/cluster.yaml", timeout_s=LIMIT_S)
         assert made.returncode == 0, made.stderr
         cluster.start(host)
     cluster.wait_healthy()
@@ -65,7 +65,7 @@ def test_a_running_cluster_becomes_secure_while_clients_write(lab: Lab) -> None:
     run.wait_for_changes(300)
 
     # The key comes to one node after the other.
-    assert lab.ctdbctl("n0", "cluster", "key", "make").returncode == 0
+    assert lab.ctdbctl("n0", "cluster", "key", "make", timeout_s=LIMIT_S).returncode == 0
     key = lab.path("n0", "/etc/ctdbpy/cluster.key").read_bytes()
     for host in lab.nodes[1:]:
         run.wait_for_changes(50)
@@ -93,7 +93,7 @@ def test_a_running_cluster_becomes_secure_while_clients_write(lab: Lab) -> None:
         )
     )
     assert "link security" in file.read_text()
-    applied = lab.ctdbctl("n0", "config", "apply", "--yes", "/tmp/secure.yaml")
+    applied = lab.ctdbctl("n0", "config", "apply", "--yes", "/tmp/secure.yaml", timeout_s=LIMIT_S)
     assert applied.returncode == 0, applied.stderr
     assert "restart" not in applied.stdout.replace("at once", "")
     cluster.tool("n1", "attach", DATABASE, "persistent")

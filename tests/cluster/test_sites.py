@@ -25,7 +25,7 @@ def stage() -> Iterator[SiteStage]:
 
 
 def ctdbctl(stage: SiteStage, host: str, *arguments: str, works: bool = True) -> str:
-    done = stage.lab.ctdbctl(host, *arguments)
+    done = stage.lab.ctdbctl(host, *arguments, timeout_s=LIMIT_S)
     assert (done.returncode == 0) is works, done.stdout + done.stderr
     return done.stdout if works else " ".join((done.stdout + done.stderr).split())
 

@@ -280,7 +280,7 @@ def test_on_cephfs_rights_that_are_revoked_later_are_reported_until_they_are_bac
 
         def wait_until_tested(refusal):
             def agrees():
-                tested = cluster.lab.ctdbctl("n0", "fence", "test", "1")
+                tested = cluster.lab.ctdbctl("n0", "fence", "test", "1", timeout_s=60.0)
                 print(tested.stdout, tested.stderr)
                 return refusal in tested.stdout + tested.stderr if refusal else tested.returncode == 0
 
@@ -292,10 +292,12 @@ def test_on_cephfs_rights_that_are_revoked_later_are_reported_until_they_are_bac
         cluster.up()
         wait_until(
             "status names the key",
-            lambda: "ceph_key_refused" in cluster.lab.ctdbctl("n0", "status", "--json").stdout,
+            lambda: (
+                "ceph_key_refused" in cluster.lab.ctdbctl("n0", "status", "--json", timeout_s=60.0).stdout
+            ),
             timeout_s=45,
         )
-        assert "refuses 'osd blocklist'" in cluster.lab.ctdbctl("n0", "status").stdout
+        assert "refuses 'osd blocklist'" in cluster.lab.ctdbctl("n0", "status", timeout_s=60.0).stdout
         grant("allow *", f"{blocklist} with blocklistop=add")
         wait_until_tested("")
         grant("allow rw", blocklist)
