@@ -99,7 +99,7 @@ def mount_of(path: str, mounts: Path = MOUNTS) -> Mount | None:
     current = ""
     remaining = deque(_parts(path))
     links = 0
-    while remaining and (mount is None or mount.is_local):
+    while remaining and (mount is None or mount.is_disk):
         part = remaining.popleft()
         if part == "..":
             current = current.rpartition("/")[0]

@@ -137,4 +137,4 @@ def _exposed(configuration: SambaConfiguration) -> dict[mounts.Mount, list[tuple
 def _mount_of(directory: str, table: dict[str, mounts.Mount]) -> mounts.Mount | None:
     mount = mounts.containing_mount(directory, table)
     # On a local disk, it may lead through a link.
-    return mounts.mount_of(directory) if mount is not None and mount.is_local else mount
+    return mounts.mount_of(directory) if mount is not None and mount.is_disk else mount

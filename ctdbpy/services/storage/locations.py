@@ -87,7 +87,7 @@ def from_parameters(module: str, share: str, path: str, value_of: Callable[[str]
 def all_within(path: str) -> list[Location]:
     """What a directory of this host has of the two file systems: by its own mount, and by those below it."""
     table, found = _read_mounts(), []
-    if (mount := mounts.containing_mount(path, table)) and mount.is_local:
+    if (mount := mounts.containing_mount(path, table)) and mount.is_disk:
         path = os.path.realpath(path)
     path = os.path.normpath(path)
     for each in (path, *(at for at in table if at.startswith(f"{path.rstrip('/')}/"))):

@@ -52,7 +52,7 @@ def inputs(event: ScriptEvent) -> int:
     own = Paths.from_environment(event.environ).cluster.parent
     for directory in (own, event.base, event.base / "events/legacy", Path("/etc/ganesha")):
         with suppress(OSError):
-            if not mounts.may_be_shared(str(directory)):
+            if (mount := mounts.mount_of(str(directory))) and mount.is_disk:
                 found += sorted(os.lstat(each).st_ctime_ns for each in directory.iterdir())
     for name in ("samba/smb.conf", "lasting/needs.json"):
         with suppress(OSError):

@@ -52,7 +52,7 @@ def find_gap(table: Mapping[str, Mount], covered: Collection[str], mount_session
 def _mounts_for(path: str, table: Mapping[str, Mount]) -> Iterator[Mount]:
     """The mount that has this path, and those below it. It touches no file system that could hang."""
     mount = containing_mount(path := os.path.normpath(path), table)
-    if mount and mount.is_local:
+    if mount and mount.is_disk:
         mount = mount_of(path)  # A symbolic link may lead elsewhere.
     if mount:
         yield mount

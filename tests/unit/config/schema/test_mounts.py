@@ -87,6 +87,14 @@ def test_symbolic_links_are_followed(tmp_path: Path, table: Path) -> None:
     assert mount_of(f"{tmp_path}/round/lock", table) is None, f"more than {SYMLINKS_MAX} links"
 
 
+def test_mounts_and_links_below_a_bound_directory_are_found(tmp_path: Path, table: Path) -> None:
+    bound = f"18 1 254:0 /var {tmp_path} rw - ext4 /dev/vda rw\n"
+    table.write_text(f"{TABLE}{bound}19 18 0:40 / {tmp_path}/mnt rw - ceph 10.0.0.1:/ rw\n")
+    (tmp_path / "link").symlink_to("/nfs/export")
+    kinds = [mount_of(f"{tmp_path}/{each}/lock", table).kind for each in ("plain", "mnt", "link")]
+    assert kinds == ["ext4", "ceph", "nfs4"]
+
+
 def test_without_a_table_of_mounts_nothing_is_known(tmp_path: Path) -> None:
     assert mount_of("/lock", tmp_path / "nowhere") is None
 
