@@ -1293,7 +1293,7 @@ QUOTA_NEARLY_FULL: Final = _code(
 SNAPSHOT_FAILED: Final = _code(
     "snapshot_failed",
     _WARNING,
-    "the snapshots of the share {share!r} are behind their schedule: {error}",
+    "the snapshots of {share!r} are behind their schedule: {error}",
     "This node cannot take or delete them. It retries each minute, and so do the other nodes.",
     "repair the cause",
     subject="share",
@@ -1302,7 +1302,7 @@ SNAPSHOT_FAILED: Final = _code(
 SNAPSHOT_IN_FUTURE: Final = _code(
     "snapshot_in_future",
     _WARNING,
-    "the share {share!r} has a snapshot with a date in the future: '{snapshot}'",
+    "a snapshot of {share!r} has a date in the future: '{snapshot}'",
     "A clock is or was wrong, or a user has made it. The schedule neither counts nor deletes it.",
     "check the nodes' clocks, and delete it with rmdir",
     subject="share",
