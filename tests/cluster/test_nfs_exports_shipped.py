@@ -26,6 +26,9 @@ pytestmark = pytest.mark.timeout(1800)
 USERS, SALES = 100, 3001
 SELLER, COLLEAGUE, OUTSIDER = Caller(2001, 2001, (USERS, SALES)), Caller(2002, USERS), Caller(2003, 2003)
 STACKS = [("4.17", "cephfs"), ("4.22", "cephfs"), ("4.25", "cephfs"), ("4.25", "gluster")]
+GLUSTER_RISK = (
+    "60.nfs: the FSAL GLUSTER of this NFS-Ganesha grants locks that GlusterFS denies [nfs_server_faulty]"
+)
 
 
 @pytest.fixture(
@@ -108,7 +111,13 @@ def test_clients_of_two_nodes_see_each_others_appends_and_names(bed, host):
                 mount.open("log", create=False)
             mount.unmount()
     assert (result := qualify(bed))["outcome"] == "passed", result
-    wait_for_status(bed, "60.nfs", is_shown=False)
+    risks = [GLUSTER_RISK] if bed.spec.fs == "gluster" else []
+
+    def has_only_known_risks():
+        print(status := bed.ctl("status", check=False))
+        return re.findall(r"60\.nfs.*", status) == risks
+
+    wait_until("the status has no other fault of NFS", has_only_known_risks, timeout_s=90, pause_s=3)
 
 
 def test_a_long_listing_is_complete_without_the_directory_cache(bed):
