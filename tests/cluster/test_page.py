@@ -429,9 +429,13 @@ def test_a_share_is_added_used_and_removed(cluster: Cluster, browser: Browser) -
     browser.click("[data-form=share-add]")
     browser.click("#ask details:last-of-type summary")
     browser.type("#field-path", "/cluster/")
-    browser.wait("document.querySelector('#field-path-choices [value=\"/cluster/share\"]') !== null")
+    browser.wait(
+        "document.querySelector('#field-path-choices [value=\"/cluster/share\"]') !== null", timeout_s=LIMIT_S
+    )
     browser.click("#field-read")
-    browser.wait("document.querySelector('#field-read-choices [value=\"@users\"]') !== null")
+    browser.wait(
+        "document.querySelector('#field-read-choices [value=\"@users\"]') !== null", timeout_s=LIMIT_S
+    )
     submit(
         browser,
         share="projects",
