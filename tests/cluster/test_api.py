@@ -91,6 +91,7 @@ REFUSED = {
     "Shares.Continuous": "has no share",
     "Shares.Set": "cannot find the share",
     "Shares.Adopt": "give shares",
+    "Shares.FileIds": "cannot find a managed share",
     "Shares.Grant": "cannot find the share",
     "Shares.Revoke": "cannot find the share",
     "Shares.LocalOpenIds": "node",
