@@ -41,7 +41,7 @@ class Tier:
 
 
 GATE = Tier((), "about 15 minutes", 3000)
-RELEASE = Tier(("--release",), "over two hours", 14400)
+RELEASE = Tier(("--release",), "about three hours", 14400)
 LONG = Tier(("--long",), "about ten hours", 43200)
 
 
