@@ -313,7 +313,6 @@ def test_all_nodes_agree_with_the_dump_after_commands_that_overlap_and_die(seed)
 
 
 @pytest.mark.release
-@pytest.mark.timeout(1800)  # Its first run compiles that release.
 def test_shares_and_exports_of_the_last_release_are_taken_over_and_going_back_works():
     old = build_release(RELEASE_WITHOUT_DESIRED_STATE)
     with Lab(nodes=2, clients=1) as lab:

@@ -429,13 +429,9 @@ def test_a_share_is_added_used_and_removed(cluster: Cluster, browser: Browser) -
     browser.click("[data-form=share-add]")
     browser.click("#ask details:last-of-type summary")
     browser.type("#field-path", "/cluster/")
-    browser.wait(
-        "document.querySelector('#field-path-choices [value=\"/cluster/share\"]') !== null", timeout_s=LIMIT_S
-    )
+    browser.wait("document.querySelector('#field-path-choices [value=\"/cluster/share\"]') !== null")
     browser.click("#field-read")
-    browser.wait(
-        "document.querySelector('#field-read-choices [value=\"@users\"]') !== null", timeout_s=LIMIT_S
-    )
+    browser.wait("document.querySelector('#field-read-choices [value=\"@users\"]') !== null")
     submit(
         browser,
         share="projects",
