@@ -327,9 +327,9 @@ def test_a_node_switches_a_paused_host_off_and_on_again(lab: Lab) -> None:
     lab.freeze("n1")
     assert lab.power("n1") == "frozen"
     assert _ask_strip(lab, "n0", "status", "1", address).stdout == "on\n"
-    for _again in range(2):
+    for output in ("Success: Powered OFF\n", ""):
         done = _ask_strip(lab, "n0", "off", "1", address)
-        assert (done.returncode, done.stdout, done.stderr) == (0, "", "")
+        assert (done.returncode, done.stdout, done.stderr) == (0, output, "")
         assert lab.power("n1") == "off"
     assert frozen.wait(timeout_s=5) == -signal.SIGKILL
     with pytest.raises(LabError, match="cannot reach 'n1': it has no power"):

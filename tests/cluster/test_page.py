@@ -417,7 +417,7 @@ def open_file(client: smb.SmbConnection, name: str, sharing: int = smb.SHARE_ALL
     return client.call(smb.create(name, smb.READ_AND_WRITE, smb.OPEN_IF, sharing=sharing)).handle
 
 
-@pytest.mark.release
+@pytest.mark.release(large=True)
 @pytest.mark.timeout(600)
 @WITH_SAMBA
 def test_a_share_is_added_used_and_removed(cluster: Cluster, browser: Browser) -> None:
