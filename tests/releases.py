@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Earlier releases, built from this clone's history."""
+"""Earlier releases, built from this clone's history. As a program, this builds them all."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ import fcntl
 import os
 import subprocess
 import sys
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -47,3 +48,12 @@ def _build(commit: str, kept: Path) -> None:
         build = [sys.executable, "setup.py", "build_ext", "--inplace"]
         subprocess.run(build, cwd=draft, stdout=log, stderr=log, check=True)
     draft.rename(kept)
+
+
+if __name__ == "__main__":
+    releases = (FIRST_RELEASE, RELEASE_WITHOUT_TERMS, RELEASE_WITHOUT_DESIRED_STATE, RELEASE_0_3)
+    try:
+        with ThreadPoolExecutor(len(os.sched_getaffinity(0))) as pool:
+            list(pool.map(build_release, releases))
+    except pytest.fail.Exception as error:
+        sys.exit(f"cannot build an earlier release: {error}")

@@ -237,6 +237,9 @@ def _set_up(request: Request) -> None:
     subprocess.run([*_TIED, ROOT / "dev", "setup", *options], check=True)
     if request.is_whole and os.geteuid() == 0:
         subprocess.run([*_TIED, PYTHON, "-m", "tests.cluster.sambas"], check=True)
+    if request.is_whole and request.tier is not GATE:
+        # Beside the labs, a compiler would use up their timeouts.
+        subprocess.run([*_TIED, PYTHON, "-m", "tests.releases"], check=True)
     if request.wants_coverage:
         shutil.rmtree(ROOT / ".dev/coverage", ignore_errors=True)
 
