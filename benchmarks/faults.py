@@ -4,17 +4,18 @@
 from __future__ import annotations
 
 import argparse
-import json
 import statistics
 import time
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import asdict, dataclass
+from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
 from benchmarks import loaded
 from benchmarks.report import machine
+from benchmarks.rounds import add_options, append, choose_victim, load, spread
 from benchmarks.stage import LIMIT_S, Stage
-from ctdbpy.errors import LabError
+from ctdbpy.lab.faults import DAEMON_KILLED, PAUSED, POWER_LOSS, NodeFault
 
 Figures = dict[str, float]
 
@@ -56,53 +57,6 @@ TARGETS = (
 def cold_start(stage: Stage, _round: int) -> Run:
     """All daemons start at the same time, and none ran before."""
     return Run(stage.flavour, "cold start", False, {"healthy": stage.serve_from_cold() / 1e9})
-
-
-def hang(stage: Stage, number: int) -> Run:
-    """A host is paused, but its kernel goes on answering."""
-    victim, led = _victim(stage, number)
-
-    def mend() -> None:
-        stage.lab.thaw(victim)
-
-    return _lose(stage, "hang", victim, led, lambda: stage.lab.freeze(victim), mend)
-
-
-def power_off(stage: Stage, number: int) -> Run:
-    """A host loses its power."""
-    victim, led = _victim(stage, number)
-
-    def mend() -> None:
-        stage.clients.end(victim)
-        stage.lab.power_on(victim)
-        stage.views.start(victim)
-        began_ns = time.monotonic_ns()
-        stage.cluster.start(victim)
-        stage.wait_healthy(began_ns)
-        stage.serve([victim])
-
-    return _lose(stage, "power off", victim, led, lambda: stage.lab.power_off(victim), mend)
-
-
-def kill_leader(stage: Stage, _round: int) -> Run:
-    """The leader's daemon is killed."""
-    victim = stage.leader()
-    pid = stage.cluster.pid(victim)
-
-    def kill() -> None:
-        stage.lab.run(victim, ["kill", "-KILL", str(pid)], timeout_s=LIMIT_S)
-
-    def mend() -> None:
-        stage.clients.end(victim)
-        stage.cluster.wait_no_daemon(victim, pid)
-        began_ns = time.monotonic_ns()
-        stage.cluster.start(victim)
-        stage.wait_healthy(began_ns)
-        # smbd has ended with its daemon, or is about to.
-        stage.lab.run(victim, ["pkill", "-KILL", "-x", "smbd"], timeout_s=LIMIT_S, check=False)
-        stage.serve([victim])
-
-    return _lose(stage, "leader killed", victim, victim, kill, mend)
 
 
 def stop_leader(stage: Stage, _round: int) -> Run:
@@ -160,21 +114,14 @@ def _be_bad(stage: Stage, fault: str, be_bad: Callable[[str], None]) -> Run:
     return Run(stage.flavour, fault, False, {"share served": beside / before, "longest wait": longest_s})
 
 
-def _victim(stage: Stage, number: int) -> tuple[str, str]:
-    """Return the host to hit, which is the leader in every other round, and the leader."""
+def _lose(name: str, fault: NodeFault, stage: Stage, number: int) -> Run:
     led = stage.leader()
-    others = [host for host in stage.lab.nodes if host != led]
-    return led if number % 2 == 0 else others[number // 2 % len(others)], led
-
-
-def _lose(
-    stage: Stage, fault: str, victim: str, led: str, lose: Callable[[], None], mend: Callable[[], None]
-) -> Run:
+    victim = choose_victim(stage.lab.nodes, led, number)
     survivors = [host for host in stage.lab.nodes if host != victim]
     pnn = int(victim[1:])
     recovered = stage.recovered(victim, led)
     began_ns = time.monotonic_ns()
-    lose()
+    fault.begin(stage.cluster, victim)
     dead_ns = stage.views.wait(
         f"'{victim}' is taken for dead", survivors, lambda view: view.has_lost(pnn), began_ns, LIMIT_S
     )
@@ -185,8 +132,16 @@ def _lose(
         "recovered": _seconds(began_ns, recovered_ns),
         "longest wait": longest_s,
     }
-    mend()
-    return Run(stage.flavour, fault, victim == led, figures)
+    ended_ns = time.monotonic_ns()
+    fault.end(stage.cluster, victim)
+    if fault is POWER_LOSS:
+        stage.views.start(victim)
+    if fault.restarts_daemon:
+        stage.wait_healthy(ended_ns)
+        # smbd has ended with its daemon, or is about to.
+        stage.lab.run(victim, ["pkill", "-KILL", "-x", "smbd"], timeout_s=LIMIT_S, check=False)
+        stage.serve([victim])
+    return Run(stage.flavour, name, victim == led, figures)
 
 
 def _seconds(began_ns: int, ended_ns: int) -> float:
@@ -195,9 +150,9 @@ def _seconds(began_ns: int, ended_ns: int) -> float:
 
 FAULTS: dict[str, Callable[[Stage, int], Run]] = {
     "cold": cold_start,
-    "hang": hang,
-    "power": power_off,
-    "kill": kill_leader,
+    "hang": partial(_lose, "hang", PAUSED),
+    "power": partial(_lose, "power off", POWER_LOSS),
+    "kill": lambda stage, _round: _lose("leader killed", DAEMON_KILLED, stage, 0),
     "stop": stop_leader,
 }
 #: Only if they are named. The node stays bad, so each of them has to be the last of its round.
@@ -215,9 +170,7 @@ def measure(flavour: str, faults: Sequence[str], first: int, rounds: int, save: 
         runs.append(run)
         said = ", ".join(f"{name} {value:.3f} s" for name, value in run.figures.items())
         print(f"  {flavour}, {run.fault}{', the leader' if run.led else ''}: {said}", flush=True)
-        if save is not None:
-            with save.open("a", encoding="utf-8") as file:
-                file.write(json.dumps(asdict(run)) + "\n")
+        append(save, run)
 
     # Each round has a new lab, so that nothing left by one round is measured in the next.
     for number in range(first, first + rounds):
@@ -232,14 +185,6 @@ def measure(flavour: str, faults: Sequence[str], first: int, rounds: int, save: 
     return runs
 
 
-def load(path: Path) -> list[Run]:
-    """Return the runs of an earlier measurement. Raises LabError if they cannot be read."""
-    try:
-        return [Run(**json.loads(line)) for line in path.read_text(encoding="utf-8").splitlines()]
-    except (OSError, ValueError, TypeError) as error:
-        raise LabError(f"cannot use the measurement in '{path}': {error}") from error
-
-
 def render(runs: Sequence[Run]) -> str:
     """Return a table of medians, minima and maxima, with the limits."""
     lines = [f"{'s':<34}{'Debian':>26}{'ctdbpy':>26}{'ratio':>8}  wanted"]
@@ -252,7 +197,7 @@ def render(runs: Sequence[Run]) -> str:
                 for run in runs
                 if (run.flavour, run.fault) == (flavour, fault) and name in run.figures
             ]
-        line = f"{f'{fault}: {name}':<34}" + "".join(f"{_spread(each):>26}" for each in columns.values())
+        line = f"{f'{fault}: {name}':<34}" + "".join(f"{spread(each):>26}" for each in columns.values())
         ours, theirs = columns["ctdbpy"], columns["debian"]
         ratio = statistics.median(ours) / statistics.median(theirs) if ours and theirs else None
         line += f"{f'{ratio:.3f}' if ratio is not None else '':>8}"
@@ -266,24 +211,14 @@ def render(runs: Sequence[Run]) -> str:
     return "\n".join(lines)
 
 
-def _spread(figures: Sequence[float]) -> str:
-    if not figures:
-        return "-"
-    least, middle, most = min(figures), statistics.median(figures), max(figures)
-    return f"{middle:.2f} ({least:.2f} .. {most:.2f}) x{len(figures)}"
-
-
 def main() -> int:
     """Measure what the command line asks for."""
     parser = argparse.ArgumentParser(prog="./dev bench liveness", description=__doc__)
     parser.add_argument(
         "faults", nargs="*", help=f"of {', '.join(FAULTS)} (default: all); {', '.join(BAD_NODES)}"
     )
-    parser.add_argument("--rounds", type=int, default=10)
+    add_options(parser)
     parser.add_argument("--first", type=int, default=0, help="the number of the first round")
-    parser.add_argument("--only", choices=("debian", "ctdbpy"), help="measure one daemon alone")
-    parser.add_argument("--save", type=Path, help="append every run to this file")
-    parser.add_argument("--beside", type=Path, help="runs saved earlier, for the table")
     parser.add_argument(
         "--quietly-loaded",
         type=float,
@@ -303,7 +238,7 @@ def main() -> int:
             flush=True,
         )
         return 0
-    runs = load(options.beside) if options.beside else []
+    runs = load(options.beside, Run) if options.beside else []
     for flavour in ("debian", "ctdbpy"):
         if options.only in (None, flavour):
             runs += measure(

@@ -4,18 +4,19 @@
 from __future__ import annotations
 
 import argparse
-import json
 import os
 import statistics
 import time
 from collections.abc import Callable, Sequence
-from dataclasses import asdict, dataclass
+from dataclasses import dataclass
 from datetime import datetime
 from pathlib import Path
 
 from benchmarks.report import machine
+from benchmarks.rounds import add_options, append, choose_victim, load, spread
 from benchmarks.served import LIMIT_S, Served
 from ctdbpy.errors import LabError
+from ctdbpy.lab.faults import DAEMON_KILLED, PAUSED, POWER_LOSS, PRIVATE_SILENT, UNPLUGGED, NodeFault
 
 SETTLED_NS = 1_000_000_000
 MONITOR_INTERVAL_S = 15.0
@@ -66,7 +67,7 @@ class Fault:
     results depend on when the next health check is due.
     """
 
-    strike: Callable[[Served, str], None]
+    strike: Callable[[Served, str], object]
     mend: Callable[[Served, str], None]
     middle_s: float | None
     most_s: float | None
@@ -74,25 +75,17 @@ class Fault:
     is_lost: bool = False
 
 
+def _unplanned(fault: NodeFault, *, is_lost: bool = True) -> Fault:
+    def mend(served: Served, victim: str) -> None:
+        fault.end(served.cluster, victim)
+        if fault.restarts_daemon:
+            served.serve_again(victim)
+
+    return Fault(lambda served, victim: fault.begin(served.cluster, victim), mend, 1.0, 1.5, is_lost=is_lost)
+
+
 def _survivor(served: Served, victim: str) -> str:
     return next(host for host in served.lab.nodes if host != victim)
-
-
-def _boot(served: Served, victim: str) -> None:
-    served.lab.power_on(victim)
-    served.cluster.start(victim)
-    served.serve_again(victim)
-
-
-def _kill_daemon(served: Served, victim: str) -> None:
-    pid = served.cluster.pid(victim)
-    served.lab.run(victim, ["kill", "-KILL", str(pid)], timeout_s=LIMIT_S)
-
-
-def _start_daemon(served: Served, victim: str) -> None:
-    served.cluster.wait_no_daemon(victim, served.cluster.pid(victim))
-    served.cluster.start(victim)
-    served.serve_again(victim)
 
 
 def _kill_smbd(served: Served, victim: str) -> None:
@@ -118,29 +111,11 @@ def _tool(verb: str) -> Callable[[Served, str], None]:
 
 
 FAULTS: dict[str, Fault] = {
-    "power": Fault(lambda served, victim: served.lab.power_off(victim), _boot, 1.0, 1.5, is_lost=True),
-    "unplugged": Fault(
-        lambda served, victim: served.lab.cut(victim),
-        lambda served, victim: served.lab.mend(victim),
-        1.0,
-        1.5,
-        is_lost=True,
-    ),
-    "private": Fault(
-        lambda served, victim: served.lab.cut(victim, "private", manner="silent"),
-        lambda served, victim: served.lab.mend(victim),
-        1.0,
-        1.5,
-        is_lost=True,
-    ),
-    "frozen": Fault(
-        lambda served, victim: served.lab.freeze(victim),
-        lambda served, victim: served.lab.thaw(victim),
-        1.0,
-        1.5,
-        is_lost=True,
-    ),
-    "daemon": Fault(_kill_daemon, _start_daemon, 1.0, 1.5),
+    "power": _unplanned(POWER_LOSS),
+    "unplugged": _unplanned(UNPLUGGED),
+    "private": _unplanned(PRIVATE_SILENT),
+    "frozen": _unplanned(PAUSED),
+    "daemon": _unplanned(DAEMON_KILLED, is_lost=False),
     "smbd": Fault(
         _kill_smbd, lambda served, victim: served.start_smbd(victim), None, None, MONITOR_INTERVAL_S
     ),
@@ -156,8 +131,7 @@ def strike(served: Served, name: str, number: int) -> Run:
     phase_ns = int(number * GOLDEN % 1 * fault.phase_s * 1e9)
     served.wait_writing(time.monotonic_ns(), for_ns=SETTLED_NS + phase_ns)
     led = served.cluster.leader("n0")
-    others = [host for host in served.lab.nodes if host != led]
-    victim = led if number % 2 == 0 else others[number // 2 % len(others)]
+    victim = choose_victim(served.lab.nodes, led, number)
     held = served.where("n0")
     hit = next(address for address, host in held.items() if host == victim)
     began, load = datetime.now().isoformat(timespec="milliseconds"), os.getloadavg()[0]
@@ -171,7 +145,7 @@ def strike(served: Served, name: str, number: int) -> Run:
     is_off = served.lab.power(victim) == "off"
     if is_off:
         served.lab.mend(victim)
-        _boot(served, victim)
+        FAULTS["power"].mend(served, victim)
     else:
         fault.mend(served, victim)
     served.wait_spread()
@@ -214,9 +188,7 @@ def measure(
                 for number in range(rounds):
                     runs.append(strike(served, name, number))
                     print(f"  {_line(runs[-1])}", flush=True)
-                    if save is not None:
-                        with save.open("a", encoding="utf-8") as file:
-                            file.write(json.dumps(asdict(runs[-1])) + "\n")
+                    append(save, runs[-1])
                 if logs is not None:
                     served.keep_logs(logs, name)
         except LabError as error:
@@ -245,7 +217,7 @@ def render(runs: Sequence[Run]) -> str:
             continue
         for figure in ("interruption", "others", "back", "double", "late", "lost"):
             figures = [[getattr(run, figure) for run in each] for each in found]
-            line = f"{f'{name}: {figure}':<26}" + "".join(f"{_spread(each):>26}" for each in figures)
+            line = f"{f'{name}: {figure}':<26}" + "".join(f"{spread(each):>26}" for each in figures)
             # If there are runs of ctdbpy with and without fencing, those with fencing are judged.
             ours: list[float] = next((each for each in reversed(figures[1:]) if each), [])
             if ours and figure == "interruption":
@@ -268,30 +240,12 @@ def _verdict(reached: float, wanted: float | None, which: str) -> str:
     return f"  {which} <= {wanted:g} {'met' if reached <= wanted else 'MISSED'}"
 
 
-def _spread(figures: Sequence[float]) -> str:
-    if not figures:
-        return "-"
-    least, middle, most = min(figures), statistics.median(figures), max(figures)
-    return f"{middle:.2f} ({least:.2f} .. {most:.2f}) x{len(figures)}"
-
-
-def load(path: Path) -> list[Run]:
-    """Return the runs of an earlier measurement. Raises LabError if they cannot be read."""
-    try:
-        return [Run(**json.loads(line)) for line in path.read_text(encoding="utf-8").splitlines()]
-    except (OSError, ValueError, TypeError) as error:
-        raise LabError(f"cannot use the measurement in '{path}': {error}") from error
-
-
 def main() -> int:
     """Measure what the command line asks for."""
     parser = argparse.ArgumentParser(prog="./dev bench failover", description=__doc__)
     parser.add_argument("faults", nargs="*", help=f"of {', '.join(FAULTS)}; default: all")
-    parser.add_argument("--rounds", type=int, default=10)
-    parser.add_argument("--only", choices=("debian", "ctdbpy"), help="measure one daemon alone")
+    add_options(parser)
     parser.add_argument("--fencing", action="store_true", help="ours alone, with a fence command")
-    parser.add_argument("--save", type=Path, help="append every run to this file")
-    parser.add_argument("--beside", type=Path, help="runs saved earlier, for the table")
     parser.add_argument("--logs", type=Path, help="keep the daemons' logs in this directory")
     options = parser.parse_args()
     unknown = set(options.faults) - set(FAULTS)
@@ -302,7 +256,7 @@ def main() -> int:
             parser.error("Debian's ctdbd has no fence command")
         options.only = "ctdbpy"
     print(machine(), flush=True)
-    runs = load(options.beside) if options.beside else []
+    runs = load(options.beside, Run) if options.beside else []
     faults = options.faults or list(FAULTS)
     wanted = len(runs)
     for flavour in ("debian", "ctdbpy"):

@@ -15,7 +15,8 @@ from typing import Final, Literal
 from benchmarks.outages.writer import COMMON_FILE
 from ctdbpy.lab import Lab, arbiter, partial_faults, wait_until
 from ctdbpy.lab.clients.smb import SmbConnection
-from ctdbpy.lab.services import PASSWORD
+from ctdbpy.lab.faults import PAUSED, POWER_LOSS, PRIVATE_SILENT, PUBLIC_SILENT
+from ctdbpy.lab.services import PASSWORD, Cluster
 from ctdbpy.lab.stack import Stack, StackSpec
 from ctdbpy.lab.stack.domain import CONTROLLER
 from ctdbpy.lab.stack.storage import FILE_SYSTEMS
@@ -56,16 +57,12 @@ class Fault:
         return self.text if self.end is None else f"{self.text} for {self.seconds:g} s"
 
 
-def _on_node(action: Callable[[Lab, str], None]) -> Action:
-    return lambda stack, node: action(stack.lab, node)
+def _on_node(action: Callable[[Cluster, str], object]) -> Action:
+    return lambda stack, node: action(stack.cluster, node)
 
 
-def _on_all_nodes(action: Callable[[Lab, str], None]) -> Action:
-    def on_all(stack: Stack, _node: str) -> None:
-        for node in stack.lab.nodes:
-            action(stack.lab, node)
-
-    return on_all
+def _on_all_nodes(action: Callable[[Cluster, str], object]) -> Action:
+    return lambda stack, _node: [action(stack.cluster, node) for node in stack.lab.nodes]
 
 
 def _on_controller(action: Callable[[Lab, str], None]) -> Action:
@@ -94,10 +91,6 @@ def _kill_smbd(stack: Stack, node: str) -> None:
     wait_until(f"'{node}' has run 'monitor'", has_just_checked, timeout_s=10 * interval_s, pause_s=0.5)
     # Newer versions give smbd's children names such as "smbd[10.78.0.101]".
     stack.lab.shell(node, "pkill -KILL ^smbd")
-
-
-def _silence_private(lab: Lab, node: str) -> None:
-    lab.cut(node, "private", manner="silent")
 
 
 def _silence(lab: Lab, host: str) -> None:
@@ -149,13 +142,13 @@ _PARTIAL: Final = (
         "member",
         _cut_storage,
         fits=lambda spec: bool(FILE_SYSTEMS[spec.fs].servers),
-        repair=_on_node(Lab.mend),
+        repair=lambda stack, node: stack.lab.mend(node),
     ),
     Fault(
         "disk",
         "a member's database disk fails",
         "member",
-        _on_node(partial_faults.fail_disk),
+        lambda stack, node: partial_faults.fail_disk(stack.lab, node),
     ),
     Fault(
         "arbiter-disk",
@@ -174,25 +167,25 @@ _PARTIAL: Final = (
     ),
     # GlusterFS has its bricks on the nodes, and would fail with their switch.
     Fault("switch", "the private switch fails", "all", _cut_switch, fits=lambda spec: spec.fs != "gluster"),
-    Fault(
-        "public-port",
-        "a member's public port is dead",
-        "member",
-        lambda stack, node: stack.lab.cut(node, "public", manner="silent"),
-    ),
+    Fault("public-port", "a member's public port is dead", "member", _on_node(PUBLIC_SILENT.begin)),
 )
 _SILENT: Final = Fault(
-    "silent", "private network silent", "all", _on_all_nodes(_silence_private), _on_all_nodes(Lab.mend), 1
+    "silent",
+    "private network silent",
+    "all",
+    _on_all_nodes(PRIVATE_SILENT.begin),
+    _on_all_nodes(PRIVATE_SILENT.end),
+    1,
 )
 STANDARD: Final = (
-    Fault("power", "a member loses power", "member", _on_node(Lab.power_off), loses_node=True),
-    Fault("power-leader", "the leader loses power", "leader", _on_node(Lab.power_off), loses_node=True),
+    Fault("power", "a member loses power", "member", _on_node(POWER_LOSS.begin), loses_node=True),
+    Fault("power-leader", "the leader loses power", "leader", _on_node(POWER_LOSS.begin), loses_node=True),
     Fault("smbd", "smbd killed", "member", _kill_smbd),
     Fault("drain", "a member is drained", "member", _drain),
     _SILENT,
     replace(_SILENT, seconds=4),
-    Fault("pause", "a member paused", "member", _on_node(Lab.freeze), _on_node(Lab.thaw), 2),
-    Fault("pause-all", "all nodes paused", "all", _on_all_nodes(Lab.freeze), _on_all_nodes(Lab.thaw), 2),
+    Fault("pause", "a member paused", "member", _on_node(PAUSED.begin), _on_node(PAUSED.end), 2),
+    Fault("pause-all", "all nodes paused", "all", _on_all_nodes(PAUSED.begin), _on_all_nodes(PAUSED.end), 2),
     Fault(
         "stall",
         "file system stalled",

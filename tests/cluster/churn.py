@@ -12,17 +12,15 @@ from __future__ import annotations
 import argparse
 import re
 import statistics
-import subprocess
 import time
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass
-from pathlib import Path
 from random import Random
 from typing import Final
 
 from ctdbpy.errors import LabError
-from ctdbpy.lab import Lab, wait_until
+from ctdbpy.lab import Lab, faults, wait_until
 from ctdbpy.lab.clients.arp_watch import Answer, Watch, longest_double_s, longest_silence_s
 from ctdbpy.lab.services import Cluster
 
@@ -60,8 +58,8 @@ class Fault:
     """
 
     name: str
-    fail: Callable[[Churn, str], None]
-    mend: Callable[[Churn, str], None] | None
+    fail: Callable[[Churn, str], object]
+    mend: Callable[[Churn, str], object] | None
     is_out: bool = False
 
 
@@ -81,7 +79,6 @@ class Churn:
         self.broken: dict[str, Fault] = {}
         self.outcomes: list[Outcome] = []
         self._faults = [fault for fault in FAULTS if fault.name not in without]
-        self._namespaces: dict[str, Path] = {}
         self._cards = {f"02:00:00:01:00:{int(host[1:]):02x}": host for host in lab.nodes}
         self._log_read: dict[str, int] = {}
         self._step = 0
@@ -92,7 +89,6 @@ class Churn:
         """Start everything and wait until the cluster is well."""
         self.cluster.configure()
         for host in self.lab.nodes:
-            self._meet(host)
             self.cluster.start(host)
         self.cluster.wait_healthy()
         self._arp = Watch(self.lab, "c0", self.addresses, self._watch_s)
@@ -198,30 +194,7 @@ class Churn:
         return ""
 
     def _carried(self, host: str) -> set[str]:
-        namespace = self._namespaces.get(host)
-        if namespace is None:
-            return set()
-        argv = ["nsenter", f"--net={namespace}", "ip", "-o", "-4", "addr", "show", "dev", "pub0"]
-        done = subprocess.run(argv, capture_output=True, text=True, timeout=_TOOL_S, check=True)
-        return {word.partition("/")[0] for word in done.stdout.split()} & set(self.addresses)
-
-    def _meet(self, host: str) -> None:
-        """Open a host's network from outside, so that it can be inspected when no process runs in it."""
-        space = self.lab.run(host, ["readlink", "/proc/1/ns/net"], timeout_s=_TOOL_S).stdout.strip()
-        for process in Path("/proc").glob("[0-9]*"):
-            try:
-                numbers = re.search(r"^NSpid:(.*)$", (process / "status").read_text(), re.MULTILINE)
-                # Process 1 of the host lives until the host's power is cut.
-                if (
-                    numbers
-                    and numbers[1].split()[-1] == "1"
-                    and str((process / "ns/net").readlink()) == space
-                ):
-                    self._namespaces[host] = process / "ns/net"
-                    return
-            except OSError:
-                continue  # It ended while we looked.
-        raise LabError(f"cannot find the network of '{host}': no process is in it")
+        return self.cluster.hosted(host) if self.lab.power(host) == "on" else set()
 
     # -- answers and logs ------------------------------------------------------------------------------
 
@@ -294,15 +267,6 @@ class Churn:
 
         wait_until(f"ctdb {' '.join(arguments)} is done", is_done, timeout_s=_TOOL_S)
 
-    def power_off(self, host: str) -> None:
-        self._namespaces.pop(host, None)
-        self.lab.power_off(host)
-
-    def power_on(self, host: str) -> None:
-        self.lab.power_on(host)
-        self._meet(host)
-        self.cluster.start(host)
-
     def restart(self, host: str) -> None:
         """Kill the daemon and start it again at once."""
         self.cluster.kill(host)
@@ -343,37 +307,22 @@ class Churn:
             self.lab.run(host, ["ip", "addr", "add", f"{address}/24", "dev", "pub0"], timeout_s=_TOOL_S)
 
 
+def _of_node(name: str, fault: faults.NodeFault, *, is_out: bool = True) -> Fault:
+    return Fault(
+        name,
+        lambda churn, host: fault.begin(churn.cluster, host),
+        lambda churn, host: fault.end(churn.cluster, host),
+        is_out,
+    )
+
+
 FAULTS: Final = (
-    Fault("loses power", Churn.power_off, Churn.power_on, is_out=True),
-    Fault(
-        "is unplugged",
-        lambda churn, host: churn.lab.cut(host),
-        lambda churn, host: churn.lab.mend(host),
-        True,
-    ),
-    Fault(
-        "has its private cable cut",
-        lambda churn, host: churn.lab.cut(host, "private", manner="silent"),
-        lambda churn, host: churn.lab.mend(host),
-        True,
-    ),
-    Fault(
-        "has its public cable pulled",
-        lambda churn, host: churn.lab.cut(host, "public"),
-        lambda churn, host: churn.lab.mend(host),
-    ),
-    Fault(
-        KILLED,
-        lambda churn, host: churn.cluster.kill(host),
-        lambda churn, host: churn.cluster.start(host),
-        True,
-    ),
-    Fault(
-        FROZEN,
-        lambda churn, host: churn.lab.freeze(host),
-        lambda churn, host: churn.lab.thaw(host),
-        True,
-    ),
+    _of_node("loses power", faults.POWER_LOSS),
+    _of_node("is unplugged", faults.UNPLUGGED),
+    _of_node("has its private cable cut", faults.PRIVATE_SILENT),
+    _of_node("has its public cable pulled", faults.PUBLIC_UNPLUGGED, is_out=False),
+    _of_node(KILLED, faults.DAEMON_KILLED),
+    _of_node(FROZEN, faults.PAUSED),
     Fault(
         "is disabled",
         lambda churn, host: churn.tool(host, "disable"),

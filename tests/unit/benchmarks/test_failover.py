@@ -4,13 +4,13 @@
 from __future__ import annotations
 
 import dataclasses
-import json
 from pathlib import Path
 
 import pytest
 
 from benchmarks.blocks import ATTEMPT, block, spoilt
-from benchmarks.interruptions import FAULTS, Run, load, render
+from benchmarks.interruptions import FAULTS, Run, render
+from benchmarks.rounds import append, load
 from ctdbpy.errors import LabError
 from ctdbpy.lab.clients.arp_watch import Answer, longest_double_s
 
@@ -74,12 +74,12 @@ def test_runs_with_fencing_have_a_column_that_names_the_fenced_nodes() -> None:
 
 def test_saved_runs_are_read_again(tmp_path: Path) -> None:
     saved = tmp_path / "runs"
-    saved.write_text(json.dumps(dataclasses.asdict(RUN)) + "\n")
-    (run,) = load(saved)
+    append(saved, RUN)
+    (run,) = load(saved, Run)
     assert dataclasses.replace(run, course=tuple(run.course)) == RUN
     saved.write_text("{}\n")
     with pytest.raises(LabError, match="cannot use the measurement"):
-        load(saved)
+        load(saved, Run)
 
 
 def test_all_unplanned_faults_have_the_same_bounds() -> None:
