@@ -20,6 +20,9 @@ from hypothesis.internal.constants_ast import Constants
 from tests import leftovers
 from tests.run import PARTS
 
+# Their helper modules assert, too.
+pytest.register_assert_rewrite("tests.cluster", "tests.interop")
+
 # Time for fixtures to take a lab down after a signal. The process that started us waits for that.
 CLEANUP_LIMIT_S = 90
 # Child processes that were told to end may take a moment.

@@ -59,6 +59,31 @@ mkdir -p {SHARE}; mount -t tmpfs share {SHARE}; touch /var/lib/nfs/etab /var/lib
 mkdir /run/freezer; mount -t cgroup -o freezer none /run/freezer; mkdir /run/freezer/nfsd
 sysctl fs.nfs.nlm_grace_period=1; rpcbind; rpc.statd -L; rpc.mountd -N 4; rpc.nfsd --grace-time 10 -N 4 8
 """
+BEHAVIOUR = str(ROOT / "tests" / "cluster" / "file_behaviour.py")
+APPENDED = "".join(f"one {number}\nother {number}\n" for number in range(20))
+#: What `file_behaviour.py` prints on an NFSv3 mount of Linux 6.1. A long test compares it.
+KERNEL_CLIENT = {
+    "creation": ["EEXIST", "one", "0o100640", ["file", "new"]],
+    "renaming": ["old", "new", ["ENOTEMPTY", "EISDIR"], ["empty", "old"], ["file"]],
+    "links": [True, [2, 1], "a", "ENOENT", "EEXIST"],
+    "unlinked_while_open": ["before after", False, []],
+    "lengths": [
+        "012345678901234",
+        "012345678901234\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00",
+        3000003,
+        2999975,
+        "end",
+    ],
+    "appending": APPENDED,
+    "times": [[1000000000123456789, 1200000000987654321], True, True, 8],
+    "permissions": [["0o104750", "0o100750"], 1234, 2345, 0],
+    "extended_attributes": ["ENOTSUP", "ENOTSUP"],
+    "names": [True, "ENAMETOOLONG", "ENOTDIR", "EISDIR", "ENOENT", "ENOTDIR"],
+    "special_files": [["0o10000", "0o20000", "0o140000"], 259],
+    "mapped": [".hello.", ".hello.", 5000],
+    "many_names": [100000, 100000, True, True],
+    "removed_while_listed": [0, False],
+}
 
 
 class Stage:

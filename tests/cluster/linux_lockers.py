@@ -8,6 +8,7 @@ import re
 import shutil
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from pathlib import Path
 
 from ctdbpy.lab import wait_until
 from ctdbpy.lab.uml.guest import UmlGuest
@@ -17,6 +18,7 @@ BOTH = ("3", "4.2")
 #: What the kernel logs for NFSv3 and NFSv4.
 _LOST = re.compile(r"failed to reclaim|lost \d+ locks|reclaim failed")
 _serial = itertools.count()
+RESULTS = Path(__file__).resolve().parents[2] / ".dev/results/nfs_linux_clients"
 
 
 class StolenLock(AssertionError):
@@ -152,3 +154,20 @@ class LinuxLockers:
             wait_until(
                 f"{locker} goes on by NFSv{version}", has_gone_on, timeout_s=self._timeout_s, pause_s=0.3
             )
+
+
+def ring(addresses):
+    return list(itertools.pairwise([*addresses, addresses[0]]))
+
+
+@contextmanager
+def logs_kept(name, bed, lockers):
+    directory = RESULTS / name
+    shutil.rmtree(directory, ignore_errors=True)
+    try:
+        yield
+    except BaseException as error:
+        bed.lab.save_logs(directory)
+        lockers.save_logs(directory)
+        error.add_note(f"The logs of all nodes and guests are in {directory}")
+        raise

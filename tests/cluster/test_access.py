@@ -24,8 +24,8 @@ from ctdbpy.lab.stack import StackSpec
 from ctdbpy.services.nas.share_storage import read_permissions
 from ctdbpy.services.smb.smb_conf import SambaConfiguration
 from ctdbpy.services.storage.shared_directory import MountedDirectory
+from tests.cluster.initiators import INITIATOR, Initiator, target_of
 from tests.cluster.people import USERS, add_people, nfs_rights, rights, risks, wait_for_status
-from tests.cluster.test_iscsi_service import INITIATOR, Initiator, target_of
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]
 

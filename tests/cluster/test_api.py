@@ -19,6 +19,7 @@ from ctdbpy.api.client import Client
 from ctdbpy.errors import LabError
 from ctdbpy.lab import Lab, wait_until
 from ctdbpy.lab.services import Cluster, Samba
+from tests.cluster.api_server import spawn_api, unix
 from tests.tidy.tree import ROOT
 
 ADDRESS = "10.78.0.201"
@@ -108,15 +109,6 @@ REFUSED = {
     "Databases.Push": "it is persistent",
     "Databases.Mode": "it is persistent",
 }
-
-
-def spawn_api(lab: Lab, host: str) -> None:
-    program = [sys.executable, "-P", "-m", "ctdbpy.api.server", "--listen", lab.address(host)]
-    lab.spawn(host, program, lab.path(host, "/var/log/ctdb/api.log"))
-
-
-def unix(lab: Lab, host: str) -> str:
-    return f"unix:{lab.path(host, '/run/ctdb/api.socket')}"
 
 
 @pytest.fixture

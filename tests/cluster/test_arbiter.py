@@ -11,9 +11,8 @@ import pytest
 from ctdbpy.lab import Lab, arbiter, wait_until
 from ctdbpy.lab.services import Cluster
 from ctdbpy.lab.stack import booted
+from tests.cluster.installed import ROOT, build, init_cluster
 from tests.cluster.scene import LIMIT_S, Scene
-from tests.cluster.test_cluster_upgrade import ROOT, build
-from tests.cluster.test_domain import init_cluster
 
 
 def test_one_node_serves_with_the_vote_and_a_stale_one_waits():

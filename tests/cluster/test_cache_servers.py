@@ -13,8 +13,16 @@ import pytest
 from ctdbpy.errors import LabError
 from ctdbpy.lab import Lab, wait_until
 from tests.cluster import cache_writers
-from tests.cluster.cache_stage import LIMIT_S, OFFICE, PLACE, SHARE, KernelStage, Stage
-from tests.cluster.test_cache import BEHAVIOUR, KERNEL_CLIENT
+from tests.cluster.cache_stage import (
+    BEHAVIOUR,
+    KERNEL_CLIENT,
+    LIMIT_S,
+    OFFICE,
+    PLACE,
+    SHARE,
+    KernelStage,
+    Stage,
+)
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]
 

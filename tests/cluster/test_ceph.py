@@ -15,9 +15,8 @@ import pytest
 
 from ctdbpy.lab import Lab, wait_until
 from ctdbpy.lab.lab import HostProcess
+from tests.cluster.deployments import ROOT, SAMBA_CONTAINER, install
 from tests.cluster.file_systems import shell
-from tests.cluster.test_kubernetes import ROOT, SAMBA_CONTAINER
-from tests.cluster.test_resource_agent import install
 
 pytestmark = pytest.mark.long
 

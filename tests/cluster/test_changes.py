@@ -20,7 +20,7 @@ from ctdbpy.api.client import Follower, Notice
 from ctdbpy.errors import LabError
 from ctdbpy.lab import Lab, wait_until
 from ctdbpy.lab.services import Cluster
-from tests.cluster.test_api import spawn_api, unix
+from tests.cluster.api_server import spawn_api, unix
 from tests.tidy.tree import ROOT
 
 EXPORT = "/tmp/export"

@@ -3,33 +3,38 @@
 
 from __future__ import annotations
 
-import json
 import re
 import shutil
 import subprocess
 import sys
-from base64 import b64decode
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
 
-from benchmarks.outages.writer import Record, damaged
 from ctdbpy import __version__
-from ctdbpy.lab import wait_until
 from ctdbpy.lab.bed import INITIATOR, TARGET
 from ctdbpy.lab.services import PASSWORD, PATIENT, USER
 from ctdbpy.lab.stack import booted
 from tests.cluster import manual
-from tests.cluster.test_domain import JOIN, ctdbctl, init_cluster, write_with_kerberos
-from tests.cluster.test_manual import PAGES, new_hosts, steps_for
-from tests.cluster.test_promises import lost_fields
+from tests.cluster.installed import (
+    JOIN,
+    ROOT,
+    build,
+    check_blocks,
+    ctdbctl,
+    init_cluster,
+    start_writers,
+    wait_for_writes,
+    write_with_kerberos,
+)
+from tests.cluster.json_fields import lost_fields
+from tests.cluster.manual_hosts import PAGES, new_hosts, steps_for
 from tests.releases import LAST_RELEASE, RELEASE_WITHOUT_TERMS, build_release
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(3600)]
 
-ROOT = Path(__file__).resolve().parents[2]
 #: The way of docs/how-to/upgrade.md for 0.1.0, and for 0.2.0 in a domain.
 UNPACKED = "PYTHONPATH=new/usr/lib/python3/dist-packages new/usr/bin/ctdbctl"
 SMB_CONF = "[global]\nclustering = yes\nnetbios name = NAS\n[docs]\npath = /clusterfs/docs\nread only = no\n"
@@ -79,10 +84,6 @@ echo 'deb [trusted=yes] file:/srv/offer ./' >/etc/apt/sources.list
 FAULT = "/etc/dpkg/dpkg.cfg.d/fault"
 
 
-def build(tree, directory):
-    return subprocess.check_output([tree / "packaging/build", sys.executable, directory], text=True).strip()
-
-
 def create_old_cluster(lab, package):
     for node in lab.nodes:
         shutil.copy(package, node.path("/root/old.deb"))
@@ -108,18 +109,6 @@ def create_old_cluster(lab, package):
     lab.nodes[0].shell(f"smbpasswd -s -a {USER}", stdin=f"{PASSWORD}\n" * 2)
 
 
-def start_writers(lab, stack, directory, user):
-    """A client writes at each public address until `stack` closes. Returns the files with their notes."""
-    blocks = [directory / address for address in booted.ADDRESSES]
-    for path in blocks:
-        words = ["-m", "benchmarks.outages.writer", "docs", user, PASSWORD, f"{path.name}@{path.name}"]
-        with path.open("w") as notes:
-            argv = lab.client.network_argv(sys.executable, *words)
-            writer = subprocess.Popen(argv, cwd=ROOT, stdin=subprocess.PIPE, stdout=notes)
-        stack.callback(stack.enter_context(writer).kill)
-    return blocks
-
-
 def start_initiator(lab, stack, notes):
     """It writes until it gets another line."""
     argv = ["-m", "ctdbpy.lab.clients.initiator", booted.ADDRESSES[0], TARGET, INITIATOR]
@@ -132,27 +121,11 @@ def start_initiator(lab, stack, notes):
     return process
 
 
-def check_blocks(node, blocks):
-    for path in blocks:
-        records = [Record(**json.loads(line)) for line in path.read_text().split("\n")[:-1]]
-        print(f"{path.name}: {len(records)} acknowledged writes")
-        assert records and not damaged(records, b64decode(node.shell(f"base64 /clusterfs/docs/{path.name}")))
-
-
 def check_commits(lab, commits):
     keys = {key for path in commits for key in path.read_text().split()}
     print(f"{len(keys)} acknowledged commits")
     for listing in lab.on_nodes("net registry enumerate 'HKLM\\Software'"):
         assert keys - set(listing.split()) == set()
-
-
-def wait_for_writes(notes):
-    sizes = {path: path.stat().st_size for path in notes}
-    wait_until(
-        "all clients write",
-        lambda: all(path.stat().st_size > size for path, size in sizes.items()),
-        timeout_s=180,
-    )
 
 
 def upgrade(node, program, options, code):

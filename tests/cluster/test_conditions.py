@@ -127,7 +127,7 @@ def nas(request: pytest.FixtureRequest) -> Iterator[Nas]:
         nas = Nas(lab, is_nonsense=is_nonsense)
         nas.cluster.wait_healthy()
         if has_browser:
-            from tests.cluster.test_page import login_link, open_page
+            from tests.cluster.api_server import login_link, open_page
 
             api = [*nas.python, "ctdbpy.api.server", "--listen", lab.address("n0")]
             lab.spawn("n0", api, lab.path("n0", "/var/log/ctdb/api.log"))

@@ -21,9 +21,9 @@ from ctdbpy.lab.services import PASSWORD
 from ctdbpy.lab.stack.booted import ADDRESSES
 from ctdbpy.services.alerts.node import JOURNAL_FILE
 from tests.cluster import manual
-from tests.cluster.test_manual import PAGES, new_hosts, steps_for
-from tests.cluster.test_page import check_screens, login_link, open_page, see, submit
-from tests.cluster.test_users import open_file_in, writing
+from tests.cluster.api_server import check_screens, login_link, open_page, see, submit
+from tests.cluster.manual_hosts import PAGES, new_hosts, steps_for
+from tests.cluster.smb_sessions import open_file_in, writing
 
 pytestmark = [pytest.mark.release(large=True), pytest.mark.timeout(1800)]
 

@@ -13,7 +13,6 @@ import pytest
 
 from ctdbpy.lab import Lab, wait_until
 from ctdbpy.lab.services import Cluster, Samba
-from tests.cluster.test_upgrade import first_release as first_release
 
 _ROOT = Path(__file__).resolve().parents[2]
 _PERSISTENT = "/var/lib/ctdb/persistent"

@@ -16,9 +16,8 @@ import yaml
 
 from ctdbpy.lab import Lab, wait_until
 from ctdbpy.services.smb.smb_conf import SambaConfiguration
-from tests.cluster.test_exports import prepare_ganesha
-from tests.cluster.test_iscsi_service import INITIATOR, Initiator, target_of
-from tests.cluster.test_shares import ADDRESSES, LIMIT_S, SMB_CONF, Nas
+from tests.cluster.empty_nas import ADDRESSES, LIMIT_S, SMB_CONF, Nas, prepare_ganesha
+from tests.cluster.initiators import INITIATOR, Initiator, target_of
 from tests.releases import RELEASE_WITHOUT_DESIRED_STATE, build_release
 
 pytestmark = pytest.mark.timeout(900)

@@ -11,7 +11,7 @@ from ctdbpy.lab import wait_until
 from ctdbpy.lab.bed import Bed
 from ctdbpy.lab.clients.nfs.lockers import Lockers
 from ctdbpy.lab.stack import StackSpec
-from tests.cluster.test_partial_failures import connect, serves, write
+from tests.cluster.smb_sessions import connect, serves, write
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(1800)]
 

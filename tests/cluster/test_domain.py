@@ -13,14 +13,14 @@ import pytest
 
 from ctdbpy.errors import LabError
 from ctdbpy.lab import wait_until
-from ctdbpy.lab.services import PASSWORD, USER
+from ctdbpy.lab.services import USER
 from ctdbpy.lab.stack import booted
 from ctdbpy.lab.stack.booted import ADDRESSES, BootedLab, Host
 from ctdbpy.lab.stack.domain import ADMIN_PASSWORD
+from tests.cluster.installed import JOIN, ctdbctl, has_account, init_cluster, refusal, write_with_kerberos
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(1800)]
 
-JOIN = "domain join lab.test --name nas --dns-server 192.0.2.50 --password-file - --yes"
 LEAVE = "domain leave --password-file - --yes"
 API = "--api unix:/run/ctdb/api.socket"
 HOST_FILES = "cat /etc/resolv.conf /etc/nsswitch.conf; cat /etc/krb5.conf || echo none"
@@ -34,15 +34,6 @@ def hosts(request: pytest.FixtureRequest) -> Iterator[BootedLab]:
     with BootedLab(booted.image(request.param), nodes=3, domain=True) as lab:
         init_cluster(lab)
         yield lab
-
-
-def init_cluster(lab: BootedLab, count: int | None = None) -> None:
-    # The nodes know nothing of the domain.
-    lab.on_nodes("echo nameserver 127.0.0.1 >/etc/resolv.conf; sed -i 's/ winbind//' /etc/nsswitch.conf")
-    words = [f"--node {node.name}={node.private}" for node in lab.nodes[:count]]
-    words += [f"--address {address}/24" for address in ADDRESSES]
-    ctdbctl(lab, f"cluster init {' '.join(words)} --lock /clusterfs/.ctdb/lock --pause-tolerance 10s --yes")
-    lab.nodes[0].wait_for("ctdb nodestatus all")
 
 
 @pytest.fixture
@@ -62,16 +53,6 @@ def standalone(hosts: BootedLab) -> BootedLab:
     return hosts
 
 
-def ctdbctl(lab: BootedLab, arguments: str) -> str:
-    return lab.nodes[0].shell(f"ctdbctl {arguments}", stdin=f"{ADMIN_PASSWORD}\n", timeout_s=600)
-
-
-def refusal(lab: BootedLab, arguments: str, password: str = ADMIN_PASSWORD) -> str:
-    result = lab.nodes[0].run(f"ctdbctl {arguments}", stdin=password, timeout_s=600)
-    assert (result.returncode, result.stderr.count("\n")) == (1, 1), result
-    return result.stderr
-
-
 def status(lab: BootedLab) -> dict:
     return json.loads(lab.nodes[0].run("ctdbctl --json domain status").stdout)
 
@@ -84,16 +65,6 @@ def change_dns(lab: BootedLab, verb: str, address: str) -> None:
     lab.controller.shell(
         f"samba-tool dns {verb} dc lab.test nas A {address} -U Administrator%{ADMIN_PASSWORD}"
     )
-
-
-def has_account(lab: BootedLab) -> bool:
-    return "NAS$" in lab.controller.shell("samba-tool computer list")
-
-
-def write_with_kerberos(lab: BootedLab, address: str = "") -> None:
-    login = f"--use-kerberos=required -U {USER}@LAB.TEST%{PASSWORD}"
-    target = f"//nas.lab.test/team {address and f'-I {address}'}"
-    lab.client.shell(f"smbclient {target} {login} -c 'put /etc/hostname file{address}'")
 
 
 def wait_for(host: Host, script: str) -> None:

@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import itertools
 import json
-import shutil
 from contextlib import ExitStack, closing
 
 import pytest
@@ -14,15 +13,10 @@ from ctdbpy.lab import Lab, wait_until
 from ctdbpy.lab.lab import DAEMON_LOG
 from ctdbpy.lab.stack import images
 from ctdbpy.lab.uml.guest import NodeGuest
+from tests.cluster.empty_nas import LIMIT_S, Nas, prepare_ganesha
 from tests.cluster.nfs_failover import KERNEL_FILES, PACKAGES
-from tests.cluster.nfs_stage import NfsClient, for_this_release
-from tests.cluster.test_shares import LIMIT_S, Nas
+from tests.cluster.nfs_stage import NfsClient
 
-#: Older releases run with this, too. They cannot start the server if rpc.statd has taken the port 875.
-CONFIGURATION = """NFS_CORE_PARAM { Protocols = 3, 4; MNT_Port = 597; NLM_Port = 599; Rquota_Port = 598; }
-NFSv4 { Graceless = true; RecoveryRoot = /var/lib/ctdb/ganesha; }
-EXPORT_DEFAULTS { Attr_Expiration_Time = 0; }
-export { export_id = 1000; Path = /cluster/old; Pseudo = /old; Access_Type = RW; FSAL { Name = VFS; } }"""
 KERNEL_START = f"""set -e
 rm -f /etc/ctdb/events/legacy/0[1-5].* /etc/ctdb/events/legacy/9*
 mkdir -p /cluster /run/rpcbind; mount -t tmpfs none /cluster; mkdir -m 777 /cluster/old
@@ -31,16 +25,6 @@ ln -s /usr/share/ctdb/events/legacy/60.nfs.script /etc/ctdb/events/legacy/
 systemctl start --no-block ctdbpyd
 until grep -qs 'flags UNHEALTHY -> OK' {DAEMON_LOG}; do sleep 2; done
 """
-
-
-def prepare_ganesha(lab: Lab, hosts=()) -> None:
-    for host in hosts or lab.nodes:
-        lab.path(host, "/etc/ganesha").mkdir(exist_ok=True)
-        lab.path(host, "/etc/ganesha/ganesha.conf").write_text(for_this_release(CONFIGURATION))
-        shutil.rmtree(lab.path(host, "/etc/ctdb/nfs-checks.d"), ignore_errors=True)
-        lab.shell(host, "rm -f /etc/mtab; echo cluster /cluster ext4 rw 0 0 >/etc/mtab")
-        lab.shell(host, "mkdir -pm 777 /cluster/old; mkdir -p /run/dbus /run/rpcbind /var/lib/ctdb/ganesha")
-        lab.shell(host, "dbus-daemon --system --fork")
 
 
 @pytest.mark.release

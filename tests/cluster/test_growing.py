@@ -8,8 +8,8 @@ import pytest
 from ctdbpy.lab.services import PASSWORD
 from ctdbpy.lab.stack import booted
 from ctdbpy.lab.stack.booted import ADDRESSES, BootedLab
-from tests.cluster.test_domain import ctdbctl, refusal
-from tests.cluster.test_iscsi_service import INITIATOR
+from tests.cluster.initiators import INITIATOR
+from tests.cluster.installed import ctdbctl, refusal
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(2400)]
 

@@ -12,7 +12,7 @@ import pytest
 
 from ctdbpy.lab.services import PASSWORD
 from ctdbpy.lab.stack import booted
-from tests.cluster.test_domain import init_cluster
+from tests.cluster.installed import init_cluster
 from tests.releases import ROOT
 
 pytestmark = [pytest.mark.release(large=True), pytest.mark.timeout(1800)]

@@ -6,7 +6,6 @@ from __future__ import annotations
 import re
 import shlex
 import sys
-import sysconfig
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, Final
@@ -16,8 +15,8 @@ import yaml
 
 from ctdbpy.errors import LabError
 from ctdbpy.lab import Lab, wait_until
+from tests.cluster.deployments import ROOT, SAMBA_CONTAINER
 
-ROOT: Final = Path(__file__).resolve().parents[2]
 EXAMPLE: Final = ROOT / "etc/kubernetes"
 LIMIT_S: Final = 40.0
 #: Names that a reader has to write, and those of the lab.
@@ -28,12 +27,6 @@ PROGRAMS: Final = {
     "/usr/bin/ltdbtool": "ctdbpy.cli.compat.ltdbtool:main",
     "/usr/bin/ctdb": "ctdbpy.cli.compat.ctdb.program:start",
 }
-#: sambacc needs the distribution's Python, which has Samba's modules.
-_START: Final = (
-    f"import sys; sys.path.append({sysconfig.get_path('purelib')!r}); "
-    "from sambacc.commands.main import main; sys.exit(main())"
-)
-SAMBA_CONTAINER: Final = ["/usr/bin/python3", "-c", _START]
 
 
 @pytest.fixture

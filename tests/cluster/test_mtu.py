@@ -16,7 +16,6 @@ from ctdbpy.lab import Lab, wait_until
 from ctdbpy.lab.services import Cluster
 from tests.cluster.file_systems import shell
 from tests.cluster.scene import LIMIT_S, Scene
-from tests.cluster.test_upgrade import first_release  # noqa: F401
 
 _LARGE = "x" * 5000
 #: What a node logs if it leaves a hanging link to TCP's timeout.

@@ -10,9 +10,9 @@ from functools import partial
 import pytest
 
 from ctdbpy.lab.bed import CLIENT_NETWORK, Bed
+from tests.cluster.export_rules import RULES, make_directory, who_can_do_what
+from tests.cluster.initiators import INITIATOR, Initiator, target_of
 from tests.cluster.people import add_people, nfs_rights, rights, wait_for_status
-from tests.cluster.test_export_rules import RULES, make_directory, who_can_do_what
-from tests.cluster.test_iscsi_service import INITIATOR, Initiator, target_of
 from tests.releases import RELEASE_0_3, ROOT, build_release
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(2400)]

@@ -19,7 +19,7 @@ from tests.cluster.nfs_failover import (
     ganesha_nas,
     kernel_nas,
 )
-from tests.cluster.test_qualify_real import look
+from tests.cluster.qualification import look
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(7200)]
 

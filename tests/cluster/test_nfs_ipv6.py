@@ -8,9 +8,8 @@ from contextlib import closing
 import pytest
 
 from ctdbpy.lab.bed import EXPORT, UID, Bed
-from tests.cluster.linux_lockers import LinuxLockers
+from tests.cluster.linux_lockers import LinuxLockers, logs_kept, ring
 from tests.cluster.nfs_failover import lock_node_of
-from tests.cluster.test_nfs_linux_clients import logs_kept, ring
 
 ADDRESSES = ("fd00:78::200", "fd00:78::201")
 

@@ -21,7 +21,7 @@ from ctdbpy.lab.stack.stack import NAME
 from ctdbpy.lab.uml.guest import UmlGuest
 from tests.cluster import test_export_rules as rules
 from tests.cluster.nfs_failover import PACKAGES
-from tests.cluster.test_nfs_kerberos import Workstation, check_tickets
+from tests.cluster.workstation import Workstation, check_tickets
 
 pytestmark = [pytest.mark.release(large=True), pytest.mark.timeout(1800)]
 

@@ -7,40 +7,19 @@ share one lab. After a failure its logs are kept in .dev/results, and the next e
 
 from __future__ import annotations
 
-import itertools
-import shutil
 from contextlib import ExitStack, contextmanager
-from pathlib import Path
 
 import pytest
 
 from ctdbpy.lab import wait_until
 from ctdbpy.lab.bed import EXPORT, Bed
 from ctdbpy.lab.stack import StackSpec
-from tests.cluster.linux_lockers import LinuxLockers
+from tests.cluster.linux_lockers import LinuxLockers, logs_kept, ring
 from tests.cluster.nfs_failover import assert_locked, lock_node_of
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(3600)]
 
 TIMEOUT_S = 240
-RESULTS = Path(__file__).resolve().parents[2] / ".dev/results/nfs_linux_clients"
-
-
-def ring(addresses):
-    return list(itertools.pairwise([*addresses, addresses[0]]))
-
-
-@contextmanager
-def logs_kept(name, bed, lockers):
-    directory = RESULTS / name
-    shutil.rmtree(directory, ignore_errors=True)
-    try:
-        yield
-    except BaseException as error:
-        bed.lab.save_logs(directory)
-        lockers.save_logs(directory)
-        error.add_note(f"The logs of all nodes and guests are in {directory}")
-        raise
 
 
 class Site(ExitStack):

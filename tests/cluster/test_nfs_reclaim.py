@@ -10,8 +10,8 @@ import pytest
 
 from ctdbpy.lab import Lab, wait_until
 from ctdbpy.lab.stack.storage import GLUSTER_COHERENT
+from tests.cluster.nfs_holders import Held, Repeated
 from tests.cluster.nfs_stage import GRACE_S, LIMIT_S, NfsCluster
-from tests.cluster.test_nfs_service import Held, Repeated
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]
 

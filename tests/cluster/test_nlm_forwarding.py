@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from ctdbpy.lab import Lab
-from tests.cluster.test_addresses_host import Talk
+from tests.cluster.address_holder import Talk
 
 ROOT = str(Path(__file__).resolve().parents[2])
 ECHO = "tests.cluster.lock_echo"

@@ -15,9 +15,17 @@ from ctdbpy.lab import Lab
 from ctdbpy.lab.services import USER, Cluster
 from ctdbpy.lab.stack import booted
 from ctdbpy.lab.stack.booted import ADDRESSES, BootedLab
-from tests.cluster.test_cluster_upgrade import check_blocks, start_writers, wait_for_writes
-from tests.cluster.test_domain import JOIN, ctdbctl, init_cluster, refusal, write_with_kerberos
-from tests.cluster.test_iscsi_service import INITIATOR
+from tests.cluster.initiators import INITIATOR
+from tests.cluster.installed import (
+    JOIN,
+    check_blocks,
+    ctdbctl,
+    init_cluster,
+    refusal,
+    start_writers,
+    wait_for_writes,
+    write_with_kerberos,
+)
 
 ROOT = Path(__file__).resolve().parents[2]
 TARGET = "iqn.2026-11.com.example:mail"

@@ -7,11 +7,10 @@ With CTDBPY_PICTURES=DIRECTORY, the tests save screenshots. Those in docs/images
 from __future__ import annotations
 
 import json
-import os
 import subprocess
 import sys
 from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -24,10 +23,10 @@ from ctdbpy.lab.clients import smb
 from ctdbpy.lab.services import PASSWORD, PATIENT, Cluster, Samba
 from ctdbpy.lab.stack import booted
 from ctdbpy.lab.stack.domain import ADMIN_PASSWORD
+from tests.cluster.api_server import LIMIT_S, check_screens, login_link, open_page, see, submit
 from tests.cluster.browser import Browser
-from tests.cluster.test_domain import has_account, init_cluster
-from tests.cluster.test_exports import prepare_ganesha
-from tests.cluster.test_shares import Nas
+from tests.cluster.empty_nas import Nas, prepare_ganesha
+from tests.cluster.installed import has_account, init_cluster
 
 NAMES = ("alpha", "beta", "gamma")
 ADDRESSES = ("10.78.0.201", "10.78.0.202", "10.78.0.203")
@@ -39,9 +38,7 @@ SCRIPT = f"""\
 echo "{MARKUP}"
 ! [ -e /tmp/ill ]
 """
-LIMIT_S = 90
 WITH_SAMBA = pytest.mark.parametrize("cluster", ["samba"], indirect=True)
-PICTURES = os.environ.get("CTDBPY_PICTURES")
 
 
 @pytest.fixture
@@ -89,30 +86,6 @@ def start_api(lab: Lab) -> None:
     wait_until("the page is served", lab.path("n0", "/run/ctdb/page.socket").exists, timeout_s=LIMIT_S)
 
 
-@contextmanager
-def login_link(socket: Path, *options: str) -> Iterator[str]:
-    """What `ctdbctl page --here` prints. It runs beside the browser, as it would on a node with a screen."""
-    argv = [sys.executable, "-m", "ctdbpy.cli", "--socket", str(socket), "--only", "link", "page", "--here"]
-    with subprocess.Popen([*argv, *options], stdout=subprocess.PIPE, text=True) as program:
-        try:
-            yield program.stdout.readline().strip()
-        finally:
-            program.terminate()
-
-
-@contextmanager
-def open_page(link: str) -> Iterator[Browser]:
-    with Browser() as browser:
-        browser.go(link)
-        try:
-            browser.wait("document.querySelectorAll('.nodes tbody tr').length")
-            yield browser
-        finally:
-            print(browser.log, browser.value("document.title + '\\n' + document.body.innerText"))
-        # Also without a breach of its own policy.
-        assert browser.log == []
-
-
 @pytest.fixture
 def link(cluster: Cluster) -> Iterator[str]:
     with login_link(cluster.lab.path("n0", DEFAULT_SOCKET)) as link:
@@ -125,33 +98,10 @@ def browser(link: str) -> Iterator[Browser]:
         yield browser
 
 
-def see(browser: Browser, selector: str, *texts: str, timeout_s: float = LIMIT_S) -> None:
-    """Wait until an element shows all these texts."""
-    shown = f"document.querySelector({selector!r}).innerText"
-    browser.wait(f"{json.dumps(texts)}.every((text) => {shown}.includes(text))", timeout_s=timeout_s)
-
-
-def submit(browser: Browser, **entries: str) -> None:
-    for name, text in entries.items():
-        browser.type(f"#field-{name}", text)
-    browser.click("#ask [data-sure]")
-
-
 def lane(name: object) -> str:
     """JavaScript for the verdicts in a lane of the timeline, since it was first OK."""
     bars = f"[...document.querySelectorAll('[data-lane=\"{name}\"] rect')]"
     return f"{bars}.map((bar) => bar.classList[0]).join(' ').replace(/^.*?OK/, 'OK')"
-
-
-def check_screens(browser: Browser, name: str) -> None:
-    """Check that the page fits a desktop and a phone."""
-    browser.value("document.querySelectorAll('[data-dismiss]').forEach((button) => button.click())")
-    for screen, width, height in (("phone", 375, 900), ("desktop", 1280, 1400)):
-        browser.resize(width, height, dark=screen == "phone")
-        browser.value("scrollTo({top: 0, behavior: 'instant'})")
-        if PICTURES:
-            browser.picture(Path(PICTURES, f"page-{name}-{screen}.png"))
-        assert browser.value("document.documentElement.scrollWidth") <= width
 
 
 def row(name: str) -> str:

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import threading
 import time
-from contextlib import ExitStack, closing, contextmanager, suppress
+from contextlib import ExitStack, suppress
 
 import pytest
 
@@ -15,11 +15,9 @@ from ctdbpy.lab.bed import GANESHA_PID_FILE, Bed
 from ctdbpy.lab.clients import smb
 from ctdbpy.lab.services import PASSWORD
 from ctdbpy.lab.stack import StackSpec
+from tests.cluster.smb_sessions import CLIENT_TIMEOUT_S, connect, serves, session_kept, status, wait, write
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]
-
-#: Windows gives up after this time.
-CLIENT_TIMEOUT_S = 60
 
 
 @pytest.fixture(scope="class")
@@ -28,51 +26,8 @@ def bed():
         yield bed
 
 
-def connect(bed, address, timeout_s=3):
-    with bed.lab.network("c0"):
-        return closing(
-            smb.SmbConnection(
-                address, bed.share, bed.user, PASSWORD, connect_timeout_s=1, timeout_s=timeout_s
-            )
-        )
-
-
-def write(client, name="common", sharing=7):
-    handle = client.call(smb.create(name, smb.READ_AND_WRITE, smb.OPEN_IF, sharing=sharing)).handle
-    client.call(smb.write(handle, 0, b"x"))
-    return handle
-
-
-def serves(bed, name="common", addresses=()):
-    with suppress(OSError, LabError):
-        for address in addresses or bed.addresses:
-            with connect(bed, address) as client:
-                client.call(smb.close(write(client, name)))
-        return True
-    return False
-
-
-def status(bed):
-    return bed.ctl("status --check", "n1", check=False)
-
-
-def wait(bed, what, condition, timeout_s=CLIENT_TIMEOUT_S):
-    began_s = time.monotonic()
-    try:
-        wait_until(what, condition, timeout_s=timeout_s, pause_s=1)
-    finally:
-        print(f"{what}: {time.monotonic() - began_s:.0f} s", status(bed), sep="\n")
-
-
 def wait_served_without(bed, host):
     wait(bed, f"the others serve for {host}", lambda: not bed.holders()[host] and serves(bed))
-
-
-@contextmanager
-def session_kept(bed, host):
-    with connect(bed, bed.holders()[host][0], CLIENT_TIMEOUT_S) as client:
-        yield
-        write(client)
 
 
 class TestOnOneCluster:

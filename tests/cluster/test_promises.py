@@ -15,6 +15,7 @@ from ctdbpy.lab import Lab, wait_until
 from ctdbpy.lab.logins import allow_logins
 from ctdbpy.lab.services import Cluster
 from tests.cluster.cache_stage import OFFICE, PLACE, Stage
+from tests.cluster.json_fields import lost_fields
 from tests.releases import LAST_RELEASE, ROOT, build_release
 
 pytestmark = [pytest.mark.release, pytest.mark.timeout(1500)]
@@ -170,34 +171,6 @@ class Site:
         assert "gamma" in self.ctl("node list", "c0", credentials="viewer")
         for credentials, line in (("viewer", "cluster recover"), ("revoked", "node list")):
             assert self.answers(line, "c0", credentials=credentials)[line][0] == 1
-
-
-def fields(data, path=""):
-    """The paths of a JSON document, each with the type of its value."""
-    yield path, "number" if type(data) in (int, float) else type(data).__name__
-    if isinstance(data, dict):
-        for key, value in data.items():
-            yield from fields(value, f"{path}.{re.sub(r'^[0-9.]+$', 'N', key)}")
-    elif isinstance(data, list):
-        for each in data:
-            yield from fields(each, f"{path}[]")
-
-
-def lost_fields(before, now):
-    """The fields that are gone or have another type. What an empty list or a null has inside is unknown."""
-    try:
-        was = set(fields(json.loads(before)))
-    except ValueError:
-        return []
-    has = set(fields(json.loads(now)))
-    paths = {path for path, _ in has}
-
-    def is_lost(path, kind):
-        parent = path if path.endswith("[]") else path.rpartition(".")[0]
-        is_unknown = parent not in paths or (parent, "NoneType") in has or (path, "NoneType") in has
-        return not is_unknown and not (kind == "NoneType" and path in paths)
-
-    return [path for path, kind in sorted(was - has) if is_lost(path, kind)]
 
 
 def test_a_cluster_keeps_what_it_has_stored_and_answers_as_before(tmp_path):

@@ -6,7 +6,6 @@ from __future__ import annotations
 import json
 import re
 import signal
-import sys
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -19,10 +18,10 @@ from ctdbpy.admin.qualify.pool import WorkerPool
 from ctdbpy.admin.qualify.report import CheckOutcome, CheckResult, QualifyVerdict, Report
 from ctdbpy.admin.qualify.run import PREFIX, run
 from ctdbpy.admin.qualify.uses import Use
-from ctdbpy.admin.ssh import Host
 from ctdbpy.lab import Lab, wait_until
 from ctdbpy.lab.logins import allow_logins
 from tests.cluster.file_systems import PLACE, mount_broken, shell
+from tests.cluster.qualification import start
 
 PACE = Pace("test", seconds=0.4, agents_per_node=2, pause_s=0, rounds=20, files=120, timeout_s=0.8)
 #: Tests of the file system that other tests below prove: a configuration breaks them, or every FUSE file
@@ -47,18 +46,6 @@ def lab(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
             built.path(host, "/etc/ctdb/nodes").write_text(nodes)
         mount_broken(built, ["none", "full", "nodes.disk", *MISTAKES], tmp_path_factory.mktemp("broken"))
         yield built
-
-
-def start(lab: Lab, *wrapper: str) -> WorkerPool:
-    """Workers on all nodes. That of the last node is started by the command `wrapper`."""
-    workers = WorkerPool()
-    lines = {}
-    for pnn, host in enumerate(lab.nodes):
-        argv = [sys.executable, "-m", "ctdbpy.lab", "sh", "--name", lab.name, host]
-        argv += wrapper if host == lab.nodes[-1] else ()
-        lines[pnn] = Host(lab.address(host, "private"), [*argv, "sh", "-c"])
-    assert workers.start(lines) == {}
-    return workers
 
 
 @pytest.fixture(scope="module")

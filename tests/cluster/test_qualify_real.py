@@ -14,9 +14,8 @@ from pathlib import Path
 
 import pytest
 
-from ctdbpy.admin.qualify.context import QUICK, QualifyOptions
 from ctdbpy.admin.qualify.report import CheckOutcome, QualifyVerdict, Report
-from ctdbpy.admin.qualify.run import PREFIX, run
+from ctdbpy.admin.qualify.run import PREFIX
 from ctdbpy.admin.qualify.uses import Use
 from ctdbpy.lab import Lab, wait_until
 from ctdbpy.lab.logins import allow_logins
@@ -33,8 +32,8 @@ from tests.cluster.file_systems import (
     start_moosefs,
 )
 from tests.cluster.guest import Guest
+from tests.cluster.qualification import look
 from tests.cluster.sambas import NEWEST, OLDEST
-from tests.cluster.test_qualify import start
 from tests.interop.stand import LOGIN, Stand
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(1200)]
@@ -55,15 +54,6 @@ nft add table ip turns
 nft 'add chain ip turns out {{ type nat hook output priority -100; }}'
 nft 'add rule ip turns out ip daddr {address} tcp dport 445 dnat to numgen inc mod 3 map {{ {targets} }}'
 """
-
-
-def look(lab: Lab, path: str = PLACE, **options: object) -> Report:
-    """A quick run on all nodes."""
-    workers = start(lab)
-    try:
-        return run(workers, QualifyOptions(path, QUICK, **options), {}, lambda *_progress: None)  # type: ignore[arg-type]
-    finally:
-        workers.close()
 
 
 def names(report: Report, outcome: CheckOutcome) -> set[str]:

@@ -9,15 +9,14 @@ from __future__ import annotations
 import os
 import re
 import subprocess
-import sys
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 
 import pytest
 
 from ctdbpy.cli.compat.ctdb.resource_agent import STRANDED_AFTER_S
 from ctdbpy.lab import Lab, wait_until
+from tests.cluster.deployments import LIMIT_S, install
 
 AGENT = "/usr/lib/ocf/resource.d/heartbeat/CTDB"
 
@@ -25,7 +24,6 @@ pytestmark = [
     pytest.mark.skipif(not os.path.exists(AGENT), reason="resource-agents is not installed"),
 ]
 
-LIMIT_S = 100.0
 OK, FAILED, NOT_RUNNING = 0, 1, 7
 PARAMETERS = {
     "OCF_ROOT": "/usr/lib/ocf",
@@ -35,27 +33,11 @@ PARAMETERS = {
     "OCF_RESKEY_ctdb_recovery_lock": "/cluster/lock",
     "OCF_RESKEY_CRM_meta_timeout": "90000",
 }
-#: As packages install them: the agent finds daemon and tool by their paths.
-PROGRAMS = {
-    "/usr/sbin/ctdbd": "ctdbpy.daemon.ctdbd:main",
-    "/usr/bin/ctdb": "ctdbpy.cli.compat.ctdb.program:start",
-}
 
 
 def agent(lab: Lab, host: str, action: str, **parameters: str) -> subprocess.CompletedProcess[str]:
     """Run an action of the agent on a host."""
     return lab.run(host, [AGENT, action], timeout_s=LIMIT_S, check=False, env={**PARAMETERS, **parameters})
-
-
-def install(lab: Lab, host: str) -> None:
-    """Put our programs in the places of Debian's, on this host alone."""
-    for place, target in PROGRAMS.items():
-        module, _, function = target.partition(":")
-        file = lab.path(host, f"/etc/{Path(place).name}-program")
-        lines = ("import sys", f"from {module} import {function}", f"sys.exit({function}())")
-        file.write_text("\n".join((f"#!{sys.executable} -s", *lines, "")))
-        file.chmod(0o755)
-        lab.run(host, ["mount", "--bind", f"/etc/{file.name}", place], timeout_s=LIMIT_S)
 
 
 @pytest.fixture

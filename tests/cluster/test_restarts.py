@@ -9,7 +9,7 @@ import pytest
 
 from ctdbpy.lab import Lab, wait_until
 from ctdbpy.lab.services import Cluster, Samba
-from tests.cluster.test_checks import LIMIT_S, Node
+from tests.cluster.checked_node import LIMIT_S, Node
 
 SCRIPTS = {"smbd": "50.samba", "winbindd": "49.winbind"}
 

@@ -15,91 +15,11 @@ import pytest
 from ctdbpy.lab import Lab, wait_until
 from ctdbpy.lab.clients import smb
 from ctdbpy.lab.logins import allow_logins
-from ctdbpy.lab.services import PASSWORD, Cluster, Samba
+from ctdbpy.lab.services import PASSWORD
 from ctdbpy.lab.stack import booted
 from ctdbpy.services.nas.share_storage import read_permissions
 from ctdbpy.services.storage.shared_directory import MountedDirectory
-
-ADDRESSES = ("10.78.0.201", "10.78.0.202")
-SMB_CONF = "/etc/samba/smb.conf"
-STOCK = Path("/usr/share/samba/smb.conf")
-LIMIT_S = 180
-
-
-class Nas:
-    """Nodes on which event scripts are installed, but not enabled."""
-
-    def __init__(self, lab: Lab, *scripts: str, cluster_file: bool = False, **options: str) -> None:
-        self.lab = lab
-        addresses = [f"{each}/24" for each in ADDRESSES]
-        self.cluster = Cluster(
-            lab,
-            "ctdbpy",
-            scripts=["00.ctdb", *scripts],
-            options=options,
-            public_addresses=addresses,
-            cluster_file=cluster_file,
-            patient=True,
-            secure=True,
-        )
-        self.cluster.configure()
-        for host in lab.nodes:
-            for script in scripts:
-                lab.path(host, f"/etc/ctdb/events/legacy/{script}.script").chmod(0o644)
-            lab.path(host, SMB_CONF).write_bytes(STOCK.read_bytes())
-            self.cluster.start(host)
-        self.cluster.wait_healthy()
-
-    def run(self, host: str, *argv: str):
-        return self.lab.run(host, argv, timeout_s=LIMIT_S, check=False)
-
-    def ctl(self, line: str, host: str = "n0") -> str:
-        done = self.run(host, "ctdbctl", *shlex.split(line))
-        assert done.returncode == 0, done.stderr + self.cluster.log_end(host)
-        print(done.stdout)
-        return done.stdout
-
-    def refusal(self, line: str) -> str:
-        done = self.run("n0", "ctdbctl", *shlex.split(line))
-        assert (done.returncode, done.stderr.count("\n")) == (1, 1), done
-        return done.stderr
-
-    def shares(self, host: str = "n1") -> dict:
-        return {each["share"]: each for each in json.loads(self.ctl("--json share list", host))["shares"]}
-
-    def smbclient(self, host: str, share: str, user: str) -> list[str]:
-        return [
-            "smbclient",
-            "-s",
-            "/dev/null",
-            f"//{self.lab.address(host)}/{share}",
-            "-U",
-            f"{user}%{PASSWORD}",
-        ]
-
-    def put(self, host: str, share: str, user: str) -> str:
-        done = self.run("c0", *self.smbclient(host, share, user), "-c", "put /etc/passwd file")
-        return done.stdout + done.stderr if done.returncode else "written"
-
-    def add_users(self, *names: str) -> None:
-        samba = Samba(self.lab)
-        for name in names:
-            samba.add_user(name, PASSWORD)
-            for host in self.lab.nodes:
-                self.lab.shell(host, f"usermod -aG users {name}")
-
-    def wait_for_status(self, start: str, text: str = "") -> None:
-        def is_shown() -> bool:
-            for host in self.lab.nodes:
-                self.run(host, "ctdbctl", "script", "run", "monitor")
-            status = self.run("n0", "ctdbctl", "status", "--check").stdout
-            print(status)
-            return status.startswith(start) and text in status
-
-        wait_until(f"the status is {start} {text}", is_shown, timeout_s=90, pause_s=2)
-
-    def hosts_of_addresses(self) -> list[str]:
-        return [line.split()[1] for line in self.cluster.tool("n0", "ip", "all").stdout.splitlines()[1:]]
+from tests.cluster.empty_nas import LIMIT_S, SMB_CONF, STOCK, Nas
 
 
 @pytest.fixture

@@ -6,75 +6,25 @@ The file systems' own timeouts are longer than any test here, so only the storag
 
 from __future__ import annotations
 
-import time
-from contextlib import contextmanager
-
 import pytest
 
 from ctdbpy.admin.qualify.remedies import remedy
-from ctdbpy.lab import wait_until
 from ctdbpy.lab.stack import Stack, StackSpec
+from tests.cluster.storage_writers import (
+    LIMIT_S,
+    NO_TIMEOUTS,
+    SPECS,
+    keep_writing,
+    nas,
+    releases,
+    take_over,
+)
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(3600)]
 
-LIMIT_S = 120
-_SPECS = {"cephfs": StackSpec(3, "4.25", "cephfs"), "gluster": StackSpec(3, "4.25", "gluster")}
-_NO_TIMEOUTS = {
-    "cephfs": "ceph fs set nas session_timeout 3000; ceph fs set nas session_autoclose 3000",
-    "gluster": "gluster --mode=script volume set nas network.ping-timeout 1000 server.tcp-user-timeout 1000 "
-    "server.keepalive-time 1000 client.keepalive-time 1000",
-}
-_LOCKED = """
-import fcntl, os, sys
-fd = os.open(sys.argv[1], os.O_RDWR | os.O_CREAT)
-fcntl.lockf(fd, fcntl.LOCK_EX)
-"""
-_WRITE_OLD = """
-os.pwrite(fd, b"old", 0)
-print("writing", flush=True)
-while not os.path.exists("/run/stop"):
-    os.pwrite(fd, b"old", 0)
-    os.fsync(fd)
-"""
-_WRITE_NEW = 'os.pwrite(fd, b"new", 0); os.fsync(fd)'
-
-
-@contextmanager
-def nas(fs, tolerance_s=2):
-    with Stack(_SPECS[fs], "ctdbpy", storage_driver=True, tunables={"PauseTolerance": tolerance_s}) as stack:
-        stack.lab.shell("n0", _NO_TIMEOUTS[fs])
-        stack.lab.wait_for("n0", "ctdbctl status --check")
-        try:
-            yield stack
-        finally:
-            for host in stack.lab.nodes:
-                print(f"--- {host} said:\n{stack.cluster.log(host).read_text()[-8000:]}")
-
-
-def keep_writing(lab, host, path):
-    """Start a program that holds a lock on the file, and writes "old" until an error or /run/stop."""
-    log = lab.path(host, "/var/log/writer")
-    log.write_text("")
-    lab.path(host, "/run/stop").unlink(missing_ok=True)
-    writer = lab.spawn(host, ["python3", "-c", _LOCKED + _WRITE_OLD, path], log)
-    assert wait_until("it writes", log.read_text, timeout_s=LIMIT_S).startswith("writing")
-    return writer
-
-
-def take_over(lab, host, path):
-    began_s = time.monotonic()
-    lab.run(host, ["python3", "-c", _LOCKED + _WRITE_NEW, path], timeout_s=LIMIT_S)
-    print(f"{host} has taken over after {time.monotonic() - began_s:.1f} s")
-
-
-def releases(stack):
-    return sum(
-        stack.cluster.log(host).read_text().count("has released lost node") for host in stack.lab.nodes
-    )
-
 
 @pytest.mark.release(large=True)
-@pytest.mark.parametrize("fs", _SPECS)
+@pytest.mark.parametrize("fs", SPECS)
 def test_a_node_is_released_when_it_loses_power_but_not_when_its_daemon_ends(fs):
     with nas(fs) as stack:
         lab, cluster = stack.lab, stack.cluster
@@ -99,7 +49,7 @@ def test_with_the_advised_settings_bricks_on_other_hosts_free_a_dead_nodes_locks
     with Stack(StackSpec(3, "4.22", "gluster-servers"), "ctdbpy", storage_driver=True) as stack:
         lab = stack.lab
         advised = remedy(["fuse.glusterfs"], "locks.silent").partition("otherwise: ")[2]
-        lab.shell("fs0", _NO_TIMEOUTS["gluster"])
+        lab.shell("fs0", NO_TIMEOUTS["gluster"])
         lab.shell("fs0", advised.replace("VOLUME", "nas"))
         lab.wait_for("n0", "ctdbctl status --check")
         # The settings hold for new connections.

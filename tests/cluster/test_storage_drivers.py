@@ -13,7 +13,7 @@ from ctdbpy.lab import Lab, wait_until
 from ctdbpy.lab.services import Cluster
 from ctdbpy.lab.stack import Stack, StackSpec
 from ctdbpy.lab.stack.storage import CephFs
-from tests.cluster.test_storage import LIMIT_S, keep_writing, nas, releases, take_over
+from tests.cluster.storage_writers import LIMIT_S, keep_writing, nas, releases, take_over
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(3600)]
 

@@ -18,7 +18,7 @@ from ctdbpy.lab.bed import Bed
 from ctdbpy.lab.clients import smb
 from ctdbpy.store.chains import HEADER_BYTES
 from ctdbpy.store.databases import HASH_SIZE
-from tests.cluster.test_partial_failures import connect, serves, session_kept, status, wait, write
+from tests.cluster.smb_sessions import connect, serves, session_kept, status, wait, write
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]
 

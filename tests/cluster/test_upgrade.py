@@ -18,7 +18,7 @@ from ctdbpy.lab.services import Cluster
 from tests.cluster.committer import Committers
 from tests.cluster.history import problems
 from tests.cluster.run import Run
-from tests.releases import FIRST_RELEASE, RELEASE_WITHOUT_TERMS, ROOT, build_release
+from tests.releases import RELEASE_WITHOUT_TERMS, ROOT, build_release
 
 _ADDRESSES = [f"10.78.0.{number}" for number in range(200, 203)]
 _SCRIPT = '#!/bin/sh\necho "$1" >>/tmp/events\n'
@@ -123,11 +123,6 @@ def test_daemons_keep_running_when_their_package_is_replaced() -> None:
             assert "another release" not in cluster.log_end(host, lines=10_000)
             for place in ("/run/ctdb", "/var/lib/ctdb/state"):
                 assert not list(lab.path(host, place).glob("build-*"))
-
-
-@pytest.fixture(scope="module")
-def first_release() -> Path:
-    return build_release(FIRST_RELEASE)
 
 
 class Rolling:

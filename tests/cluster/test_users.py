@@ -10,18 +10,16 @@ import json
 import re
 import shlex
 import sys
-import threading
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, contextmanager
+from contextlib import closing
 from http.client import HTTPConnection
 
 import pytest
 
 from ctdbpy.lab import wait_until
 from ctdbpy.lab.bed import Bed
-from ctdbpy.lab.clients import smb
 from ctdbpy.lab.services import PASSWORD
 from tests.cluster.people import rights
+from tests.cluster.smb_sessions import open_file_in, writing
 
 pytestmark = [pytest.mark.release, pytest.mark.timeout(900)]
 LIMIT_S = 120
@@ -57,23 +55,6 @@ def client(bed, program, share, *words, user="owner"):
     argv = [program, f"//{bed.addresses[0]}/{share}", "-s", "/dev/null", "-U", f"{user}%{PASSWORD}", *words]
     done = bed.lab.run("c0", argv, timeout_s=LIMIT_S, check=False)
     return done.stdout + done.stderr
-
-
-@contextmanager
-def open_file_in(network, address, share, user):
-    """Yields a function that writes, and says whether that has worked."""
-    with network:
-        connection = smb.SmbConnection(address, share, user, PASSWORD)
-    with closing(connection):
-        handle = connection.call(smb.create(f"{user}{address}", smb.READ_AND_WRITE, smb.OPEN_IF)).handle
-
-        def write(size=1):
-            try:
-                return bool(connection.call(smb.write(handle, 0, bytes(size))))
-            except (smb.SmbError, ConnectionError):
-                return False
-
-        yield write
 
 
 def open_file(bed, share, user, at=0):
@@ -189,22 +170,6 @@ def test_adopted_shares_keep_their_settings_and_clients_and_can_be_changed(bed):
     bed.ctl("share grant old outsider")
     assert rights(bed, "old") == "rw r r rw"
     assert "by hand" not in bed.ctl("dump", check=False)
-
-
-@contextmanager
-def writing(opened):
-    def write_on():
-        while not ended.wait(0.02):
-            assert write(60_000)
-
-    ended = threading.Event()
-    with opened as write, ThreadPoolExecutor() as pool:
-        job = pool.submit(write_on)
-        try:
-            yield
-        finally:
-            ended.set()
-        job.result()
 
 
 def test_the_busiest_client_comes_first_and_the_metric_has_its_bytes(bed):

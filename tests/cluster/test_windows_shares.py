@@ -24,8 +24,8 @@ from ctdbpy.lab.services import PASSWORD, USER
 from ctdbpy.lab.stack.booted import ADDRESSES
 from ctdbpy.lab.stack.domain import ADMIN_PASSWORD, REALM
 from tests.cluster import manual
+from tests.cluster.manual_hosts import new_hosts, steps_for
 from tests.cluster.nfs_stage import ROOT
-from tests.cluster.test_manual import new_hosts, steps_for
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(2400)]
 

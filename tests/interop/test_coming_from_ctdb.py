@@ -16,8 +16,8 @@ import pytest
 
 from ctdbpy.cli.compat.ctdb.table import COMMANDS
 from ctdbpy.cli.ctdbctl.program import main
+from tests.interop.clusters import clusters
 from tests.interop.programs import in_process
-from tests.interop.test_program import clusters
 from tests.unit.daemon.conftest import LIMIT_S, Daemon
 
 _DOC = Path(__file__).resolve().parents[2] / "docs/reference/ctdb-commands.md"

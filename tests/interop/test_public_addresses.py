@@ -6,7 +6,7 @@ from __future__ import annotations
 import pytest
 
 from ctdbpy.lab import wait_until
-from tests.cluster.test_addresses_host import Holder
+from tests.cluster.address_holder import Holder
 from tests.interop.conftest import started, tiers
 from tests.interop.stand import LIMIT_S, LOGIN, Stand
 

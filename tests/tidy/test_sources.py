@@ -55,3 +55,11 @@ def test_modules_are_named_for_what_they_hold() -> None:
         # The daemon's helper processes are a subject, and CTDB calls them so.
         and not ("/daemon/helpers/" in str(path) and path.stem not in _EMPTY_NAMES)
     )
+
+
+def test_lab_tests_share_code_only_through_helper_modules() -> None:
+    _offending(
+        f"{path}: imports from a file of tests"
+        for path in tree.modules("tests")
+        if re.search(r"from tests\.(cluster|interop)\.test_", tree.text(path))
+    )
