@@ -799,7 +799,8 @@ NODE_CLEARLY_WORSE: Final = _code(
     "node_clearly_worse",
     _WARNING,
     "its {part} fails, and that of the other nodes works",
-    "The node is left out until that part works again.",
+    "The node is left out until that part works again. A host that is short of CPU answers late, as if its "
+    "link failed.",
     "see that node's warnings, and those of the other nodes about it",
 )
 DATABASE_DISK_FULL: Final = _code(
