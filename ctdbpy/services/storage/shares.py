@@ -397,7 +397,7 @@ def _find_unmounted(event: ScriptEvent, file_server: FileServer) -> tuple[Condit
         if mount is None or mount.kind == "autofs" or _is_shared(mount, known):
             continue
         # Only a local disk is certain to answer.
-        path = os.path.realpath(share.directory) if mount.is_local else os.path.normpath(share.directory)
+        path = os.path.realpath(share.directory) if mount.is_disk else os.path.normpath(share.directory)
         for mount_point, source in lost.items():
             if Path(path).is_relative_to(mount_point) and Path(mount_point).is_relative_to(mount.mount_point):
                 reason = codes.DIRECTORY_UNMOUNTED(
@@ -437,7 +437,7 @@ def _lost_mounts(event: ScriptEvent, file_server: FileServer) -> Iterator[tuple[
     fstab = Path(event.option("CTDB_SYS_ETCDIR", "/etc"), "fstab")
     for mount_point in mounts.fstab_mount_points(fstab):
         mount = mounts.mount_of(mount_point)
-        if mount is not None and mount.is_local and os.path.realpath(mount_point) != mount.mount_point:
+        if mount is not None and mount.is_disk and os.path.realpath(mount_point) != mount.mount_point:
             yield os.path.realpath(mount_point), fstab
 
 

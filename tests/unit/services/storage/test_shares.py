@@ -118,6 +118,20 @@ def test_a_server_is_stopped_only_while_a_share_lies_on_the_local_disk(tmp_path,
     sharing.restart.assert_called_once()
 
 
+@pytest.mark.parametrize("directory", ["volume", "link"])
+def test_a_mount_of_fstab_is_missed_below_a_bind_mount_too(tmp_path, table, directory) -> None:
+    table[str(tmp_path)] = mounts.Mount(str(tmp_path), "ext4", "/dev/sda", root="/var/srv")
+    volume = tmp_path / "volume"
+    volume.mkdir()
+    (tmp_path / "link").symlink_to(volume)
+    (tmp_path / "fstab").write_text(f"/var/srv {tmp_path} none bind\nnas:/ {volume} ceph _netdev\n")
+    sharing = replace(sharing_of(tmp_path), shares=lambda: [Share(str(tmp_path / directory))])
+    with pytest.raises(ServiceError, match=f"smbd is not started: '{volume}' is not mounted"):
+        shares.before_start(event(tmp_path), sharing)
+    table[str(volume)] = mounts.Mount(str(volume), "ceph", "nas")
+    shares.before_start(event(tmp_path), sharing)
+
+
 def test_only_the_daemons_next_event_starts_a_server_that_was_killed_for_a_dead_mount(tmp_path) -> None:
     sharing = sharing_of(tmp_path)
     shares.on_storage_lost(event(tmp_path, shares.LOST_EVENT), sharing)
