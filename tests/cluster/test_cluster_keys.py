@@ -130,14 +130,16 @@ def disturb(keyed: Keyed, number: int) -> None:
             wait_until("the node has the present key again", keyed.all_protected, timeout_s=30)
 
 
-def rotate_under_load(keyed: Keyed, times: int, database: str) -> None:
+@pytest.mark.long
+@pytest.mark.timeout(3600)
+def test_keys_are_replaced_a_hundred_times_under_load_and_disturbances(keyed: Keyed) -> None:
     """Replace the key while clients change records on all nodes, and while other things happen."""
     wait_until("everything is protected", keyed.all_protected, timeout_s=30)
-    run = Run(keyed.cluster, database, keys=20)
+    run = Run(keyed.cluster, "many.tdb", keys=20)
     run.start_everywhere(1, 100_000_000)
     run.wait_for_changes(1000)
     before, old = keyed.recoveries(), keyed.status()[0]["uses"]
-    for number in range(times):
+    for number in range(100):
         disturb(keyed, number)
         keyed.rotate(keyed.lab.nodes[number % _NODES])
         run.wait_for_changes(100, *keyed.lab.nodes)
@@ -152,29 +154,18 @@ def rotate_under_load(keyed: Keyed, times: int, database: str) -> None:
 
 
 @pytest.mark.long
-def test_keys_are_replaced_under_load_and_disturbances(keyed: Keyed) -> None:
-    rotate_under_load(keyed, 5, "few.tdb")
-
-
-@pytest.mark.long
-@pytest.mark.timeout(3600)
-def test_keys_are_replaced_a_hundred_times_under_load_and_disturbances(keyed: Keyed) -> None:
-    rotate_under_load(keyed, 100, "many.tdb")
-
-
-@pytest.mark.long
-@pytest.mark.parametrize("times", [1, pytest.param(20, marks=pytest.mark.timeout(1800))])
-def test_a_daemon_that_dies_during_a_rotation_gets_the_key_when_it_is_back(keyed: Keyed, times: int) -> None:
+@pytest.mark.timeout(1800)
+def test_a_daemon_that_dies_during_a_rotation_gets_the_key_when_it_is_back(keyed: Keyed) -> None:
     wait_until("everything is protected", keyed.all_protected, timeout_s=30)
     *others, victim = keyed.lab.nodes
-    run = Run(keyed.cluster, f"dying{times}.tdb", keys=20)
+    run = Run(keyed.cluster, "dying.tdb", keys=20)
     for host in others:
         run.start(host, 100_000_000)
     for host in others:
         # A node that dies twenty times in a row would have to wait five minutes for each return.
         keyed.cluster.tool(host, "setvar", "RecoveryBanPeriod", "2")
     chance = random.Random(9)
-    for number in range(times):
+    for number in range(20):
         run.wait_for_changes(100)
         old = keyed.status()[0]["uses"]
         argv = ["ctdbctl", "cluster", "key", "rotate", "--yes", "--via", "false"]
