@@ -28,6 +28,11 @@ if ! test -e /sys/class/net/br-{0}; then
 fi
 ip tuntap add {0}-$$ mode tap; ip link set {0}-$$ master br-{0} up
 """
+#: The scheduler may treat each session as one group. A container may forbid both.
+_PRIORITY: Final = """
+echo -10 >/proc/self/autogroup || :
+renice --priority -10 $$ || :
+"""
 #: Runs on the lab host. Standard input becomes the guest's serial line.
 _START: Final = """
 exec 3<&0 </dev/null 4>/run/bridges.lock
@@ -115,8 +120,12 @@ class UmlGuest:
     `logs` is the guest's /var/log as seen from outside. It also has the kernel's messages, in `console`.
     """
 
-    def __init__(self, lab: Lab, host: str, address: str) -> None:
-        """Boot the guest, whose interface eth0 gets this IPv4 address. Raises `LabError`."""
+    def __init__(self, lab: Lab, host: str, address: str, *, priority: bool = False) -> None:
+        """Boot the guest, whose interface eth0 gets this IPv4 address. Raises `LabError`.
+
+        priority: for a guest that runs a whole node. Without it, all its programs together get the share of
+        the CPU that a single program of another host gets.
+        """
         machine = self._describe(lab, host, address)
         root = shlex.quote(str(machine.kernel))
         if lab.run(
@@ -135,7 +144,7 @@ class UmlGuest:
         lab.path(host, init).write_text(_INIT.format(root=root, logs=logs, name=self.name, **parts), "utf-8")
         lab.path(host, init).chmod(0o755)
         start = _START.format(
-            on_host="".join(map(_BRIDGE.format, machine.cards)) + machine.on_host,
+            on_host="".join(map(_BRIDGE.format, machine.cards)) + machine.on_host + _PRIORITY * priority,
             root=root,
             libraries=kernel.LIBRARIES,
             program=kernel.PROGRAM,
