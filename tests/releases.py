@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import fcntl
 import os
+import shutil
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
@@ -34,6 +35,12 @@ def build_release(commit: str) -> Path:
         if not kept.exists():
             _build(commit, kept)
     return kept
+
+
+def copy_package(tree: Path, target: Path) -> None:
+    """Copy the files that a package of this tree would install."""
+    left_out = shutil.ignore_patterns("lab", "sim", "*.pyx", "*.pxd", "*.pyi")
+    shutil.copytree(tree / "ctdbpy", target / "ctdbpy", ignore=left_out)
 
 
 def _build(commit: str, kept: Path) -> None:

@@ -3,8 +3,12 @@
 
 from __future__ import annotations
 
+import json
 from contextlib import ExitStack, suppress
 
+import pytest
+
+from ctdbpy.lab import wait_until
 from ctdbpy.lab.clients.nfs import MOUNTS, Caller, NfsError, NfsHost
 
 LIMIT_S = 120
@@ -45,3 +49,42 @@ def who_can_do_what(lab, shell, address, path, version):
 
 def make_directory(shell, path):
     shell(f"mkdir -m 777 {path}; echo old >{path}/old")
+
+
+def check_many_groups(lab, shell, address, path, version):
+    """A client can name only 16 groups. This one names none."""
+    names = [f"g{version}x{number}" for number in range(20)]
+    user = {"name": f"many{version}", "groups": names}
+    state = json.dumps({"groups": [{"name": each} for each in names], "users": [user]})
+    shell(f"echo '{state}' | ctdbctl apply -")
+    shell(f"install -m 660 -g {names[-1]} /dev/null {path}/group{version}")
+    caller = Caller(int(shell(f"id -u many{version}")), 100)
+    with NfsHost(lab, address="10.78.0.71", patience_s=LIMIT_S) as host:
+        mount = MOUNTS[version](host, address, path, caller=caller)
+        mount.write(file := mount.open(f"group{version}", create=False), 0, b"x")
+        mount.close(file)
+        shell(f"ctdbctl user set many{version} --remove-group {names[-1]}")
+        with pytest.raises(NfsError):
+            mount.write(mount.open(f"group{version}", create=False), 0, b"x")
+        mount.unmount()
+
+
+def check_dead_client(lab, shell, addresses, path, version):
+    """Returns what `close` has said."""
+    with ExitStack() as stack:
+        dead, living = (stack.enter_context(NfsHost(lab, address=f"10.78.0.{n}")) for n in (71, 72))
+        holder, other = (MOUNTS[version](each, addresses[0], path) for each in (dead, living))
+        rival = MOUNTS[3](living, addresses[-1], path)
+        assert holder.lock(holder.open(f"dead{version}")) and other.lock(other.open("living"))
+        dead.close()
+        wanted = rival.open(f"dead{version}")
+        assert not rival.lock(wanted)
+        for command in ("clients", "files --locked"):
+            assert f"NFSv{version}" in shell(f"ctdbctl {command} --client {dead.address}")
+        said = shell(f"ctdbctl close --client {dead.address} --yes 2>&1 || :")
+        timeout_s = 20 if "are free" in said else 240
+        wait_until(f"the lock is free: {said}", lambda: rival.lock(wanted), timeout_s=timeout_s, pause_s=1)
+        assert not rival.lock(rival.open("living"))
+        other.unmount()
+        rival.unmount()
+    return said

@@ -16,8 +16,7 @@ import pytest
 
 from ctdbpy.lab import Lab
 from ctdbpy.lab.services import Cluster
-from tests.cluster import test_upgrade as upgrade
-from tests.releases import RELEASE_WITHOUT_TERMS, build_release
+from tests.releases import RELEASE_WITHOUT_TERMS, build_release, copy_package
 
 pytestmark = pytest.mark.long
 
@@ -81,7 +80,7 @@ def test_nodes_in_fips_mode_join_each_other_and_an_ordinary_node():
 def test_a_release_that_knows_only_x25519_and_blake2s_joins_ordinary_nodes():
     release = build_release(RELEASE_WITHOUT_TERMS)
     with Lab(nodes=3, clients=0) as lab:
-        upgrade._install(release, lab.path("n0", "/cluster/old"))
+        copy_package(release, lab.path("n0", "/cluster/old"))
         cluster = Cluster(lab, "ctdbpy", secure=True, patient=True, tolerates_pauses=True)
         cluster.configure()
         cluster.install("n1", "/cluster/old")

@@ -19,7 +19,7 @@ from ctdbpy.lab.services import PASSWORD, USER
 from ctdbpy.lab.stack import domain, images
 from ctdbpy.lab.stack.stack import NAME
 from ctdbpy.lab.uml.guest import UmlGuest
-from tests.cluster import test_export_rules as rules
+from tests.cluster import export_rules as rules
 from tests.cluster.nfs_failover import PACKAGES
 from tests.cluster.workstation import Workstation, check_tickets
 
@@ -51,7 +51,7 @@ def lab():
 
 @pytest.fixture(scope="module")
 def shell(lab):
-    with closing(UmlGuest(lab, "n0", NODE)) as node:
+    with closing(UmlGuest(lab, "n0", NODE, priority=True)) as node:
         try:
             print(node.run(START, timeout_s=TIMEOUT_S))
             yield partial(node.run, timeout_s=TIMEOUT_S)

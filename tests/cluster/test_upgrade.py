@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import json
 import shlex
-import shutil
 import sys
 from collections.abc import Callable
 from functools import partial
@@ -18,18 +17,12 @@ from ctdbpy.lab.services import Cluster
 from tests.cluster.committer import Committers
 from tests.cluster.history import problems
 from tests.cluster.run import Run
-from tests.releases import RELEASE_WITHOUT_TERMS, ROOT, build_release
+from tests.releases import RELEASE_WITHOUT_TERMS, ROOT, build_release, copy_package
 
 _ADDRESSES = [f"10.78.0.{number}" for number in range(200, 203)]
 _SCRIPT = '#!/bin/sh\necho "$1" >>/tmp/events\n'
 #: Helpers that always run. The daemon starts others when there is work for them.
 _HELPERS = frozenset({"ctdbpy.daemon.helpers.guard", "ctdbpy.daemon.helpers.address_helper"})
-
-
-def _install(package: Path, target: Path) -> None:
-    """Copy the files that a package of this tree would install."""
-    left_out = shutil.ignore_patterns("lab", "sim", "*.pyx", "*.pxd", "*.pyi")
-    shutil.copytree(package / "ctdbpy", target / "ctdbpy", ignore=left_out)
 
 
 class Site:
@@ -77,7 +70,7 @@ def test_daemons_keep_running_when_their_package_is_replaced() -> None:
         site = Site(lab)
         cluster = site.cluster
         installed = lab.path("n0", "/cluster/installed")
-        _install(ROOT, installed)
+        copy_package(ROOT, installed)
         # As on Debian, /run is mounted noexec: compiled modules cannot be loaded from there.
         lab.run("n1", ["mount", "-o", "remount,bind,noexec", "/run"], timeout_s=30)
         for host in lab.nodes:
@@ -190,8 +183,8 @@ class Rolling:
 @pytest.mark.timeout(1800)
 def test_an_upgrade_node_by_node_and_back_loses_nothing(first_release: Path) -> None:
     with Lab(nodes=3, clients=0) as lab:
-        _install(first_release, lab.path("n0", "/cluster/first"))
-        _install(ROOT, lab.path("n0", "/cluster/new"))
+        copy_package(first_release, lab.path("n0", "/cluster/first"))
+        copy_package(ROOT, lab.path("n0", "/cluster/new"))
         rolling = Rolling(lab, "/cluster/first")
         rolling.change_to("/cluster/new")
         rolling.change_to("/cluster/first")
@@ -209,8 +202,8 @@ def test_an_upgrade_node_by_node_and_back_loses_nothing(first_release: Path) -> 
 def test_the_first_release_is_upgraded_to_secure_links_while_clients_write(first_release: Path) -> None:
     key_file = "/etc/ctdbpy/cluster.key"
     with Lab(nodes=3, clients=0) as lab:
-        _install(first_release, lab.path("n0", "/cluster/first"))
-        _install(ROOT, lab.path("n0", "/cluster/new"))
+        copy_package(first_release, lab.path("n0", "/cluster/first"))
+        copy_package(ROOT, lab.path("n0", "/cluster/new"))
         rolling = Rolling(lab, "/cluster/first")
 
         def give_key(host: str) -> None:

@@ -61,5 +61,5 @@ def test_lab_tests_share_code_only_through_helper_modules() -> None:
     _offending(
         f"{path}: imports from a file of tests"
         for path in tree.modules("tests")
-        if re.search(r"from tests\.(cluster|interop)\.test_", tree.text(path))
+        if re.search(r"from tests\.(cluster|interop)(\.| import )test_", tree.text(path))
     )
