@@ -200,8 +200,6 @@ def test_on_cephfs_the_eviction_follows_an_mds_that_dies_with_the_node_to_its_st
         # Without an eviction the standby would wait that long for the lost node's session.
         lab.shell("ceph", f"ceph config set mds mds_reconnect_timeout 3000; {_START_MDS}")
         lab.wait_for("ceph", "ceph mds stat | grep up:standby")
-        # The monitors have to miss the MDS within the eviction's timeout of 20 s. By default it is a race.
-        lab.shell("ceph", "ceph config set mon mds_beacon_grace 10")
         keep_writing(lab, victim, "/cluster/file")
         lab.shell("ceph", f"kill -STOP {active}")
         lab.power_off(victim)

@@ -431,7 +431,8 @@ class CephFsDriver(EvictingDriver):
             answer = _in_background(partial(self._ceph.ask_mds, rank.gid, prefix, **arguments))
             while not wait([answer], _MDS_WATCH_S).done and rank in self._ranks():
                 pass
-            if answer.done():
+            # libcephfs ends a command with ENOENT when it learns that the MDS is gone.
+            if answer.done() and (answer.exception() is None or rank in self._ranks()):
                 return answer.result()
         raise HostError(f"rank {rank.number} of file system {rank.fs!r} has no active MDS")
 
