@@ -106,6 +106,7 @@ def test_a_node_finishes_the_drain_of_a_command_that_has_died(site):
     slow = site.lab.path("n1", "/etc/ctdb/events/legacy/51.slow.script")
     slow.write_text('#!/bin/sh\nif [ "$1" = startrecovery ]; then touch /cluster/draining; sleep 2; fi\n')
     slow.chmod(0o755)
+    site.cluster.wait_logged("n1", "51.slow, enabled while the node runs, has started", timeout_s=60)
     drain = f"{sys.executable} -P -m ctdbpy.cli node drain 1 --yes"
     site.lab.shell(
         "n0", f"{drain} & until [ -e /cluster/draining ]; do sleep 0.05; done; kill -KILL $!", timeout_s=60
