@@ -18,7 +18,7 @@ from ctdbpy.admin.qualify.pool import WorkerPool
 from ctdbpy.admin.qualify.report import CheckOutcome, CheckResult, QualifyVerdict, Report
 from ctdbpy.admin.qualify.run import PREFIX, run
 from ctdbpy.admin.qualify.uses import Use
-from ctdbpy.lab import Lab, wait_until
+from ctdbpy.lab import Lab, clock, wait_until
 from ctdbpy.lab.logins import allow_logins
 from tests.cluster.file_systems import PLACE, mount_broken, shell
 from tests.cluster.qualification import start
@@ -186,7 +186,9 @@ ip neighbour replace 10.78.0.251 lladdr 02:00:00:00:00:01 dev pub0 nud permanent
 @pytest.mark.long
 def test_a_slow_disk_a_wrong_clock_and_low_limits_of_a_node_are_named(lab: Lab) -> None:
     shell(lab, "n2", f"mount --bind {PLACE}/nodes.disk /var/lib/ctdb")
-    workers = start(lab, "prlimit", "--sigpending=100", "faketime", "--exclude-monotonic", "-f", "+100")
+    clock.install(lab)
+    clock.jump(lab, "n2", 100)
+    workers = start(lab, "prlimit", "--sigpending=100", "env", *map("=".join, clock.ENVIRON.items()))
     try:
         found = not_passed(run_tests(workers, "/cluster", "nodes.disk", "nodes.clocks", "nodes.limits"))
     finally:
