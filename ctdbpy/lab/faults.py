@@ -12,6 +12,8 @@ from typing import Final
 
 from ctdbpy.lab.services import Cluster
 
+_KILL_TIMEOUT_S: Final = 120.0
+
 
 @dataclass(frozen=True, slots=True)
 class NodeFault:
@@ -29,7 +31,7 @@ def _boot(cluster: Cluster, host: str) -> None:
 
 
 def _kill_daemon(cluster: Cluster, host: str) -> None:
-    cluster.lab.shell(host, f"kill -KILL {cluster.pid(host)}")
+    cluster.lab.shell(host, f"kill -KILL {cluster.pid(host)}", timeout_s=_KILL_TIMEOUT_S)
 
 
 def _replace_daemon(cluster: Cluster, host: str) -> None:

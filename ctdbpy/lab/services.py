@@ -43,6 +43,7 @@ _TREE = Path(__file__).resolve().parents[2]
 _START_TIMEOUT_S = 180.0
 _STOP_TIMEOUT_S = 20.0
 _TOOL_TIMEOUT_S = 120.0
+_IP_TIMEOUT_S = 30.0
 _FIRST_UID = 20001
 
 
@@ -337,7 +338,7 @@ class Cluster:
 
     def hosted(self, host: str) -> set[str]:
         """Return the public addresses that a node's kernel has, without their prefix lengths."""
-        words = self.lab.shell(host, "ip -brief address show dev pub0").split()
+        words = self.lab.shell(host, "ip -brief address show dev pub0", timeout_s=_IP_TIMEOUT_S).split()
         return {each.partition("/")[0] for each in self._public_addresses if each in words}
 
     def leader(self, asked: str = "n0") -> str:
