@@ -35,6 +35,9 @@ def lab() -> Iterator[Lab]:
 
 
 def _hears(lab: Lab, host: str, other: str) -> bool:
+    # An unanswered ping leaves an ARP lookup pending for 3 s. In the last second it sends no more requests,
+    # and a new ping is dropped with it, even if the other host is back.
+    lab.run(host, ["ip", "neighbour", "flush", "nud", "incomplete"], timeout_s=10)
     return lab.run(host, ["ping", "-c1", "-W1", other], timeout_s=10, check=False).returncode == 0
 
 
