@@ -20,7 +20,7 @@ from ctdbpy.core.inputs import HostAddress
 from ctdbpy.host.ip.announcements import pack_address
 from ctdbpy.host.ip.raw_packets import ArpKind
 from ctdbpy.lab import Lab, wait_until
-from tests.cluster import infiniband
+from tests.cluster import infiniband, pings
 from tests.cluster.address_holder import LIMIT_S, ROOT, Holder, Talk
 
 IPV4: Final = "10.78.0.200"
@@ -615,8 +615,7 @@ def test_addresses_of_a_killed_helper_are_not_used_after_its_lease(stage: Stage)
 
 def _answers(stage: Stage, address: str) -> bool:
     """Whether the client's pings are answered."""
-    ping = ["ping", "-c3", "-i0.1", "-W1", address]
-    return stage.lab.run("c0", ping, timeout_s=10, check=False).returncode == 0
+    return pings.reaches(stage.lab, "c0", address, count=3)
 
 
 def _hold_until(page: mmap.mmap, when_s: float) -> None:

@@ -11,7 +11,8 @@ from ctdbpy.lab import Lab, wait_until
 from ctdbpy.lab.stack import images
 from ctdbpy.lab.uml import kernel
 
-# The first run builds a kernel.
+# The first run builds a kernel.from tests.cluster import pings
+
 pytestmark = [pytest.mark.long, pytest.mark.timeout(3600)]
 
 
@@ -20,7 +21,7 @@ def test_commands_cables_and_power_work_as_on_other_nodes():
     with Lab(nodes=2, image=str(image), cluster="empty", kernel=str(kernel.prepare_for_nodes())) as lab:
 
         def reaches(host, peer):
-            return not lab.run(host, ["ping", "-c1", "-W2", peer], timeout_s=60, check=False).returncode
+            return pings.reaches(lab, host, peer, wait_s=2, timeout_s=60)
 
         done = lab.run(
             "n0",

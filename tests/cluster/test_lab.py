@@ -17,6 +17,7 @@ import pytest
 from ctdbpy.errors import LabError
 from ctdbpy.lab import Lab, power, wait_until
 from ctdbpy.lab.namespaces import state_dirs
+from tests.cluster.pings import reaches
 
 _ROOT = Path(__file__).resolve().parents[2]
 _LOCK_AND_STAY = """
@@ -32,13 +33,6 @@ signal.pause()
 def lab() -> Iterator[Lab]:
     with Lab(nodes=2, clients=1) as built:
         yield built
-
-
-def _hears(lab: Lab, host: str, other: str) -> bool:
-    # An unanswered ping leaves an ARP lookup pending for 3 s. In the last second it sends no more requests,
-    # and a new ping is dropped with it, even if the other host is back.
-    lab.run(host, ["ip", "neighbour", "flush", "nud", "incomplete"], timeout_s=10)
-    return lab.run(host, ["ping", "-c1", "-W1", other], timeout_s=10, check=False).returncode == 0
 
 
 def _family(pid: int) -> list[int]:
@@ -81,10 +75,10 @@ def _interfaces() -> list[str]:
 
 
 def test_nodes_hear_each_other_on_both_networks_and_clients_on_the_public_one(lab: Lab) -> None:
-    assert _hears(lab, "n0", "n1")
-    assert _hears(lab, "n0", "n1-pub")
-    assert _hears(lab, "c0", "n1-pub")
-    assert not _hears(lab, "c0", lab.address("n1", "private"))
+    assert reaches(lab, "n0", "n1")
+    assert reaches(lab, "n0", "n1-pub")
+    assert reaches(lab, "c0", "n1-pub")
+    assert not reaches(lab, "c0", lab.address("n1", "private"))
 
 
 def test_a_host_has_its_own_name_files_and_processes(lab: Lab) -> None:
@@ -168,15 +162,15 @@ def test_a_host_survives_commands_after_their_caller_disconnects(lab: Lab) -> No
 @pytest.mark.parametrize("manner", ["pulled", "silent"])
 def test_a_cut_cable_carries_nothing_until_it_is_mended(lab: Lab, manner: str) -> None:
     lab.cut("n1", "private", manner=manner)
-    assert not _hears(lab, "n0", "n1")
-    assert _hears(lab, "n0", "n1-pub")
+    assert not reaches(lab, "n0", "n1")
+    assert reaches(lab, "n0", "n1-pub")
     carrier = lab.run("n1", ["cat", "/sys/class/net/priv0/carrier"], timeout_s=5).stdout
     assert carrier == ("0\n" if manner == "pulled" else "1\n")
     lab.cut("n1", "all", manner=manner)
-    assert not _hears(lab, "n0", "n1-pub")
+    assert not reaches(lab, "n0", "n1-pub")
     lab.mend("n1")
-    wait_until("n0 hears n1 again", lambda: _hears(lab, "n0", "n1"), timeout_s=10)
-    assert _hears(lab, "c0", "n1-pub")
+    wait_until("n0 hears n1 again", lambda: reaches(lab, "n0", "n1"), timeout_s=10)
+    assert reaches(lab, "c0", "n1-pub")
 
 
 @pytest.mark.long
@@ -201,7 +195,7 @@ def test_a_silenced_host_is_not_heard_by_one_peer_and_hears_it(lab: Lab) -> None
     lab.silence("n0", "n1", "private")
     assert not hears("n1", "n0", hear_nothing)
     assert hears("n0", "n1", hear)
-    assert _hears(lab, "n0", "n1-pub")
+    assert reaches(lab, "n0", "n1-pub")
     lab.mend("n0")
     assert hears("n1", "n0", hear)
 
@@ -227,13 +221,13 @@ def test_hosts_of_one_site_are_near_each_other_and_a_line_can_be_cut(lab: Lab) -
     lab.delay(["n0", "n1"], 100, side="public")
     assert _round_trip_ms(lab, "n0", "n1-pub") < 100 <= _round_trip_ms(lab, "c0", "n0-pub")
     lab.delay(["n0", "n1"], 100, loss_percent=100, side="public")
-    assert not _hears(lab, "c0", "n1-pub")
-    assert _hears(lab, "n0", "n1-pub")
+    assert not reaches(lab, "c0", "n1-pub")
+    assert reaches(lab, "n0", "n1-pub")
     lab.delay("n1", 0, side="public")
-    assert _hears(lab, "c0", "n1-pub")
-    assert not _hears(lab, "c0", "n0-pub")
+    assert reaches(lab, "c0", "n1-pub")
+    assert not reaches(lab, "c0", "n0-pub")
     lab.delay("n0", 0, side="public")
-    assert _hears(lab, "c0", "n0-pub")
+    assert reaches(lab, "c0", "n0-pub")
     with pytest.raises(LabError, match="a loss of 101: give 0 to 100"):
         lab.delay("n0", 1, loss_percent=101)
 
@@ -246,13 +240,13 @@ def test_a_power_cut_kills_every_process_at_once_and_keeps_the_disk(lab: Lab) ->
     lab.power_off("n1")
     assert running.wait(timeout_s=5) == -signal.SIGKILL
     assert [row["power"] for row in lab.status()] == ["on", "off", "on"]
-    assert not _hears(lab, "n0", "n1")
+    assert not reaches(lab, "n0", "n1")
     with pytest.raises(LabError, match="has it power"):
         lab.run("n1", ["true"], timeout_s=5)
     lab.power_on("n1")
     assert lab.run("n1", ["cat", "/var/log/kept"], timeout_s=5).stdout == "kept\n"
     assert lab.run("n1", ["ls", "/run"], timeout_s=5).stdout == ""
-    assert _hears(lab, "n0", "n1")
+    assert reaches(lab, "n0", "n1")
 
 
 @pytest.mark.long
@@ -285,7 +279,7 @@ def test_a_paused_host_does_nothing_until_it_continues(lab: Lab) -> None:
     wait_until("it ticks", lambda: log.read_text() != "", timeout_s=5)
     lab.freeze("n1")
     ticks = log.read_text()
-    assert _hears(lab, "n0", "n1"), "the kernel of a frozen host still answers"
+    assert reaches(lab, "n0", "n1"), "the kernel of a frozen host still answers"
     assert log.read_text() == ticks
     assert [row["power"] for row in lab.status()] == ["on", "frozen", "on"]
     lab.thaw("n1")
@@ -300,7 +294,7 @@ def test_a_pause_does_not_continue_a_process_that_the_host_has_stopped(lab: Lab)
     state = f"ps -o state= -p {stopped.pid} | grep"
     lab.wait_for("n1", f"{state} T")
     lab.freeze("n1", silent=True)
-    assert not _hears(lab, "n0", "n1")
+    assert not reaches(lab, "n0", "n1")
     lab.thaw("n1")
     lab.wait_for("n1", "ping -c1 -W1 n0")
     lab.shell("n1", f"{state} T")
@@ -388,10 +382,10 @@ def test_an_unknown_host_or_side_is_refused_by_name(lab: Lab) -> None:
 @pytest.mark.long
 def test_two_labs_do_not_hear_each_other(lab: Lab) -> None:
     with Lab(nodes=1, clients=0) as other:
-        assert not _hears(other, "n0", other.address("n0", "private").removesuffix(".1") + ".2")
+        assert not reaches(other, "n0", other.address("n0", "private").removesuffix(".1") + ".2")
     with pytest.raises(LabError, match="it is there already"):
         Lab(lab.name).up()
-    assert _hears(lab, "n0", "n1"), "the failed attempt took nothing from the lab that is up"
+    assert reaches(lab, "n0", "n1"), "the failed attempt took nothing from the lab that is up"
 
 
 def test_down_leaves_nothing() -> None:
@@ -495,7 +489,7 @@ def _wait_no_process(lab: Lab, host: str, name: str) -> None:
 @pytest.mark.long
 def test_a_server_is_on_both_networks_and_has_no_cluster_directory() -> None:
     with Lab(nodes=1, clients=1, servers=["store"]) as lab:
-        assert _hears(lab, "n0", "store") and _hears(lab, "c0", "store-pub")
+        assert reaches(lab, "n0", "store") and reaches(lab, "c0", "store-pub")
         assert lab.run("store", ["test", "-e", "/cluster"], timeout_s=10, check=False).returncode == 1
         assert list(Lab.find(lab.name).layout.servers) == ["store"]
 
