@@ -10,9 +10,9 @@ import pytest
 from ctdbpy.lab import Lab, wait_until
 from ctdbpy.lab.stack import images
 from ctdbpy.lab.uml import kernel
+from tests.cluster import pings
 
-# The first run builds a kernel.from tests.cluster import pings
-
+# The first run builds a kernel.
 pytestmark = [pytest.mark.long, pytest.mark.timeout(3600)]
 
 
