@@ -46,6 +46,35 @@ def test_a_share_is_never_served_from_the_local_disk_and_comes_back_with_its_mou
     assert node.monitor() == (0, "")
 
 
+@pytest.mark.release
+@pytest.mark.parametrize("has_other_share", [False, True])
+def test_no_client_writes_to_a_bind_mount_in_place_of_a_mount_of_fstab(lab: Lab, has_other_share) -> None:
+    node = Node(lab, "50.samba")
+    lab.shell(
+        "n0",
+        """
+        mkdir -p -m 777 /var/lib/disk/local /var/lib/disk/volume /run/srv /cluster/volume
+        mount --bind /var/lib/disk /run/srv
+        echo /cluster/volume /run/srv/volume none bind >>/etc/fstab
+        """,
+    )
+
+    def add_share(name: str) -> None:
+        with lab.path("n0", "/etc/samba/smb.conf").open("a") as file:
+            file.write(f"[{name}]\npath = /run/srv/{name}\nguest ok = yes\nread only = no\n")
+
+    if has_other_share:
+        add_share("local")
+    node.start()
+    add_share("volume")
+    node.monitor()
+    put = "smbclient -N //localhost/volume -c 'put /etc/fstab file'"
+    assert "NT_STATUS_CONNECTION_REFUSED" in node.run(f"{put} 2>&1").stdout
+    lab.shell("n0", "mount /run/srv/volume")
+    lab.wait_for("n0", put, timeout_s=LIMIT_S)
+    assert lab.shell("n0", "find /var/lib/disk /cluster/volume -xdev -type f") == "/cluster/volume/file\n"
+
+
 @pytest.mark.long
 def test_the_verdict_follows_a_stopped_server_without_waiting_for_the_next_check(lab: Lab) -> None:
     node = Node(lab, "50.samba", interval_s=3600)
