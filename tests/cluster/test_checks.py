@@ -53,8 +53,8 @@ def test_no_client_writes_to_a_bind_mount_in_place_of_a_mount_of_fstab(lab: Lab,
     lab.shell(
         "n0",
         """
-        mkdir -p -m 777 /var/lib/disk/local /var/lib/disk/volume /run/srv /cluster/volume
-        mount --bind /var/lib/disk /run/srv
+        mkdir -p -m 777 /var/log/disk/local /var/log/disk/volume /run/srv /cluster/volume
+        mount --bind /var/log/disk /run/srv
         echo /cluster/volume /run/srv/volume none bind >>/etc/fstab
         """,
     )
@@ -72,7 +72,7 @@ def test_no_client_writes_to_a_bind_mount_in_place_of_a_mount_of_fstab(lab: Lab,
     assert "NT_STATUS_CONNECTION_REFUSED" in node.run(f"{put} 2>&1").stdout
     lab.shell("n0", "mount /run/srv/volume")
     lab.wait_for("n0", put, timeout_s=LIMIT_S)
-    assert lab.shell("n0", "find /var/lib/disk /cluster/volume -xdev -type f") == "/cluster/volume/file\n"
+    assert lab.shell("n0", "find /var/log/disk /cluster/volume -xdev -type f") == "/cluster/volume/file\n"
 
 
 @pytest.mark.long

@@ -384,21 +384,25 @@ def _find_unmounted(event: ScriptEvent, file_server: FileServer) -> tuple[Condit
     lost = dict(_lost_mounts(event, file_server))
     if not lost or _is_skipped(event, file_server):
         return None, False
+    last_check = _mounts_file(event, file_server)
     try:
         shares = file_server.shares()
     except CheckError as error:
-        if _mounts_file(event, file_server) not in lost.values():
+        if last_check not in lost.values():
             raise
         # The configuration itself may lie on the file system that is gone.
         return codes.CONFIGURATION_UNMOUNTED(mount_point=next(iter(lost)), error=error), True
-    reason, known = None, state.read_dict(_mounts_file(event, file_server))
+    reason, known = None, state.read_dict(last_check)
     for share in shares:
         mount = mounts.mount_of(share.directory)
-        if mount is None or mount.kind == "autofs" or _is_shared(mount, known):
+        if mount is None or mount.kind == "autofs":
             continue
         # Only a local disk is certain to answer.
         path = os.path.realpath(share.directory) if mount.is_disk else os.path.normpath(share.directory)
         for mount_point, source in lost.items():
+            # A mount inside a shared one may have been removed on purpose, unless fstab still has it.
+            if source == last_check and _is_shared(mount, known):
+                continue
             if Path(path).is_relative_to(mount_point) and Path(mount_point).is_relative_to(mount.mount_point):
                 reason = codes.DIRECTORY_UNMOUNTED(
                     mount_point=mount_point, what=file_server.directory_label, path=path, source=source
