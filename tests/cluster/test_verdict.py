@@ -1,8 +1,9 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""For every fault of `./dev bench clients` and three more, the verdict agrees with what SMB clients feel.
+"""For the faults of `./dev bench clients` and three more, the verdict agrees with what SMB clients feel.
 
 The benchmark's clients write in open sessions, and smbclient logs in with Kerberos at every address. A node
 that the fault does not hit is asked for its verdict twice a second. `-s` prints both sides.
+Faults that need local users, storage servers or an arbiter do not fit this cluster.
 """
 
 from __future__ import annotations
@@ -23,6 +24,7 @@ from ctdbpy.lab.stack.domain import CONTROLLER, Domain
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(1800)]
 
+SPEC = StackSpec(3, "4.22", domain=True)
 LIMIT_S = 150
 #: A client that gets no answer for this long cannot work.
 PATIENCE_S = 10
@@ -55,8 +57,18 @@ def resume(stack, node):
     stack.lab.shell(node, "ctdbctl node resume")
 
 
+def reboot(stack, node):
+    stack.lab.power_off(node)
+    stack.boot(node)
+
+
+def mend(stack, _node):
+    for host in stack.lab.nodes:
+        stack.lab.mend(host)
+
+
 FAULTS = (
-    *faults.STANDARD,
+    *(fault for fault in faults.STANDARD if fault.fits(SPEC)),
     Fault(
         "full",
         "a full share",
@@ -81,6 +93,10 @@ LASTING = {
     "drain": ("OK", "node {pnn} is in planned maintenance"),
     "stall": ("ERROR", "waiting for the share directory '/cluster/share'"),
     "dc": ("ERROR", "no domain controller"),
+    "disk": ("WARNING", "node {pnn}.*cannot write to '/var/lib/ctdb"),
+    "lossy": ("WARNING", "the second path is in use"),
+    "switch": ("WARNING", "the second path is in use"),
+    "public-port": ("WARNING", "node {pnn}.*'pub0' has a link"),
     "full": ("ERROR", "'/run/small': its file system is full"),
     "read-only": ("ERROR", "'/run/small': its file system is read-only"),
     "trust": ("ERROR", "the trust is broken"),
@@ -88,15 +104,23 @@ LASTING = {
 #: These may be over before a verdict is given. Then `ctdbctl events` has to name the cause.
 BRIEF = {
     "silent": "private network|lost contact",
+    "stuck": r"process \d+ \(smbd",
     "pause": "paused",
     "pause-all": "paused",
 }
-REPAIRS = {"power": Stack.boot, "power-leader": Stack.boot, "drain": resume}
+REPAIRS = {
+    "power": Stack.boot,
+    "power-leader": Stack.boot,
+    "drain": resume,
+    "disk": reboot,
+    "switch": mend,
+    "public-port": mend,
+}
 
 
 @pytest.fixture(scope="module")
 def stack():
-    with Stack(StackSpec(3, "4.22", domain=True), "ctdbpy", tunables={"MonitorInterval": 10}) as stack:
+    with Stack(SPEC, "ctdbpy", tunables={"MonitorInterval": 10}) as stack:
         # A second share, small enough to fill.
         section = r"[small]\npath = /run/small\nread only = no\n"
         everywhere(f"printf '{section}' >>/etc/samba/smb.conf")(stack, "")
@@ -190,7 +214,7 @@ def test_the_verdict_agrees_with_the_clients_and_names_the_cause(stack, fault, t
             else:
                 clients.work_for(fault.seconds)
         finally:
-            if repair := fault.end or REPAIRS.get(fault.name):
+            if repair := fault.end or fault.repair or REPAIRS.get(fault.name):
                 repair(stack, node)
             mount(stack, "")
         if fault.name != "smbd":
