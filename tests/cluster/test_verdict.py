@@ -3,7 +3,7 @@
 
 The benchmark's clients write in open sessions, and smbclient logs in with Kerberos at every address. A node
 that the fault does not hit is asked for its verdict twice a second. `-s` prints both sides.
-Faults that need local users, storage servers or an arbiter do not fit this cluster.
+The cluster has no second path. Faults that need local users, storage servers or an arbiter do not fit it.
 """
 
 from __future__ import annotations
@@ -28,6 +28,8 @@ SPEC = StackSpec(3, "4.22", domain=True)
 LIMIT_S = 150
 #: A client that gets no answer for this long cannot work.
 PATIENCE_S = 10
+#: How long a brief fault is watched that the cluster has to end by itself.
+SELF_REPAIR_S = 40
 WATCH = """
 import json, time
 from ctdbpy.admin.commands import answers, cluster
@@ -93,9 +95,9 @@ LASTING = {
     "drain": ("OK", "node {pnn} is in planned maintenance"),
     "stall": ("ERROR", "waiting for the share directory '/cluster/share'"),
     "dc": ("ERROR", "no domain controller"),
-    "disk": ("WARNING", "node {pnn}.*cannot write to '/var/lib/ctdb"),
-    "lossy": ("WARNING", "the second path is in use"),
-    "switch": ("WARNING", "the second path is in use"),
+    "disk": ("WARNING", "node {pnn}.*'/var/lib/ctdb.*Input/output error"),
+    "lossy": ("WARNING", "node {pnn} is banned.*its link fails"),
+    "switch": ("ERROR", "lost contact with the majority"),
     "public-port": ("WARNING", "node {pnn}.*'pub0' has a link"),
     "full": ("ERROR", "'/run/small': its file system is full"),
     "read-only": ("ERROR", "'/run/small': its file system is read-only"),
@@ -212,7 +214,7 @@ def test_the_verdict_agrees_with_the_clients_and_names_the_cause(stack, fault, t
                 level, cause = LASTING[fault.name]
                 compare_lasting(stack, clients, observer, level, cause.format(pnn=node[1:]))
             else:
-                clients.work_for(fault.seconds)
+                clients.work_for(fault.seconds if fault.end else SELF_REPAIR_S)
         finally:
             if repair := fault.end or fault.repair or REPAIRS.get(fault.name):
                 repair(stack, node)
