@@ -179,7 +179,9 @@ class LocalServer:
             self._counts_v4 = True
             with suppress(CtdbpyError):  # Without counters, the hand-over waits for its timeout.
                 _, self._unfinished_before = self.server.count_reclaims()
-        if job.has_v3 and self._lock_calls is None:
+        if job.has_v3 and self._lock_calls:
+            self._lock_calls.expect_all_again()
+        elif job.has_v3:
             with suppress(OSError):
                 self._lock_calls = LockCalls(self.lock_port)
 

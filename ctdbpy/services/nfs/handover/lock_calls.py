@@ -35,6 +35,37 @@ _LOCK, _LOCK_MSG, _NM_LOCK = 2, 7, 22
 _PROBE_TIMEOUT_S: Final = 1.5
 _PROBES_MAX: Final = 256
 _TRUE: Final = b"\0\0\0\1"
+_LOCKS_MAX: Final = 100_000
+
+
+class ReclaimFilter:
+    """Tells the reclaims for which a grace period has to go on from those that it causes itself.
+
+    A client without a status monitor, such as the branch cache, keeps asking for the locks that it holds, and
+    reclaims each that is refused. It does so for as long as the grace period lasts, so only the first reclaim
+    of such a lock counts. Other repeats do count: a client may start over before it has reclaimed all.
+    """
+
+    def __init__(self) -> None:
+        #: By the hash of each lock that was asked for anew: whether it has been reclaimed.
+        self._requested: dict[int, bool] = {}
+
+    def counts(self, host: bytes, call: bytes) -> bool:
+        """Take note of a host's LOCK call, and return whether it is a reclaim that counts."""
+        offset = _HEAD.size
+        for prefix in (4, 4, 0):  # Skip the credentials and the verifier, with their flavors, and the cookie.
+            offset += prefix + 4
+            offset += (int.from_bytes(call[offset - 4 : offset]) + 3) & ~3
+        # The lock lies between the flag `block`, and the flag `reclaim` with the client's state number.
+        lock = hash((host, call[offset + 4 : -8]))
+        if call[-8:-4] != _TRUE:
+            if len(self._requested) < _LOCKS_MAX:
+                self._requested.setdefault(lock, False)
+            return False
+        if lock not in self._requested:
+            return True
+        is_repeat, self._requested[lock] = self._requested[lock], True
+        return not is_repeat
 
 
 class LockCalls:
@@ -48,6 +79,7 @@ class LockCalls:
         with suppress(OSError):
             self._socket.setsockopt(socket.SOL_SOCKET, _SO_RCVBUFFORCE, _BUFFER_BYTES)
         self._count = 0
+        self._filter = ReclaimFilter()
         #: By host: the xid of its last reclaim, until that is answered.
         self._unanswered: dict[bytes, int] = {}
         #: Hosts that have reclaimed: since the last `read`, before it, and those that then did not answer.
@@ -57,6 +89,10 @@ class LockCalls:
 
     def close(self) -> None:
         self._socket.close()
+
+    def expect_all_again(self) -> None:
+        """Clients are admitted once more, perhaps to a new server that has none of their locks."""
+        self._filter = ReclaimFilter()
 
     def read(self) -> Reclaims:
         """Evaluate the packets since the last call."""
@@ -97,8 +133,7 @@ class LockCalls:
                     self._active.add(target)
                     self._count += 1
             elif (kind, target_port, program) == (_CALL, self._port, oncrpc.LOCK_MANAGER):
-                # The arguments end with the flag `reclaim` and the client's state number.
-                if procedure not in (_LOCK, _LOCK_MSG, _NM_LOCK) or message[-8:-4] != _TRUE:
+                if procedure not in (_LOCK, _LOCK_MSG, _NM_LOCK) or not self._filter.counts(source, message):
                     continue
                 self._count += 1
                 self._active.add(source)
