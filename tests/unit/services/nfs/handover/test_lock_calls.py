@@ -1,6 +1,8 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """Which calls to the lock manager extend a grace period."""
 
+from __future__ import annotations
+
 import itertools
 import struct
 
