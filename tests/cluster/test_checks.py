@@ -67,6 +67,8 @@ def test_no_client_writes_to_a_bind_mount_in_place_of_a_mount_of_fstab(lab: Lab,
         add_share("local")
     node.start()
     add_share("volume")
+    # A check uses the configuration that was read after the check before it.
+    lab.wait_for("n0", "grep -rqs --include=smb.conf /run/srv/volume /var/lib/ctdb /run/ctdb")
     node.monitor()
     put = "smbclient -N //localhost/volume -c 'put /etc/fstab file'"
     assert "NT_STATUS_CONNECTION_REFUSED" in node.run(f"{put} 2>&1").stdout
