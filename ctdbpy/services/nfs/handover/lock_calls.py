@@ -39,7 +39,7 @@ _LOCKS_MAX: Final = 100_000
 
 
 class ReclaimFilter:
-    """Tells the reclaims for which a grace period has to go on from those that it causes itself.
+    """Decides which reclaims extend the grace period.
 
     A client without a status monitor, such as the branch cache, keeps asking for the locks that it holds, and
     reclaims each that is refused. It does so for as long as the grace period lasts, so only the first reclaim
