@@ -132,6 +132,62 @@ def test_a_grant_reaches_old_and_new_files_and_leaves_other_entries(bed):
     assert "would admit all users" in bed.ctl("share revoke tree @sales", check=False)
 
 
+def can_write(bed, share, user, names):
+    return [
+        name
+        for name in names
+        if "putting file" in client(bed, "smbclient", share, "-c", f"put /etc/hostname {name}", user=user)
+    ]
+
+
+def test_neither_a_grant_nor_guests_open_what_is_closed(bed):
+    files = ["open/file", "early/file", "late/file", "team/file", "secret"]
+    bed.lab.shell(
+        "n0",
+        "install -d -m 2775 -g sales /cluster/firm; cd /cluster/firm; mkdir open late; mkdir -m 700 early; "
+        f"install -d -m 2770 -g audit team; touch {' '.join(files)}; chmod 600 secret",
+    )
+    bed.ctl("share add firm /cluster/firm")
+    bed.ctl("share grant firm owner")
+    bed.lab.shell("n0", "chmod 700 /cluster/firm/late")
+    for line, user in (("share grant firm outsider", "outsider"), ("share set firm --guest", "stranger")):
+        said = bed.ctl(line, check=False)
+        assert can_write(bed, "firm", user, files) == ["open/file"]
+        assert re.findall(r"'/cluster/firm/(\w+)'", said) == ["early", "late", "secret", "team"]
+    bed.ctl("share revoke firm owner")
+    bed.lab.shell("n0", "chmod 775 /cluster/firm/late")
+    assert not can_write(bed, "firm", "owner", ["late/file"])
+
+
+@pytest.mark.parametrize(
+    ("share", "mode", "options"),
+    [
+        ("posix", "770", "--no-acls"),
+        ("windows", "770", "--acls"),
+        ("posix700", "700", "--no-acls"),
+        ("windows700", "700", "--acls"),
+        ("setgid", "2775", "--acls"),
+        (
+            "masks",
+            "755",
+            "--option 'inherit permissions=no' --option 'create mask=660' --option 'directory mask=770'",
+        ),
+    ],
+)
+def test_a_later_grant_reaches_what_earlier_grantees_have_made(bed, share, mode, options):
+    bed.lab.shell("n0", f"mkdir -m {mode} /cluster/{share}; touch /cluster/{share}/old")
+    bed.ctl(f"share add {share} /cluster/{share} {options}")
+    files = ["old"]
+    for user in ("owner", "reader", "outsider"):
+        assert "left alone" not in bed.ctl(f"share grant {share} {user}", check=False)
+        client(bed, "smbclient", share, "-c", f"mkdir {user}; mkdir owner/{user}", user=user)
+        files += [f"{user}.txt", f"owner/{user}.txt", f"owner/{user}/file"]
+        assert can_write(bed, share, user, files) == files
+    bed.lab.shell("n0", f"chmod 700 /cluster/{share}/owner")
+    bed.ctl(f"share grant {share} colleague")
+    assert can_write(bed, share, "colleague", ["owner.txt", "owner/owner.txt"]) == ["owner.txt"]
+
+
 def test_guests_and_hosts_are_one_option_each(bed):
     def put():
         return client(bed, "smbclient", "scans", "-c", "put /etc/hostname scan", user="stranger")

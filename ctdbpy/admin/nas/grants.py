@@ -64,6 +64,7 @@ def set_guest_access(cluster: Cluster, share: Share, *, is_on: bool) -> Outcome:
 def _pass_down(cluster: Cluster, share: Share, name: str, access: Access | None, outcome: Outcome) -> None:
     counts: Counter[str] = Counter()
     examples: dict[str, str] = {}
+    kept: dict[str, list[str]] = {}
     unfinished, after = f"the lists of {share} are changed, but not all its files", None
     try:
         while after is not None or not counts:
@@ -73,10 +74,19 @@ def _pass_down(cluster: Cluster, share: Share, name: str, access: Access | None,
             )
             counts.update(batch["counts"])
             examples, after = batch["examples"] | examples, batch["after"]
+            for reason, paths in batch["kept"].items():
+                kept[reason] = [*kept.get(reason, ()), *paths][: grants.NAMED_MAX]
     except (ClientError, KeyboardInterrupt) as error:
         raise ClientError(f"{unfinished}; repeat this command: {str(error) or 'interrupted'}") from None
     if count := counts[Result.FAILED]:
         raise ClientError(f"{unfinished}: {count:,} failed, first {examples[Result.FAILED]}")
     if count := counts[Result.KEPT]:
-        outcome.warnings.append(f"left alone: {count:,}, first {examples[Result.KEPT]}")
+        outcome.warnings.append(_describe_kept(count, kept))
     outcome.notes.append(f"changed {counts[Result.CHANGED]:,} of {counts.total():,} files and directories")
+
+
+def _describe_kept(count: int, kept: dict[str, list[str]]) -> str:
+    parts = [f"left alone, because {reason}: {', '.join(paths)}" for reason, paths in kept.items()]
+    if unnamed := count - sum(map(len, kept.values())):
+        parts.append(f"{unnamed:,} more are left alone")
+    return "; ".join(parts)

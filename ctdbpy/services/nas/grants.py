@@ -20,17 +20,23 @@ from ctdbpy.services.storage import direct_directory, shared_directory
 from ctdbpy.services.storage.acls import Access
 from ctdbpy.services.storage.cephfs_sessions import Sessions
 from ctdbpy.services.storage.shared_directory import MountedDirectory, OpenDirectory
-from ctdbpy.services.storage.tree_permissions import TreeChange
+from ctdbpy.services.storage.tree_permissions import Result, TreeChange
 
 #: After this time `pass_down` returns, and the command calls it again.
 _BATCH_S: Final = 5.0
+#: The command names so many files for each reason to leave one alone.
+NAMED_MAX: Final = 20
 
 
 class Batch(TypedDict):
-    """counts, examples: by `tree_permissions.Result`. after: where to go on; None at the end."""
+    """counts, examples: by `tree_permissions.Result`. after: where to go on; None at the end.
+
+    kept: by reason, the first paths that were left alone.
+    """
 
     counts: dict[str, int]
     examples: dict[str, str]
+    kept: dict[str, list[str]]
     after: list[str] | None
 
 
@@ -70,18 +76,29 @@ def pass_down(
     aliases = [twin] * (twin.sid == account.sid)
     if not account.is_group and (sid := accounts.local_sid(name)):
         aliases.append(replace(account, sid=sid))
-    change = TreeChange(account, Access(access) if access else None, aliases, spared)
-    batch = Batch(counts={}, examples={}, after=None)
+    change = TreeChange(account, Access(access) if access else None, aliases, spared, *_creation_masks(own))
+    batch = Batch(counts={}, examples={}, kept={}, after=None)
     with _opened(own) as directory:
         deadline_s = time.monotonic() + _BATCH_S
         for place, result, reason in change.walk(directory, None if after is None else tuple(after)):
             batch["counts"][result] = batch["counts"].get(result, 0) + 1
             if reason:
                 batch["examples"].setdefault(result, f"{str(top.joinpath(*place))!r}: {reason}")
+            if result is Result.KEPT and len(named := batch["kept"].setdefault(reason, [])) < NAMED_MAX:
+                named.append(repr(str(top.joinpath(*place))))
             if time.monotonic() > deadline_s:
                 batch["after"] = list(place)
                 break
     return batch
+
+
+def _creation_masks(share: Share) -> tuple[int, int]:
+    """The bits that smbd allows a new file, and a new folder."""
+    sections = setup.read_configuration().sections
+    parameters = {**sections["global"], **sections.get(share.name, {})}
+    if parameters["inherit permissions"].lower() == "yes":
+        return 0o777, 0o777
+    return int(parameters["create mask"], 8), int(parameters["directory mask"], 8)
 
 
 @contextmanager

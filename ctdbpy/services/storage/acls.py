@@ -13,14 +13,16 @@ from __future__ import annotations
 import hashlib
 import stat
 import struct
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from enum import IntEnum
-from typing import Final
+from typing import Final, NamedTuple
 
 ACCESS_XATTR: Final = "system.posix_acl_access"
 DEFAULT_XATTR: Final = "system.posix_acl_default"
 WINDOWS_XATTR: Final = "security.NTACL"
+#: The permission bits of a POSIX entry.
+READ, WRITE, EXECUTE = 4, 2, 1
 
 _USER_OBJ, _USER, _GROUP_OBJ, _GROUP, _MASK, _OTHER = 0x01, 0x02, 0x04, 0x08, 0x10, 0x20
 _SAMBA_TAGS: Final = {_USER: 1, _USER_OBJ: 2, _GROUP: 3, _GROUP_OBJ: 4, _OTHER: 5, _MASK: 6}
@@ -50,6 +52,30 @@ class Account:
     is_group: bool
     id: int
     sid: str
+
+
+class Trustee(NamedTuple):
+    """The user or the group that an entry of a POSIX ACL names."""
+
+    is_group: bool
+    id: int
+
+
+class EffectiveRights(NamedTuple):
+    """The bits that a POSIX ACL gives to all but the owner, after its mask."""
+
+    group: int
+    others: int
+    named: Mapping[Trustee, int]
+
+
+def effective_rights(entries: Sequence[PosixEntry]) -> EffectiveRights:
+    by_tag = {tag: bits for tag, bits, _ in entries}
+    mask = by_tag.get(_MASK, 7)
+    named = {
+        Trustee(tag == _GROUP, number): bits & mask for tag, bits, number in entries if tag in (_USER, _GROUP)
+    }
+    return EffectiveRights(by_tag[_GROUP_OBJ] & mask, by_tag[_OTHER], named)
 
 
 def posix_entries(mode: int, grants: Iterable[tuple[Account, Access]]) -> list[PosixEntry]:

@@ -10,12 +10,13 @@ from __future__ import annotations
 import errno
 import stat
 from collections.abc import Collection, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import StrEnum
-from typing import Final, NamedTuple
+from typing import Final
 
 from ctdbpy.services.storage import acls
-from ctdbpy.services.storage.acls import ACCESS_XATTR, DEFAULT_XATTR, WINDOWS_XATTR, Access, Account
+from ctdbpy.services.storage.acls import ACCESS_XATTR, DEFAULT_XATTR, WINDOWS_XATTR, Access, Account, Trustee
+from ctdbpy.services.storage.closed_files import FileRights, is_closed
 from ctdbpy.services.storage.shared_directory import OpenDirectory, Status
 from ctdbpy.services.storage.windows_acl import WindowsAcl
 
@@ -40,71 +41,70 @@ class TreeChange:
     """access: None revokes it. spared: directories to leave alone.
 
     aliases: the account as Samba also stores it: a local user has a second SID, and with winbind an id is
-    both a user and a group.
+    both a user and a group. create_mask, directory_mask: the bits that smbd allows a new file or folder.
     """
 
     account: Account
     access: Access | None
     aliases: Sequence[Account] = ()
     spared: Collection[Place] = ()
+    create_mask: int = 0o777
+    directory_mask: int = 0o777
 
     def walk(self, top: OpenDirectory, after: Place | None = None) -> Iterator[tuple[Place, Result, str]]:
         """Change the files in the order of their places, and yield each. after: where to go on."""
-        for each in self._visit(top, (), after or (), _Top(top.status().st_dev, _is_private(top))):
+        for each in self._visit(top, (), after or (), top.status().st_dev, None):
             if after is None or each[0] > after:
                 yield each
 
     def _visit(
-        self, file: OpenDirectory, place: Place, after: Place, top: _Top
+        self, file: OpenDirectory, place: Place, after: Place, device: int, parent: FileRights | None
     ) -> Iterator[tuple[Place, Result, str]]:
         status = file.status()
-        if status.st_dev != top.device:
+        if status.st_dev != device:
             result, reason = Result.KEPT, "it is another file system"
-        elif (
-            self.access
-            and not top.is_private
-            and _is_private(file)
-            and not any(map(file.attribute, (WINDOWS_XATTR, ACCESS_XATTR)))
-        ):
-            result, reason = Result.KEPT, "only its owner has access"
         else:
-            result, reason = self._change(file, status, place)
+            result, reason = self._change(file, status, place, parent)
         yield place, result, reason
         if reason or not stat.S_ISDIR(status.st_mode):
             return
+        status = file.status()
+        rights = _rights(status, _read_attributes(file, status))
         for below in ((*place, name) for name in sorted(file.names())):
             if below >= after[: len(below)]:
                 try:
                     with file.child(below[-1]) as child:
-                        yield from self._visit(child, below, after, top)
+                        yield from self._visit(child, below, after, device, rights)
                 except OSError as error:
                     if error.errno not in (errno.ENOENT, errno.ELOOP):  # It was replaced meanwhile.
                         yield below, Result.FAILED, str(error.strerror)
 
-    def _change(self, file: OpenDirectory, status: Status, place: Place) -> tuple[Result, str]:
+    def _change(
+        self, file: OpenDirectory, status: Status, place: Place, parent: FileRights | None
+    ) -> tuple[Result, str]:
         if place in self.spared:
             return Result.KEPT, "it belongs to another share"
         if len(place) > _DEPTH_MAX:
             return Result.FAILED, f"it is more than {_DEPTH_MAX} levels deep"
         if self.access and not stat.S_ISDIR(status.st_mode) and status.st_nlink > 1:
             return Result.KEPT, "it has a hard link, which may lie outside the share"
-        # The Windows ACL is written first, with the hash of what follows. So a repeat finds it valid.
-        names = (WINDOWS_XATTR, ACCESS_XATTR, *[DEFAULT_XATTR] * stat.S_ISDIR(status.st_mode))
-        old = {name: file.attribute(name) for name in names}
-        old[ACCESS_XATTR] = old[ACCESS_XATTR] or acls.pack_posix(acls.posix_entries(status.st_mode, ()))
+        old = _read_attributes(file, status)
         try:
-            new = self._attributes(old, status, is_top=not place)
+            new = self._attributes(old, status, parent)
         except _Kept as kept:
             return Result.KEPT, str(kept)
         except ValueError as error:
             return Result.FAILED, f"cannot change its Windows ACL: {error}"
-        changed = [name for name in names if new[name] != old[name]]
+        changed = [name for name in old if new[name] != old[name]]
         for name in changed:
             file.set_attribute(name, new[name])
         return Result.CHANGED if changed else Result.UNCHANGED, ""
 
-    def _attributes(self, old: dict[str, bytes], status: Status, *, is_top: bool) -> dict[str, bytes]:
+    def _attributes(
+        self, old: dict[str, bytes], status: Status, parent: FileRights | None
+    ) -> dict[str, bytes]:
         """The new values. Raises _Kept and ValueError."""
+        is_top = parent is None
         sid, mode, is_directory = self.account.sid, status.st_mode, stat.S_ISDIR(status.st_mode)
         access, default = (acls.unpack_posix(old.get(name, b"")) for name in (ACCESS_XATTR, DEFAULT_XATTR))
         before = acls.hash_posix(access, default, status.st_uid, status.st_gid, mode)
@@ -132,6 +132,9 @@ class TreeChange:
                 default = acls.with_entry(default or acls.first_default(access), self.account, bits)
             access = acls.with_entry(access, self.account, bits)
         after = acls.hash_posix(access, default, status.st_uid, status.st_gid, acls.mode_with(mode, access))
+        is_current = windows and (not windows.has_hash or windows.digest in (before, after))
+        if parent and self._would_open(_rights(status, old), parent, windows if is_current else None):
+            raise _Kept("it is closed to some users of its folder")
         if windows and windows.digest in (before, after):
             windows.digest = after
         elif windows and windows.has_hash and after != before and (windows.denies() or not windows.digest):
@@ -143,18 +146,41 @@ class TreeChange:
             DEFAULT_XATTR: acls.pack_posix(default) if default else b"",
         }
 
+    def _would_open(self, file: FileRights, parent: FileRights, windows: WindowsAcl | None) -> bool:
+        """Whether the account would gain a right on a closed file. windows: its ACL, if smbd goes by that."""
+        if self.access is None:
+            return False
+        if windows and (windows.has_inherited_entries or not windows.has_hash):
+            return False  # Windows closes a file by disabling its inheritance.
+        grantee = [Trustee(each.is_group, each.id) for each in (self.account, *self.aliases)]
+        wanted = acls.READ
+        if self.access != Access.READ:
+            wanted |= acls.WRITE
+        if file.is_directory:
+            wanted |= acls.EXECUTE
+        if any(file.access.named.get(each, 0) & wanted == wanted for each in grantee):
+            return False  # A writer who becomes a reader has to become one here, too.
+        creation_mask = self.directory_mask if file.is_directory else self.create_mask
+        return is_closed(replace(file, has_windows_acl=bool(windows)), parent, grantee, creation_mask)
 
-class _Top(NamedTuple):
-    device: int
-    is_private: bool
+
+def _read_attributes(file: OpenDirectory, status: Status) -> dict[str, bytes]:
+    """A file's ACLs, in the order in which they are written."""
+    # The Windows ACL is written first, with the hash of what follows. So a repeat finds it valid.
+    found = {WINDOWS_XATTR: file.attribute(WINDOWS_XATTR), ACCESS_XATTR: file.attribute(ACCESS_XATTR)}
+    if not found[ACCESS_XATTR]:
+        found[ACCESS_XATTR] = acls.pack_posix(acls.posix_entries(status.st_mode, ()))
+    if stat.S_ISDIR(status.st_mode):
+        found[DEFAULT_XATTR] = file.attribute(DEFAULT_XATTR)
+    return found
 
 
-def _is_private(file: OpenDirectory) -> bool:
-    """Whether it is a directory that its group and the others cannot use. A grant does not change that."""
-    if not stat.S_ISDIR(mode := file.status().st_mode):
-        return False
-    entries = acls.unpack_posix(file.attribute(ACCESS_XATTR)) or acls.posix_entries(mode, ())
-    return not acls.mode_with(mode, acls.first_default(entries)) & 0o077
+def _rights(status: Status, attributes: dict[str, bytes]) -> FileRights:
+    access = acls.effective_rights(acls.unpack_posix(attributes[ACCESS_XATTR]))
+    default = None
+    if entries := acls.unpack_posix(attributes.get(DEFAULT_XATTR, b"")):
+        default = acls.effective_rights(entries)
+    return FileRights(status.st_uid, status.st_gid, status.st_mode, access, default)
 
 
 class _Kept(Exception):

@@ -69,6 +69,10 @@ class WindowsAcl:
         """Whether its inheritance is disabled."""
         return bool(self._control & _PROTECTED)
 
+    @property
+    def has_inherited_entries(self) -> bool:
+        return any(each.flags & _INHERITED for each in self._aces)
+
     def denies(self, sid: str = "") -> bool:
         """Whether it has a Deny for this account, or by default for any."""
         return any(each.kind == _DENY and (not sid or each.sid == pack_sid(sid)) for each in self._aces)

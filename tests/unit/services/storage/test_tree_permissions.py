@@ -16,13 +16,16 @@ from ctdbpy.services.storage.windows_acl import WindowsAcl
 
 CLARA, SALES = Account(False, 70001, "S-1-22-1-70001"), Account(True, 70000, "S-1-22-2-70000")
 GRANT, REVOKE = TreeChange(CLARA, Access.MODIFY), TreeChange(CLARA, None)
+NINA = Account(False, 70002, "S-1-22-1-70002")
+STAFF, HR = 70010, 70011
+needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="needs root, to give files to other users")
 
 
 @pytest.fixture
 def top(tmp_path):
     for name in ("outside", "linked", "top/a/b/file", "top/a/c", "top/a b", "top/z\udcff"):
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
-        (tmp_path / name).touch(0o640)
+        (tmp_path / name).touch(0o644)
     file = os.open(tmp_path / "top", os.O_DIRECTORY)
     yield MountedDirectory(file)
     os.close(file)
@@ -96,3 +99,82 @@ def test_a_private_folder_and_a_deny_stay(top, tmp_path):
         assert [place for place, result, _ in GRANT.walk(top) if result == Result.KEPT] == [("a",), ("a b",)]
     list(REVOKE.walk(top))
     assert attribute(str(tmp_path / "top/a b"), acls.ACCESS_XATTR) == deny
+
+
+def kept(change, top, after=None):
+    return ["/".join(place) for place, result, _ in change.walk(top, after) if result == Result.KEPT]
+
+
+def rights_of(account, path):
+    """The effective bits of its entry; None if it has none."""
+    entries = acls.unpack_posix(attribute(str(path), acls.ACCESS_XATTR)) or acls.posix_entries(0, ())
+    return acls.effective_rights(entries).named.get((account.is_group, account.id))
+
+
+@needs_root
+@pytest.mark.parametrize("has_earlier_grant", [False, True])
+@pytest.mark.parametrize(
+    ("top_mode", "name", "mode", "gid", "is_closed"),
+    [
+        (0o2775, "a", 0o700, STAFF, True),
+        (0o2775, "a", 0o711, STAFF, True),
+        (0o2775, "a", 0o2770, HR, True),
+        (0o2770, "a", 0o2770, HR, True),
+        (0o770, "a", 0o2770, HR, True),
+        (0o700, "a", 0o2770, HR, True),
+        (0o700, "a", 0o700, STAFF, True),
+        (0o711, "a", 0o700, STAFF, True),
+        (0o2775, "a b", 0o600, STAFF, True),
+        (0o2775, "a b", 0o640, STAFF, True),
+        (0o2770, "a b", 0o660, HR, True),
+        (0o2775, "a", 0o755, HR, False),
+        (0o2770, "a", 0o2750, STAFF, False),
+        (0o2770, "a b", 0o640, STAFF, False),
+        (0o777, "a b", 0o644, HR, False),
+    ],
+)
+def test_a_grant_spares_what_is_narrower_than_its_parent(
+    top, tmp_path, has_earlier_grant, top_mode, name, mode, gid, is_closed
+):
+    top.chown(0, STAFF)
+    top.chmod(top_mode)
+    if has_earlier_grant:
+        assert not kept(TreeChange(NINA, Access.MODIFY), top)
+    path = tmp_path / "top" / name
+    os.chown(path, NINA.id, gid)
+    path.chmod(mode)
+    for after in (None, (), None):  # It is resumed, and repeated.
+        assert kept(GRANT, top, after) == ([name] if is_closed else [])
+    assert all(bool(rights_of(CLARA, each)) != is_closed for each in (path, *path.rglob("*")))
+    assert not kept(TreeChange(NINA, None), top)
+    assert all(rights_of(NINA, each) is None for each in tmp_path.rglob("*"))
+
+
+@needs_root
+@pytest.mark.parametrize("is_revoked", [False, True])
+def test_a_grant_reaches_what_an_earlier_grantee_has_made_in_a_closed_share(top, tmp_path, is_revoked):
+    top.chmod(0o770)
+    list(TreeChange(NINA, Access.MODIFY).walk(top))
+    (tmp_path / "top/new").mkdir()
+    for name in ("new", "new/file", "file"):
+        (tmp_path / "top" / name).touch()
+        os.chown(tmp_path / "top" / name, NINA.id, STAFF)
+    if is_revoked:
+        list(TreeChange(NINA, None).walk(top))
+    assert not kept(GRANT, top)
+
+
+def test_a_tree_that_one_user_has_alone_is_granted_whole(top, tmp_path):
+    for each in tmp_path.rglob("*"):
+        each.chmod(0o700)
+    assert not kept(GRANT, top)
+    (tmp_path / "top/a").chmod(0o700)
+    assert kept(GRANT, top) == ["a"]
+
+
+def test_in_a_closed_folder_a_grant_takes_rights_but_adds_none(top, tmp_path):
+    list(GRANT.walk(top))
+    (tmp_path / "top/a").chmod(0o770)
+    assert not kept(TreeChange(CLARA, Access.READ), top)
+    assert kept(GRANT, top) == ["a"]
+    assert rights_of(CLARA, tmp_path / "top/a/c") == acls.READ

@@ -1,0 +1,102 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Finds the files and folders that are closed to some users of their parent. This module does no I/O.
+
+Only the rights to read and to enter count, because the usual umask takes the right to write from most files.
+The verdict is the same before and after the parent has got a grant, so a grant can be resumed and repeated.
+"""
+
+from __future__ import annotations
+
+import stat
+from collections.abc import Collection
+from dataclasses import dataclass
+
+from ctdbpy.services.storage.acls import EXECUTE, READ, EffectiveRights, Trustee
+
+
+@dataclass(frozen=True, slots=True)
+class FileRights:
+    """default: those of its default ACL. has_windows_acl: it has one that smbd goes by."""
+
+    uid: int
+    gid: int
+    mode: int
+    access: EffectiveRights
+    default: EffectiveRights | None
+    has_windows_acl: bool = False
+
+    @property
+    def is_directory(self) -> bool:
+        return stat.S_ISDIR(self.mode)
+
+    @property
+    def is_setgid(self) -> bool:
+        return self.is_directory and bool(self.mode & stat.S_ISGID)
+
+    @property
+    def passed_on(self) -> EffectiveRights:
+        """The rights on a directory that are meant for its files, too."""
+        access, default = self.access, self.default
+        if default is None:
+            return EffectiveRights(access.group, access.others, {})
+        named = {each: bits & default.named.get(each, 0) for each, bits in access.named.items()}
+        return EffectiveRights(access.group & default.group, access.others & default.others, named)
+
+    def bits_of(self, trustee: Trustee) -> int:
+        """What a user or a group may do, other than as the owner."""
+        if trustee == Trustee(is_group=True, id=self.gid):
+            return self.access.group | self.access.named.get(trustee, 0)
+        return self.access.named.get(trustee, self.access.others)
+
+    def falls_short(self, bits: int, parent_bits: int) -> bool:
+        """Whether `bits` on this file keep out somebody who has `parent_bits` on its parent."""
+        needed = parent_bits & (READ | EXECUTE)
+        if needed and not self.is_directory:
+            needed = READ
+        return bool(needed & ~bits)
+
+
+def is_closed(file: FileRights, parent: FileRights, grantee: Collection[Trustee], creation_mask: int) -> bool:
+    """Whether a file or a folder admits fewer users than its parent.
+
+    grantee: the account that the parent may just have got. creation_mask: the bits that smbd gives a new one.
+    """
+    expected = parent.passed_on
+    for trustee, bits in expected.named.items():
+        is_new = trustee in grantee and trustee not in file.access.named
+        if not is_new and file.falls_short(file.bits_of(trustee), bits):
+            return True
+
+    has_grants = any(bits and file.access.named.get(each) for each, bits in expected.named.items())
+    others = expected.others
+    if has_grants:
+        others &= creation_mask
+    if file.falls_short(file.access.others, others):
+        return True
+
+    if not (has_grants or file.access.group or file.access.others):
+        # In a tree that one user has to themselves, these are the usual permissions.
+        return bool(parent.access.group or parent.access.others) or file.uid != parent.uid
+    return _is_closed_to_group(file, parent, has_grants=has_grants)
+
+
+def _is_closed_to_group(file: FileRights, parent: FileRights, *, has_grants: bool) -> bool:
+    bits = file.bits_of(Trustee(is_group=True, id=parent.gid))
+    if file.gid != parent.gid:
+        if has_grants and file.has_windows_acl:
+            return False  # smbd has passed the grants on, and may have given its creator's group nothing.
+        if _has_creators_group(file, parent, has_grants=has_grants):
+            bits |= file.access.group
+        elif file.is_setgid and not bits & READ:
+            return True  # It is a team's folder, even if the parent gives its own group nothing.
+    return file.falls_short(bits, parent.passed_on.group)
+
+
+def _has_creators_group(file: FileRights, parent: FileRights, *, has_grants: bool) -> bool:
+    """Whether a file's group differs from its parent's only because a user of the share has made it."""
+    if file.is_setgid or parent.is_setgid:
+        return False
+    if has_grants:
+        return True
+    # All grants may have been revoked since. They leave a default ACL, and root's group is no team.
+    return parent.gid == 0 and (file.default is not None or not file.is_directory)
