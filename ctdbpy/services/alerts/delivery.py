@@ -22,6 +22,7 @@ from ctdbpy.services.runtime import commands
 TIMEOUT_S: Final = 40
 _NOBODY: Final = 65534
 _REASON_MAX: Final = 300
+_MAIL_WITH_TLS: Final = re.compile(r"mailto://.*[?&;]mode=(ssl|starttls)\b", re.IGNORECASE)
 
 
 class Message(TypedDict):
@@ -60,6 +61,8 @@ def _deliver(url: str, message: Message | None) -> str:
 
     import apprise
 
+    from ctdbpy.services.alerts import certificates
+
     receivers, log = apprise.Apprise(asset=apprise.AppriseAsset(app_id="ctdbpy")), io.StringIO()
     # This loads the plug-in. Perhaps only root can read its file.
     apprise.Apprise.instantiate(f"{url.partition('://')[0]}://")
@@ -69,10 +72,22 @@ def _deliver(url: str, message: Message | None) -> str:
         os.setuid(_NOBODY)
     if not receivers.add([url]):
         return "Apprise cannot use this URL; mail is mailtos://..., and a plain webhook jsons://HOST/PATH"
+    receiver = receivers[0]
+    if _MAIL_WITH_TLS.match(url):
+        receiver.secure = True  # Apprise 1.2 would ignore the mode, and send the password in clear text.
+    if receiver.verify_certificate:
+        certificates.verify_mail_servers()
+    rejections = certificates.record_rejections()
     logging.basicConfig(stream=log, format="%(message)s", level=logging.WARNING)
     # With TEXT, Apprise escapes the body for a receiver that takes HTML.
     if message is None or receivers.notify(**message, body_format=apprise.NotifyFormat.TEXT):
         return ""
+    if rejections:
+        return (
+            f"cannot trust the server's certificate: {mask(rejections[0], url)}; "
+            "use the name that it is made for, install its CA on all nodes, "
+            "or turn the check off with 'verify=no' in the URL"
+        )
     return mask(log.getvalue().partition("\n")[0], url)[:_REASON_MAX] or "the receiver has not accepted it"
 
 
