@@ -188,6 +188,25 @@ def test_a_later_grant_reaches_what_earlier_grantees_have_made(bed, share, mode,
     assert can_write(bed, share, "colleague", ["owner.txt", "owner/owner.txt"]) == ["owner.txt"]
 
 
+def test_on_overlayfs_a_grant_reaches_the_files_of_all_layers_but_no_other_mount():
+    script = """
+        mkdir /cluster/lower /cluster/upper /cluster/docs; cd /cluster
+        mount -t tmpfs none lower; mount -t tmpfs none upper; mkdir upper/files upper/work lower/disk
+        touch lower/old lower/bound upper/files/new upper/outside
+        mount -t overlay none -o xino=off,lowerdir=lower,upperdir=upper/files,workdir=upper/work docs
+        mount -t tmpfs -o mode=755 none docs/disk; mount --bind upper/outside docs/bound
+        """
+    files = ["old", "new", "bound", "disk/file"]
+    with Bed(1, []) as bed:
+        bed.lab.shell("n0", script)
+        with_password(bed, "user add owner")
+        bed.ctl("share add docs /cluster/docs")
+        bed.ctl("share grant docs owner")
+        assert can_write(bed, "docs", "owner", files) == ["old", "new"]
+        bed.ctl("share revoke docs owner")
+        assert not can_write(bed, "docs", "owner", files)
+
+
 def test_guests_and_hosts_are_one_option_each(bed):
     def put():
         return client(bed, "smbclient", "scans", "-c", "put /etc/hostname scan", user="stranger")

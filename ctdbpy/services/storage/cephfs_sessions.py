@@ -184,6 +184,9 @@ class CephDirectory:
         self._session.call("fstatx", self._file, byref(found), _STATX_BASIC_STATS, 0)
         return Status(found.uid, found.gid, found.mode, found.inode, found.links)
 
+    def mount_id(self) -> int:
+        return 0
+
     def has_files(self) -> bool:
         return any(not name.startswith(MARKER_PREFIX) for name, _ in self._session.entries(self._path))
 

@@ -65,6 +65,9 @@ class OpenDirectory(Protocol):
 
     def status(self) -> Status: ...
 
+    def mount_id(self) -> int:
+        """The kernel's number for its mount; 0 without one."""
+
     def has_files(self) -> bool:
         """Whether it has more than the markers of commands."""
 
@@ -96,6 +99,11 @@ class MountedDirectory:
     def status(self) -> Status:
         found = os.stat(self._target)
         return Status(found.st_uid, found.st_gid, found.st_mode, found.st_ino, found.st_nlink, found.st_dev)
+
+    def mount_id(self) -> int:
+        assert isinstance(self._target, int), "only a descriptor has one"
+        words = Path(f"/proc/self/fdinfo/{self._target}").read_text(encoding="ascii").split()
+        return int(words[words.index("mnt_id:") + 1])
 
     def has_files(self) -> bool:
         return has_files(self._target)

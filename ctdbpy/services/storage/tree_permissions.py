@@ -12,7 +12,7 @@ import stat
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, replace
 from enum import StrEnum
-from typing import Final
+from typing import Final, NamedTuple
 
 from ctdbpy.services.storage import acls
 from ctdbpy.services.storage.acls import ACCESS_XATTR, DEFAULT_XATTR, WINDOWS_XATTR, Access, Account, Trustee
@@ -53,15 +53,16 @@ class TreeChange:
 
     def walk(self, top: OpenDirectory, after: Place | None = None) -> Iterator[tuple[Place, Result, str]]:
         """Change the files in the order of their places, and yield each. after: where to go on."""
-        for each in self._visit(top, (), after or (), top.status().st_dev, None):
+        for each in self._visit(top, (), after or (), _Top(top.status().st_dev, top.mount_id()), None):
             if after is None or each[0] > after:
                 yield each
 
     def _visit(
-        self, file: OpenDirectory, place: Place, after: Place, device: int, parent: FileRights | None
+        self, file: OpenDirectory, place: Place, after: Place, top: _Top, parent: FileRights | None
     ) -> Iterator[tuple[Place, Result, str]]:
         status = file.status()
-        if status.st_dev != device:
+        # On overlayfs, a plain file has the device of its layer, and only directories have that of the mount.
+        if status.st_dev != top.device and (stat.S_ISDIR(status.st_mode) or file.mount_id() != top.mount_id):
             result, reason = Result.KEPT, "it is another file system"
         else:
             result, reason = self._change(file, status, place, parent)
@@ -74,7 +75,7 @@ class TreeChange:
             if below >= after[: len(below)]:
                 try:
                     with file.child(below[-1]) as child:
-                        yield from self._visit(child, below, after, device, rights)
+                        yield from self._visit(child, below, after, top, rights)
                 except OSError as error:
                     if error.errno not in (errno.ENOENT, errno.ELOOP):  # It was replaced meanwhile.
                         yield below, Result.FAILED, str(error.strerror)
@@ -162,6 +163,11 @@ class TreeChange:
             return False  # A writer who becomes a reader has to become one here, too.
         creation_mask = self.directory_mask if file.is_directory else self.create_mask
         return is_closed(replace(file, has_windows_acl=bool(windows)), parent, grantee, creation_mask)
+
+
+class _Top(NamedTuple):
+    device: int
+    mount_id: int
 
 
 def _read_attributes(file: OpenDirectory, status: Status) -> dict[str, bytes]:
