@@ -18,9 +18,11 @@ from ctdbpy.services.runtime import addresses
 
 #: Each connection costs the server a process.
 _CONNECTIONS_MAX: Final = 16
-_DIALECTS: Final = b"\x02NT LM 0.12\0\x02SMB 2.002\0\x02SMB 2.???\0"
+#: With "SMB 2.???", smbd would expect a second request, and log an error when the connection closes instead.
+#: A second request for a newer dialect would make it write to a database of the cluster.
+_DIALECTS: Final = b"\x02NT LM 0.12\0\x02SMB 2.002\0"
 #: An SMB1 header with command 0x72 and the usual flags, no parameter words, and the dialects. Servers that
-#: speak only SMB2 or SMB3 answer it, too: Windows begins its connections in this way.
+#: demand a newer dialect answer it, too, with a refusal in SMB.
 _NEGOTIATE: Final = (
     struct.pack("<4sB4xBH20xBH", b"\xffSMB", 0x72, 0x18, 0xC801, 0, len(_DIALECTS)) + _DIALECTS
 )
