@@ -16,11 +16,16 @@ from ctdbpy.admin.access.login_links import LINK_LIFETIME_S, PAGE_SOCKET, make_l
 from ctdbpy.cli.ctdbctl.framework.commands import CtlCommand
 from ctdbpy.cli.ctdbctl.framework.session import Session
 from ctdbpy.client.tasks import until_one_ends
-from ctdbpy.errors import ClientError
+from ctdbpy.errors import ClientError, ServiceError
+from ctdbpy.services.runtime import commands
+from ctdbpy.waiting import attempts
 
 #: The port on the administrator's computer that is forwarded to the web UI.
 PORT: Final = 9386
 _READ_BYTES: Final = 64 * 1024
+_UNIT: Final = "ctdbpy-api"
+_START_TIMEOUT_S: Final = 60.0
+_POLL_INTERVAL_S: Final = 0.5
 
 
 @click.command(cls=CtlCommand)
@@ -45,10 +50,7 @@ def page(session: Session, role: str, port: int, here: bool) -> None:
     """
     run_dir = Path(session.socket).parent
     path = run_dir / PAGE_SOCKET
-    if not path.is_socket():
-        raise ClientError(
-            "cannot open the web UI: ctdbpy-api does not run; 'systemctl enable --now ctdbpy-api' starts it"
-        )
+    _wait_for_socket(path)
     token = make_link(run_dir, os.environ.get("SUDO_USER") or getpass.getuser(), role)
     if here:
         asyncio.run(_forward_local_port(session, path, token))
@@ -64,6 +66,32 @@ def page(session: Session, role: str, port: int, here: bool) -> None:
             f"    {link}\n"
         ),
     )
+
+
+def _wait_for_socket(path: Path) -> None:
+    """On a busy host, the server may still be starting after `systemctl start`. Raises ClientError."""
+    for _ in attempts(_POLL_INTERVAL_S, _START_TIMEOUT_S):
+        if path.is_socket():
+            return
+        unit_state = _unit_state()
+        if unit_state in ("failed", "auto-restart"):
+            break
+        if unit_state not in ("start", "start-post", "running"):
+            raise ClientError(
+                f"cannot open the web UI: {_UNIT} does not run; 'systemctl enable --now {_UNIT}' starts it"
+            )
+    raise ClientError(
+        f"cannot open the web UI: {_UNIT} was started, but does not listen; see 'journalctl -u {_UNIT}'"
+    )
+
+
+def _unit_state() -> str:
+    """The unit's SubState, or "" on a host without systemd."""
+    argv = ["systemctl", "show", "--property=SubState", "--value", _UNIT]
+    try:
+        return commands.run(argv, timeout_s=_START_TIMEOUT_S).output.strip()
+    except ServiceError:
+        return ""
 
 
 async def _forward_local_port(session: Session, path: Path, token: str) -> None:
