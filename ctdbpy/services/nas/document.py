@@ -4,6 +4,8 @@
     PROPOSED -- all active nodes have applied it --> SETTLED
     PROPOSED -- a node refuses it --> FINAL, with its last good value -- all have applied that --> SETTLED
 
+A server that a change turns on fails with the last share, export or target that it was to serve.
+
 A removal begins as FINAL: no node can refuse it. While a change has steps to do in the file system, the
 servers keep the values from before it. A share that gets other file ids is closed while it is PROPOSED, and
 then becomes FINAL, in which the nodes open it again.
@@ -286,7 +288,7 @@ class Document:
             entry = self.entries[key]
             was_due, entry.steps = bool(entry.steps), []
             if key in errors and was_due and entry.phase == Phase.PROPOSED:
-                self._fail([key], pnn, errors[key])
+                self._fail(self._dependents(key), pnn, errors[key])
             elif key in errors and was_due:
                 # The command that waits for the return has to say that it is incomplete.
                 self.failures += [
@@ -310,8 +312,11 @@ class Document:
 
     def settle(self, active: Collection[int]) -> None:
         """End the changes that all of these nodes have applied."""
-        for key, each in list(self.entries.items()):
-            if not each.is_settled and set(active) <= set(each.applied_by):
+        # Services come last: each can still fail until the entries of its change have settled.
+        unsettled = [key for key, each in self.entries.items() if not each.is_settled]
+        for key in sorted(unsettled, key=self._is_basis):
+            each = self.entries[key]
+            if set(active) <= set(each.applied_by) and not self._may_be_left_idle(key):
                 if isinstance(share := self.value(key), Share) and self.is_changing_file_ids(share):
                     self.revision += 1
                     self.entries[key] = Entry(each.revision, each.wanted, Phase.FINAL)
@@ -353,9 +358,38 @@ class Document:
     def _dependents(self, key: str) -> list[str]:
         """What fails with this entry: with a service, all that is proposed for its server."""
         if not self._is_basis(key):
-            return [key]
+            return [key, *self._started_only_for(key)]
         proposed = [each for each, entry in self.entries.items() if entry.phase == Phase.PROPOSED]
         return [each for each in proposed if _server_of(each) == _server_of(key)]
+
+    def _started_only_for(self, key: str) -> list[str]:
+        """The services that this entry's change turns on, and that have nothing else to serve."""
+        entry, server = self.entries[key], _server_of(key)
+        if entry.good is not None or self._served_by(server) != [key]:
+            return []
+        same_change = [other for other, each in self.entries.items() if each.revision == entry.revision]
+        return [each for each in same_change if _server_of(each) == server and self._is_turning_on(each)]
+
+    def _may_be_left_idle(self, key: str) -> bool:
+        """Whether this is a new service, and a node may still refuse all that it is to serve."""
+        if not self._is_turning_on(key):
+            return False
+        served = [self.entries[each] for each in self._served_by(_server_of(key))]
+        states = {(each.revision, each.phase) for each in served}
+        return states == {(self.entries[key].revision, Phase.PROPOSED)}
+
+    def _is_turning_on(self, key: str) -> bool:
+        entry = self.entries[key]
+        if entry.phase != Phase.PROPOSED:
+            return False
+        new, old = self.value(key), entries.decode(key, entry.good)
+        was_on = isinstance(old, Switch) and old.is_on
+        return isinstance(new, Service | SambaSetup) and new.is_on and not was_on
+
+    def _served_by(self, server: str) -> list[str]:
+        """The keys of the shares, exports or targets that are wanted of a server."""
+        keys = [key for kind in (Share, Export, Target) if kind.script == server for key in self.keys(kind)]
+        return [key for key in keys if self.entries[key].wanted is not None]
 
     def _count(self) -> Counter[str]:
         return Counter(key.partition("/")[0] for key, each in self.entries.items() if each.wanted is not None)

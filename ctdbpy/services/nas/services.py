@@ -4,16 +4,19 @@
 from __future__ import annotations
 
 import shutil
+from contextlib import suppress
 from functools import partial
 from typing import Final
 
 from ctdbpy.conditions import codes
-from ctdbpy.errors import ServiceError
+from ctdbpy.errors import CtdbpyError, ServiceError
 from ctdbpy.services.domain import membership
 from ctdbpy.services.domain import node as domain
 from ctdbpy.services.nas import entries
+from ctdbpy.services.nas.document import Phase
 from ctdbpy.services.nas.entries import ISCSI, LOCK_FORWARDING, NFS, SAMBA, WINBIND, SambaSetup, Service
 from ctdbpy.services.nas.run import Run
+from ctdbpy.services.nfs import rollback as nfs_rollback
 from ctdbpy.services.nfs import setup as nfs_setup
 from ctdbpy.services.nfs.locking import nlm_forwarding
 from ctdbpy.services.runtime import configured, event_scripts, script_setup
@@ -35,7 +38,7 @@ def follow(run: Run) -> None:
     """Enable and disable scripts. One that was disabled by hand later stays so, and is reported."""
     for value in reversed(run.gone(Service)):
         if value.is_on and run.to_revert(value):
-            script_setup.disable.function(run.event, script=value.script)
+            _take_back(run.event, value.script)
         run.record(value)
     for value in run.due(Service):
         if (
@@ -93,19 +96,50 @@ def was_set_up_earlier(run: Run, value: Service | SambaSetup) -> bool:
 def _switch(run: Run, value: Service) -> str:
     event, script = run.event, value.script
     if not value.is_on:
-        script_setup.disable.function(event, script=script)
+        _turn_off(run, value)
         return ""
     if was_set_up_earlier(run, value) or not require_server(event, script):
         return ""
     if script == WINBIND and (record := membership.read(event)):
         domain.ensure_applied(event, record)
     if script == NFS and not event.is_enabled(NFS):
-        with script_options(NFS, event.name) as nfs_event:
-            is_old = any(each.privileged_port is None for each in run.document.values(entries.Export))
-            nfs_setup.configure_if_new(nfs_event, has_old_clients=is_old)
-    is_changed = enable(run, script)
+        is_changed = _enable_nfs(run)
+    else:
+        is_changed = enable(run, script)
     script_setup.mark_set_up(event, script)
     return "enabled" if is_changed else ""
+
+
+def _enable_nfs(run: Run) -> bool:
+    is_old = any(each.privileged_port is None for each in run.document.values(entries.Export))
+    try:
+        with script_options(NFS, run.event.name) as nfs_event:
+            nfs_rollback.record_host(nfs_event)
+            nfs_setup.configure_if_new(nfs_event, has_old_clients=is_old)
+        return enable(run, NFS)
+    except (CtdbpyError, OSError):
+        with suppress(CtdbpyError, OSError):  # The first error is the cause.
+            _take_back(run.event, NFS)
+        raise
+
+
+def _turn_off(run: Run, value: Service) -> None:
+    """A rollback leaves a script enabled unless the refused change has enabled it."""
+    key = entries.key_of(value)
+    was_refused = any(key in each.keys for each in run.document.failures)
+    is_rollback = was_refused and run.document.entries[key].phase == Phase.FINAL
+    if run.to_revert(value):
+        _take_back(run.event, value.script)
+    elif not is_rollback:
+        script_setup.disable.function(run.event, script=value.script)
+
+
+def _take_back(event: ScriptEvent, script: str) -> None:
+    """End all that a refused change has started for a script."""
+    script_setup.disable.function(event, script=script)
+    if script == NFS:
+        with script_options(NFS, event.name) as nfs_event:
+            nfs_rollback.restore_host(nfs_event)
 
 
 def _is_needed(event: ScriptEvent, script: str) -> bool:

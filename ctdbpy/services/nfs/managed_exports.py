@@ -144,6 +144,13 @@ def write_file(event: ScriptEvent, server: NfsServer) -> None:
         _write_file(event, server)
 
 
+def withdraw(event: ScriptEvent, server: NfsServer) -> None:
+    """Take the managed exports out of the file of a server that is stopped. Raises OSError."""
+    if state.read(state_dir(event) / "exports.written"):
+        set_wanted(event, [])
+        write_file(event, server)
+
+
 def monitor(event: ScriptEvent, server: NfsServer) -> None:
     """Apply the exports, and report dangerous settings. Neither moves an address: the server still works."""
     try:

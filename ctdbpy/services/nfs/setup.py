@@ -19,6 +19,8 @@ from ctdbpy.services.nfs.servers.selection import configured_server
 from ctdbpy.services.runtime import commands, service_control
 from ctdbpy.services.runtime.event import ScriptEvent
 
+#: These units would tell clients to reclaim their locks, in the name of the node's own address.
+NOTIFYING_UNITS: Final = ("rpc-statd-notify", "nfs-ganesha-lock")
 _MARKER: Final = "# Added by ctdbctl."
 _SETTINGS: Final = """
 {marker} All nodes need the same ports and the same Server_Scope.
@@ -98,8 +100,7 @@ def configure_if_new(event: ScriptEvent, *, has_old_clients: bool) -> None:
         return
     is_systemd = service_control.is_systemd(server.event)
     if is_systemd:
-        # These units would tell clients to reclaim their locks, in the name of the node's own address.
-        _run("systemctl", "mask", "rpc-statd-notify", "nfs-ganesha-lock")
+        _run("systemctl", "mask", *NOTIFYING_UNITS)
     if not is_new(server):
         return
     if is_systemd:

@@ -36,6 +36,8 @@ NLM_SM_NOTIFY: Final = 16
 _STATUS_MONITOR: Final = oncrpc.RpcService("status", oncrpc.STATUS, 1)
 _PING_TIMEOUT_S: Final = 1.0
 _RPCBIND: Final = Daemon(("rpcbind",), ("rpcbind", "-w"), "rpcbind")
+#: systemd starts this unit with rpcbind, and would start rpcbind again for the next call to its port.
+_RPCBIND_SOCKET: Final = Daemon(("rpcbind.socket",), _RPCBIND.command, _RPCBIND.process)
 _RQUOTAD: Final = Daemon(("quotarpc", "rpc-rquotad"), ("rpc.rquotad",), "rpc.rquotad")
 
 
@@ -105,6 +107,11 @@ class NfsServer(ABC):
         return self._lock_port
 
     # -- lifecycle --------------------------------------------------------------------------
+
+    @property
+    def helpers(self) -> tuple[Daemon, ...]:
+        """What `start` starts beside the server, in the order in which to stop it."""
+        return self._statd, _RPCBIND_SOCKET, _RPCBIND
 
     def start(self) -> None:
         """Start the server and its helpers. Raises ServiceError."""

@@ -24,7 +24,7 @@ from ctdbpy.programs import ProgramResult
 from ctdbpy.services.nfs.client_names import host_of, owner_of
 from ctdbpy.services.nfs.export_table import Export, format_for_ganesha, rules_of
 from ctdbpy.services.nfs.local_state import is_forwarding
-from ctdbpy.services.nfs.servers import base, ganesha_risks, hand_made, read_back
+from ctdbpy.services.nfs.servers import base, ganesha_errors, ganesha_risks, hand_made, read_back
 from ctdbpy.services.nfs.servers.base import (
     LOCALHOST,
     NLM_SM_NOTIFY,
@@ -441,7 +441,7 @@ class Ganesha(NfsServer):
             else:
                 continue
             if result.status:
-                refused[path] = f"see '{self._log}': {' '.join(result.errors.partition(': ')[2].split())}"
+                refused[path] = ganesha_errors.explain(result.errors, path, self._log)
         return refused
 
     def check_ready(self) -> None:

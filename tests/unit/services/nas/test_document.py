@@ -14,6 +14,7 @@ from ctdbpy.services.nas import store
 from ctdbpy.services.nas.document import Document, EntryError
 from ctdbpy.services.nas.entries import (
     LIMITS,
+    LOCK_FORWARDING,
     NFS,
     SAMBA,
     Continuous,
@@ -79,6 +80,37 @@ def test_what_is_proposed_for_a_server_fails_with_its_service():
     apply_on(document, [0], {key_of(Service(SAMBA)): "smbd does not start"})
     apply_on(document, NODES)
     assert sorted(document.entries) == ["export//fs/data", "service/60.nfs"]
+
+
+@pytest.mark.parametrize(
+    ("value", "services"),
+    [(DATA, [Service(NFS), Service(LOCK_FORWARDING)]), (DOCS, [Service(SAMBA), SambaSetup()])],
+)
+def test_a_refused_first_entry_takes_its_server_along_even_if_all_nodes_run_that(value, services):
+    document = Document()
+    revision = document.propose(put(*services, value))
+    for pnn in NODES:
+        document.report(pnn, dict.fromkeys(put(*services), revision), {})
+    document.settle(NODES)
+    apply_on(document, [1], {key_of(value): "no"})
+    apply_on(document, NODES)
+    assert not document.entries
+
+
+def test_a_failed_step_of_a_first_entry_starts_no_server():
+    document, key = Document(), key_of(DATA)
+    revision = document.propose(put(Service(NFS), DATA), steps={key: [{"path": DATA.path}]})
+    document.report_steps(0, {key: revision}, {key: "no"})
+    assert not document.prepared().is_on(Service(NFS))
+
+
+@pytest.mark.parametrize(("earlier", "beside"), [([Service(NFS)], []), ([], [Export("/fs/other", ["*"])])])
+def test_a_refusal_leaves_a_server_that_ran_before_or_has_other_work(earlier, beside):
+    document = settled(*earlier)
+    revision = document.propose(put(Service(NFS), DATA, *beside))
+    apply_on(document, NODES, {key_of(DATA): "no"})
+    apply_on(document, NODES)
+    assert document.is_on(Service(NFS)) and not document.unsettled(revision)
 
 
 def test_a_late_refusal_rolls_nothing_back():
