@@ -1130,6 +1130,15 @@ SHARE_CHANGED_BY_HAND: Final = _code(
     "keep that with 'ctdbctl share set' or 'share remove', or undo it with 'ctdbctl apply'",
     subject="share",
 )
+ACCOUNT_CHANGE_UNDONE: Final = _code(
+    "account_change_undone",
+    _WARNING,
+    "a change by hand was undone: {account} was {how}",
+    "A program such as usermod has changed a managed user or group, and the node has restored it. The "
+    "warning ends after an hour, or when ctdbctl changes that account.",
+    "use '{command}'; otherwise this warning ends within an hour",
+    subject="account",
+)
 DOMAIN_JOINED: Final = _code(
     "domain_joined",
     _OK,
@@ -1346,8 +1355,10 @@ TARGET_ADDRESS_UNKNOWN: Final = _code(
     "target_address_unknown",
     _ERROR,
     "no node serves the target {target!r}: {address} is not a public address",
-    "The address of a managed iSCSI target was removed, or replaced by a restore.",
-    "add that address, or give the target another one with 'ctdbctl dump' and 'ctdbctl apply'",
+    "The address of a managed iSCSI target was removed, or replaced by a restore. Or it belongs to a single "
+    "server, which now has another address or further nodes.",
+    "add that address with 'ctdbctl ip add', or give the target another one "
+    "with 'ctdbctl dump' and 'ctdbctl apply'",
     subject="target",
     cause=Cause.STORAGE,
 )

@@ -64,6 +64,15 @@ class AccountTables:
         """Whether there is a row with its name and id."""
         return self._main(account).by_name.get(account.name, [])[2:3] == [str(account.id)]
 
+    def rows_of(self, user: User) -> tuple[list[str], list[str]]:
+        """A user's fields in passwd and in shadow."""
+        return self._passwd.by_name.get(user.name, []), self._shadow.by_name.get(user.name, [])
+
+    def members(self, group: str) -> set[str]:
+        """The users that a group's row names."""
+        row = self._group.by_name.get(group)
+        return set(filter(None, row[3].split(","))) if row else set()
+
     def is_ours(self, account: User | Group) -> bool:
         """Whether we have made the row with its name."""
         row = self._main(account).by_name.get(account.name, [])

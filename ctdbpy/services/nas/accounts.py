@@ -6,15 +6,17 @@ from __future__ import annotations
 import os
 import shutil
 import signal
+import time
 from collections.abc import Collection
 from contextlib import suppress
 
 from ctdbpy.errors import NotFound, ServiceError
-from ctdbpy.services.accounts import host, passwords
+from ctdbpy.services.accounts import drift, host, passwords
 from ctdbpy.services.accounts.model import Group, NextId, User
 from ctdbpy.services.accounts.tables import AccountTables
 from ctdbpy.services.clients.smbstatus import SmbStatus
-from ctdbpy.services.nas import entries, shares, store
+from ctdbpy.services.nas import account_notices, entries, shares, store
+from ctdbpy.services.nas.account_notices import Notice
 from ctdbpy.services.nas.commit import decode_changes
 from ctdbpy.services.nas.document import Document
 from ctdbpy.services.nas.entries import Fields
@@ -47,9 +49,12 @@ def follow(run: Run) -> None:
     _delete_passwords(run.event, [each for each in removed if entries.key_of(each) in run.document.entries])
     tables = host.read()
     before, refused = tables.texts(), edit(tables)
+    notices = []
     if tables.texts() != before:
         with host.editing() as tables:
+            found = AccountTables(tables.texts())
             refused = edit(tables)
+        notices = _describe_undone(run, found, tables, [e for e in wanted if e.list_entry not in refused])
     _end_sessions(run.event, {each.id for each in (*removed, *demoted)})
     for each in (*gone, *wanted):
         if why := refused.get(each.list_entry):
@@ -57,6 +62,29 @@ def follow(run: Run) -> None:
         else:
             run.record(each, "applied")
     run.save()
+    account_notices.update(run.event, notices, run.document.revision_of)
+
+
+def _describe_undone(
+    run: Run, found: AccountTables, restored: AccountTables, accounts: list[User | Group]
+) -> list[Notice]:
+    unchanged = [each for each in accounts if run.last_applied(each) == each]
+    if run.is_starting:
+        # A new container, or a restored host, has the node's state but none of its accounts.
+        unchanged = list(filter(found.has, unchanged))
+    notices = []
+    for each in drift.find(found, restored, unchanged):
+        key = entries.key_of(each.account)
+        notice = Notice(
+            key=key,
+            revision=run.document.revision_of(key),
+            at_s=time.monotonic(),
+            account=str(each.account),
+            how=each.how,
+            command=each.command,
+        )
+        notices.append(notice)
+    return notices
 
 
 def _is_rolled_back(run: Run, account: User | Group) -> bool:

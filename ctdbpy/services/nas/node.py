@@ -21,7 +21,7 @@ from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition
 from ctdbpy.errors import CheckError, CtdbpyError, ServiceError
 from ctdbpy.services.alerts import node as alerts_node
-from ctdbpy.services.nas import previous_versions
+from ctdbpy.services.nas import account_notices, previous_versions
 from ctdbpy.services.runtime import checks, commands, configured, state, supervisor
 from ctdbpy.services.runtime.actions import script_options
 from ctdbpy.services.runtime.event import ScriptEvent
@@ -72,6 +72,7 @@ def _monitor(event: ScriptEvent) -> None:
     event.conditions.extend(
         codes.CATALOGUE[name](**dict(facts)) for name, facts in last.get("conditions", ())
     )
+    event.conditions.extend(account_notices.conditions(event))
     event.warnings.extend(last.get("warnings", ()))
     previous_versions.monitor(event)
     alerts_node.run(event)
@@ -116,6 +117,7 @@ def _start(event: ScriptEvent) -> None:
 
 def _reconcile(event: ScriptEvent) -> None:
     last = state.read_dict(_result_file(event))
+    last_notices = account_notices.conditions(event)
     conditions: list[Condition] = []
     warnings: list[str] = []
     inputs = None
@@ -133,7 +135,7 @@ def _reconcile(event: ScriptEvent) -> None:
         conditions.append(codes.RECONCILE_FAILED(error=text))
     stored = [[each.code.name, [list(fact) for fact in each.facts]] for each in dict.fromkeys(conditions)]
     state.write(_result_file(event), {"inputs": inputs, "conditions": stored, "warnings": warnings})
-    if stored != last.get("conditions", []):
+    if stored != last.get("conditions", []) or account_notices.conditions(event) != last_notices:
         supervisor.request_check(event)
 
 
