@@ -30,6 +30,7 @@ from ctdbpy.config.paths import Paths
 from ctdbpy.config.schema.cluster_file import ClusterFile, ClusterNode
 from ctdbpy.config.yaml.reader import read_cluster
 from ctdbpy.errors import ClientError, InvalidArgument, NotFound
+from ctdbpy.services.nas import targets
 from ctdbpy.services.nas.entries import LOCK_FORWARDING, Service
 from ctdbpy.services.nfs.locking import nlm_forwarding
 from ctdbpy.services.runtime import event_scripts
@@ -62,6 +63,7 @@ def prepare_new(
     node = next((each for each in file.nodes if each.address == new.address and not each.deleted), None)
     if node and node.number in connected(cluster.nodes()) and _is_finished(node):
         raise InvalidArgument(f"cannot add {new.address}: it is {node.title} already")
+    _require_public_targets(cluster, file, new)
     own, ours, report = _look(cluster, file, new)
     if node and not report.is_unfinished:
         raise InvalidArgument(
@@ -136,6 +138,15 @@ def run(cluster: Cluster, paths: Paths, enrolment: Enrolment) -> None:
 
 def _prefix(address: str) -> str:
     return f"cannot use the host {address}, nothing was changed: "
+
+
+def _require_public_targets(cluster: Cluster, file: ClusterFile, new: NewNode) -> None:
+    """With a second node, a single server would stop serving the LUNs at its own addresses."""
+    if sum(not each.deleted for each in file.nodes) > 1:
+        return
+    public = [each.address for each in file.addresses]
+    if reason := targets.why_not_grow(change.read(cluster).document, public):
+        raise ClientError(f"cannot add {new.address}, nothing was changed: {reason}")
 
 
 def _is_finished(node: ClusterNode) -> bool:

@@ -8,13 +8,15 @@ from typing import Final
 
 from ctdbpy.admin.commands.answers import Answer, Done
 from ctdbpy.admin.commands.definition import Role, command
+from ctdbpy.admin.commands.targets import nodes_of
 from ctdbpy.admin.nas.change import Changes, Current, change, drop, put, run_here
-from ctdbpy.client.addresses import parse_address
+from ctdbpy.client.addresses import addresses_of, parse_address
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.config.parsing.quantities import parse_quantity
 from ctdbpy.config.parsing.values import InvalidValue
 from ctdbpy.config.services.iscsi_targets import admits_several
 from ctdbpy.errors import InvalidArgument, NotFound
+from ctdbpy.services.iscsi.portal_addresses import ANY_IPV4
 from ctdbpy.services.nas import inspection
 from ctdbpy.services.nas.entries import BLOCK_BYTES, ISCSI, Lun, Target
 from ctdbpy.services.storage.shared_directory import normalize
@@ -29,7 +31,7 @@ class IscsiLun(Answer):
     """A LUN of an iSCSI target.
 
     Attributes:
-        address: The public address at which initiators log in.
+        address: The address at which initiators log in. 0.0.0.0 stands for all of a single server.
         is_managed: False if it is declared in iscsi.yaml. Such a LUN is never changed or removed.
         size_bytes: The size that a managed LUN was given.
     """
@@ -91,9 +93,10 @@ def add(
 
     Args:
         target: The target's name, as iqn.2026-11.com.example:mail. It is created if needed.
-        file: A file on the cluster file system.
+        file: A file on the cluster file system, or on a disk of a single server.
         size: Create the file with this size, as 100G. A file that exists keeps its size.
-        address: The public address of a new target.
+        address: The public address of a new target. A single server can use its own, and by default
+            listens at all of these.
         initiator: Who may log in: a name, an address, a network, or 'any'. A new target needs one.
         number: The LUN's number. Default: the one after the target's highest.
         read_only: Initiators cannot write.
@@ -110,8 +113,10 @@ def add(
     def edit(current: Current) -> Changes:
         nonlocal lun, is_shared
         old = current.document.find(asked) or asked
-        if not old.address or not (old.initiators or initiator):
-            raise InvalidArgument(f"cannot add {asked}: a new one needs --address and --initiator")
+        if not (old.initiators or initiator):
+            raise InvalidArgument(f"cannot add {asked}: a new one needs --initiator")
+        if not old.address:
+            old = replace(old, address=_default_address(cluster, old))
         for name in ("address", "user", "password_file"):
             if getattr(asked, name) not in ("", getattr(old, name)):
                 what = name.replace("_", " ")
@@ -185,6 +190,17 @@ def remove(cluster: Cluster, *, target: str, number: int) -> Done:
     outcome = change(cluster, edit)
     outcome.require_success(f"cannot remove LUN {number} of {target!r}")
     return Done(f"LUN {number} of {target!r} is removed; its file stays", warning=outcome.warning)
+
+
+def _default_address(cluster: Cluster, target: Target) -> str:
+    """Only a single server without public addresses has a default. Raises InvalidArgument."""
+    connection = cluster.connection
+    if len(nodes_of(connection)) > 1 or addresses_of(connection, connection.pnn):
+        raise InvalidArgument(
+            f"cannot add {target}: a new one needs --address with a public address; "
+            "'ctdbctl ip list' shows these, and 'ctdbctl ip add' adds one"
+        )
+    return ANY_IPV4
 
 
 def _find_managed(current: Current, target: str, number: int) -> Target:

@@ -14,7 +14,7 @@ from ctdbpy.conditions import codes
 from ctdbpy.config.paths import ISCSI_FILE
 from ctdbpy.config.schema import mounts
 from ctdbpy.errors import ConfigError, ServiceError
-from ctdbpy.services.iscsi import health, launch, supervisor_client
+from ctdbpy.services.iscsi import health, launch, portal_addresses, supervisor_client
 from ctdbpy.services.iscsi.stgt import PORT
 from ctdbpy.services.runtime import addresses, checks, configured, directories, state
 from ctdbpy.services.runtime.event import ScriptEvent
@@ -192,7 +192,7 @@ def _monitor(event: ScriptEvent) -> None:
 def _report_unknown_addresses(event: ScriptEvent) -> None:
     """Each node leaves out the targets at addresses that it cannot have, but some node has to serve them."""
     if configured.has_cluster_file(event) and (managed := load_managed(event)):
-        known = addresses.public_of_cluster(event)
+        known = {*addresses.public_of_cluster(event), *portal_addresses.of_host(event)}
         for each in [each for each in managed.targets if each.address not in known][:_REPORTED_MAX]:
             event.conditions.append(codes.TARGET_ADDRESS_UNKNOWN(target=each.name, address=each.address))
 
@@ -229,7 +229,7 @@ def _check_portal(
                 raise ServiceError(
                     f"cannot serve '{address}' reliably: its tgtd failed {portal['failures']} times in a row"
                 )
-            health.discover(address, PORT, timeout_s=timeout_s)
+            health.discover(portal_addresses.WILDCARDS.get(address, address), PORT, timeout_s=timeout_s)
             if portal["reason"]:
                 event.warnings.append(portal["reason"])  # A new LUN could not be added yet.
             # Supervisors of earlier releases report no lockers: their tgtd has all locks.
@@ -266,6 +266,12 @@ def load_managed(event: ScriptEvent) -> IscsiConfig | None:
     from ctdbpy.config.services.iscsi_targets import load
 
     return load(managed_file(event))
+
+
+def declared_targets(event: ScriptEvent) -> tuple[Target, ...]:
+    """The targets that the supervisor was last given."""
+    text = supervisor_client.read_declaration(_directory(event))
+    return _parse_declaration(text).targets if text else ()
 
 
 def merge(by_hand: IscsiConfig | None, managed: IscsiConfig) -> IscsiConfig:
@@ -327,6 +333,9 @@ def _load(event: ScriptEvent) -> IscsiConfig | None:
     by_hand = load_by_hand(event)
     if (managed := load_managed(event)) is None:
         return by_hand
+    if portal_addresses.is_only_node(event):
+        # The host may get its own address only later. The supervisor notices that.
+        return merge(by_hand, managed)
     known = addresses.public(event)
     return merge(
         by_hand, replace(managed, targets=tuple(each for each in managed.targets if each.address in known))
@@ -415,7 +424,7 @@ def _check_programs() -> None:
             raise ServiceError(
                 f"cannot serve iSCSI: there is no program '{program}'; install the package tgt"
             )
-    wildcards = {"0.0.0.0", "::"} & set(addresses.listeners(PORT))
+    wildcards = portal_addresses.WILDCARDS.keys() & set(addresses.listeners(PORT))
     if wildcards:
         raise ServiceError(
             f"cannot serve iSCSI: another program has port {PORT} of every address; disable tgt.service"

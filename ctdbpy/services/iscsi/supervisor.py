@@ -46,6 +46,7 @@ from ctdbpy.host.ip.connections import list_sockets
 from ctdbpy.host.ip.netlink import Netlink
 from ctdbpy.host.process.children import Children
 from ctdbpy.services.iscsi.portal import Phase, Portal
+from ctdbpy.services.iscsi.portal_addresses import WILDCARDS
 from ctdbpy.services.iscsi.stgt import PORT
 from ctdbpy.services.iscsi.supervisor_client import FAILURES_MAX
 from ctdbpy.services.runtime.connections import to_connection
@@ -139,7 +140,7 @@ class Supervisor:
     def _reconcile(self) -> None:
         """Read which addresses are on this node, and have their portals serve them."""
         found = (format_address(each.address) for each in netlink.addresses(self._route))
-        self._local_addresses = frozenset(found)
+        self._local_addresses = frozenset((*found, *WILDCARDS))
         self._released &= self._local_addresses
         for address, portal in self._portals.items():
             portal.set_enabled(address in self._local_addresses and address not in self._released)

@@ -17,6 +17,7 @@ from typing import Any, Final, NotRequired, TypedDict
 from ctdbpy.config.schema import mounts
 from ctdbpy.errors import CtdbpyError, InvalidArgument, ServiceError
 from ctdbpy.services.iscsi import events as iscsi
+from ctdbpy.services.iscsi import portal_addresses
 from ctdbpy.services.nas import continuous, services, shares, store, targets
 from ctdbpy.services.nas.commit import Refusal, decode_changes
 from ctdbpy.services.nas.document import Document
@@ -70,6 +71,7 @@ class NodeCheck(TypedDict):
 
     enabled: by script that it has to run, whether it does. handles: the kind that its Samba can grant.
     ids: by name, the uids and gids of those who get permissions. file_ids: by path and algorithm.
+    addresses: the public ones. host_addresses: see `portal_addresses.of_host`.
     """
 
     samba: SambaState | None
@@ -78,6 +80,7 @@ class NodeCheck(TypedDict):
     views: list[DirectoryView]
     default_groups: dict[str, str]
     addresses: list[str]
+    host_addresses: NotRequired[list[str]]
     handles: str
     ids: dict[str, int]
     file_ids: dict[str, dict[str, str]]
@@ -261,6 +264,7 @@ def _describe_servers(event: ScriptEvent, servers: list[str], result: NodeCheck)
             result["enabled"][script] = event.is_enabled(script)
     if ISCSI in result["enabled"]:
         result["addresses"] = addresses.public(event)
+        result["host_addresses"] = portal_addresses.of_host(event)
     if SAMBA in result["enabled"]:
         result["samba"] = setup.inspect.function(event)
     if NFS in result["enabled"]:

@@ -4,15 +4,16 @@
 from __future__ import annotations
 
 import shutil
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import replace
 from typing import Final
 
 from ctdbpy.client import event_socket
 from ctdbpy.errors import ServiceError
 from ctdbpy.host.files.atomic import replace_file
-from ctdbpy.services.iscsi import events
+from ctdbpy.services.iscsi import events, portal_addresses
 from ctdbpy.services.nas import entries
+from ctdbpy.services.nas.document import Document
 from ctdbpy.services.nas.entries import ISCSI, Target
 from ctdbpy.services.nas.needs import Needs
 from ctdbpy.services.nas.run import Run
@@ -37,7 +38,7 @@ def with_addresses(target: Target, new: Mapping[str, str]) -> Target:
 
 def write_file(run: Run) -> None:
     """Write the targets that this node can serve. One that it refuses keeps its last value here."""
-    if not (run.due(Target) or run.gone(Target)) or not shutil.which("tgtd"):
+    if not _has_changed(run) or not shutil.which("tgtd"):
         return
     accepted: list[Target] = []
     for target in run.document.values(Target):
@@ -58,7 +59,7 @@ def write_file(run: Run) -> None:
 def load(run: Run) -> None:
     """Have the tgtds serve the file."""
     due, gone = run.due(Target), run.gone(Target)
-    if (due or gone) and run.event.is_enabled(ISCSI) and run.has_started:
+    if _has_changed(run) and run.event.is_enabled(ISCSI) and run.has_started:
         # Through the daemon, so that it does not run beside an event that moves an address.
         request = RunRequest(event_scripts.COMPONENT, "ipreallocated", None, _TIMEOUT_S)
         event_socket.ask(event_scripts.event_paths().event_socket, request, timeout_s=2 * _TIMEOUT_S)
@@ -79,4 +80,26 @@ def check(event: ScriptEvent, targets: Iterable[Target]) -> None:
     text = entries.declare(list(targets))
     if problem := iscsi_targets.find_problem(text, with_passwords=True):
         raise ServiceError(problem)
-    events.merge(events.load_by_hand(event), iscsi_targets.parse(text, "targets"))
+    managed = iscsi_targets.parse(text, "targets")
+    merged = events.merge(events.load_by_hand(event), managed)
+    for address in managed.by_address():
+        if reason := portal_addresses.why_port_is_taken(address, merged.by_address()):
+            raise ServiceError(f"cannot use {address!r}: {reason}")
+
+
+def why_not_grow(document: Document, public: Collection[str]) -> str:
+    """What has to change before a single server gets a second node, or ""."""
+    names = [repr(each.name) for each in document.values(Target) if each.address not in public]
+    if not names:
+        return ""
+    return (
+        f"a cluster serves iSCSI only at public addresses, and there is none for {', '.join(names)}; add one "
+        "with 'ctdbctl ip add', make it the target's address with 'ctdbctl dump' and 'ctdbctl apply', and "
+        "have the initiators log in there"
+    )
+
+
+def _has_changed(run: Run) -> bool:
+    # A target that this node's tgtd has refused was in the file, although it never counted as applied.
+    is_removing = any(run.document.value(key) is None for key in run.document.keys(Target))
+    return bool(run.due(Target) or run.gone(Target) or is_removing)

@@ -18,7 +18,7 @@ export function showLuns() {
   show(byId("lun-list"),
     list.luns.length > 0 && cardTable(["LUN", "Address", "Access", ""], list.luns.map((lun) => ({ key: nameOf(lun), cells: [
       [nameOf(lun), h("span", { class: "badge" }, "iSCSI"), h("small", {}, lun.file, lun.size_bytes && ` · ${formatBytes(lun.size_bytes)}`)],
-      lun.address,
+      { "0.0.0.0": "any IPv4 address", "::": "any IPv6 address" }[lun.address] ?? lun.address,
       [lun.is_read_only ? "read-only" : "read, write", h("small", {}, lun.initiators.join(", "))],
       lun.is_managed ? [formButton("lun-grow", "Grow…", nameOf(lun)), " ", formButton("lun-remove", "Remove…", nameOf(lun))] : h("small", { title: "Change it in iscsi.yaml" }, "made by hand"),
     ] }))),
@@ -30,7 +30,7 @@ export const FORMS = {
     { name: "target", label: "Target", required: true, suggest: () => [...new Set(list.luns.map((lun) => lun.target))], help: "Such as iqn.2026-11.com.example:mail. It is created if needed." },
     { name: "file", label: "File", required: true, suggest: suggestDirectories, help: "On the cluster file system." },
     { name: "size", label: "Size of a new file", help: "Such as 100G." },
-    { name: "address", label: "Public address of a new target" },
+    { name: "address", label: "Public address of a new target", help: "A single server needs none." },
     { name: "initiator", label: "Initiators", value: [], help: "Names, addresses or networks, with commas between them." },
     { name: "read_only", label: "Read-only", value: false },
     { name: "sparse", label: "Do not reserve its space", value: false },

@@ -11,6 +11,7 @@ from dataclasses import replace
 
 from ctdbpy.config.schema.storage import CEPHFS
 from ctdbpy.errors import ServiceError
+from ctdbpy.services.iscsi import portal_addresses
 from ctdbpy.services.nas import entries
 from ctdbpy.services.nas.entries import BLOCK_BYTES, Lun, Target
 from ctdbpy.services.nas.planning.plan import Plan, blaming
@@ -21,15 +22,34 @@ def plan_targets(plan: Plan) -> None:
     """Raises Refused."""
     if not (targets := plan.wanted(Target)):
         return
-    public, luns = (
-        {address for each in plan.facts.nodes.values() for address in each["addresses"]},
-        _Luns(plan),
-    )
+    luns = _Luns(plan)
     for key, target in targets.items():
         with blaming(key):
-            if target.address not in public:
-                raise ServiceError(f"cannot use {target.address!r} for {target}: it is not a public address")
+            _plan_address(plan, target)
             plan.changes[key] = replace(target, luns=[luns.plan(target, each) for each in target.luns])
+
+
+def _plan_address(plan: Plan, target: Target) -> None:
+    address, nodes = target.address, plan.facts.nodes.values()
+    refusal = f"cannot use {address!r} for {target}"
+    is_public = any(address in each["addresses"] for each in nodes)
+    of_host = plan.facts.nodes[plan.facts.pnn].get("host_addresses", [])
+    if not is_public and address not in of_host:
+        what = "a public address, nor one of this host" if of_host else "a public address"
+        raise ServiceError(f"{refusal}: it is not {what}; 'ctdbctl ip add' makes a free address a public one")
+    if reason := portal_addresses.why_port_is_taken(address, (each.address for each in _targets_after(plan))):
+        raise ServiceError(f"{refusal}: {reason}")
+    if address in portal_addresses.WILDCARDS:
+        family = "IPv6" if ":" in address else "IPv4"
+        plan.note(f"initiators log in at any {family} address of this host")
+    elif not is_public:
+        plan.note(f"this host has to keep the address {address}")
+
+
+def _targets_after(plan: Plan) -> list[Target]:
+    """All targets that the document has after the change."""
+    after = {entries.key_of(each): each for each in plan.document.values(Target)} | plan.changes
+    return [each for each in after.values() if isinstance(each, Target)]
 
 
 class _Luns:
@@ -41,8 +61,7 @@ class _Luns:
             for target in plan.document.values(Target)
             for lun in target.luns
         }
-        after = {entries.key_of(each): each for each in plan.document.values(Target)} | plan.changes
-        files = {lun.file for each in after.values() if isinstance(each, Target) for lun in each.luns}
+        files = {lun.file for each in _targets_after(plan) for lun in each.luns}
         self._in_use = {each.identifier for file, each in self._served.items() if file in files}
         #: By identifier: the file that has it, or that had it last.
         self._files = plan.document.removed_luns | {e.identifier: file for file, e in self._served.items()}

@@ -11,7 +11,7 @@ from dataclasses import replace
 import pytest
 
 from ctdbpy.errors import CtdbpyError
-from ctdbpy.services.nas import entries, store
+from ctdbpy.services.nas import entries, store, targets
 from ctdbpy.services.nas.document import Document
 from ctdbpy.services.nas.entries import Continuous, Export, Lun, Share, Target, key_of
 from ctdbpy.services.nas.planning.facts import DirectoryFacts, Facts, FileFacts
@@ -39,8 +39,8 @@ def existing(mode=0o755, attributes=(), **facts):
     return DirectoryFacts("/fs", {"uid": 0, "gid": 0, "mode": mode, "acls": dict(attributes)}, **facts)
 
 
-def plan(document, *values, directory=None, files=()):
-    facts = Facts(0, {0: NODE}, seed=str(document.revision), files=dict(files))
+def plan(document, *values, directory=None, files=(), node=NODE):
+    facts = Facts(0, {0: node}, seed=str(document.revision), files=dict(files))
     facts.directories[PATH] = directory or DirectoryFacts("/fs")
     facts.views = {(key, PATH): {0: VIEW} for key in put(*values) if key not in document.entries}
     return plan_change(document, facts, put(*values))
@@ -77,12 +77,28 @@ def test_a_directory_that_exists_keeps_its_kind_of_permissions(directory, settin
         (DOCS, existing(unsupported={"acls": "no ACLs"}), "no ACLs"),
         (TARGET, existing(free_bytes=2 * MIB - 1), "two'.* only 0 MiB"),
         (replace(TARGET, luns=[replace(ONE, size=0)]), None, "give a size"),
+        (replace(TARGET, address="0.0.0.0"), None, "ctdbctl ip add"),
     ],
 )
 def test_what_cannot_work_is_refused_by_its_key(value, directory, reason):
     with pytest.raises(Refused, match=reason) as refused:
         plan(Document(), value, directory=directory)
     assert refused.value.refusal["key"] == key_of(value)
+
+
+@pytest.mark.parametrize("address", ["0.0.0.0", "192.0.2.1"])
+def test_a_single_server_serves_a_target_at_its_own_address_but_cannot_grow_with_it(address):
+    target = replace(TARGET, address=address)
+    assert "create lun" in operations(plan(Document(), target, node=NODE | {"host_addresses": [address]}))
+    assert "ctdbctl ip add" in targets.why_not_grow(settled(target), NODE["addresses"])
+    assert not targets.why_not_grow(settled(TARGET), NODE["addresses"])
+
+
+def test_a_target_at_every_address_leaves_no_port_for_one_at_a_single_address():
+    other = Target("iqn.2026-01.test.lab:b", "0.0.0.0", ["10.0.0.2"], [Lun(1, f"{PATH}/b", MIB)])
+    for old, new in ((other, TARGET), (TARGET, other)):
+        with pytest.raises(Refused, match=f"another target is at {old.address}"):
+            plan(settled(old), new, node=NODE | {"host_addresses": [other.address]})
 
 
 def test_the_default_group_of_an_export_does_not_open_the_directory_of_a_share():

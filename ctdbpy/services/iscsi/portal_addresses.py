@@ -1,0 +1,40 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The addresses at which a node may serve a managed target.
+
+In a cluster these are the public addresses, because the address decides which node serves the LUNs. The only
+node of a cluster may also use an address of its host, or a wildcard, which outlasts a new address from DHCP.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final
+
+from ctdbpy.services.runtime import addresses, configured
+from ctdbpy.services.runtime.event import ScriptEvent
+
+ANY_IPV4: Final = "0.0.0.0"
+#: Each with the address at which this host reaches a server that listens there.
+WILDCARDS: Final = {ANY_IPV4: "127.0.0.1", "::": "::1"}
+
+
+def is_only_node(event: ScriptEvent) -> bool:
+    """Whether the cluster file has no other node. Raises CheckError."""
+    file = configured.cluster_file(event)
+    return file is not None and sum(not each.deleted for each in file.nodes) == 1
+
+
+def of_host(event: ScriptEvent) -> list[str]:
+    """What this node may use now, beside its public addresses. Raises CheckError."""
+    if not is_only_node(event):
+        return []
+    return sorted({*WILDCARDS, *addresses.local()}.difference(addresses.public(event)))
+
+
+def why_port_is_taken(address: str, others: Iterable[str]) -> str:
+    """Why a tgtd cannot listen at an address beside those of the other addresses, or ""."""
+    for other in others:
+        is_same_family = (":" in address) == (":" in other)
+        if other != address and is_same_family and (address in WILDCARDS or other in WILDCARDS):
+            return f"another target is at {other}; either all targets listen at every address, or none does"
+    return ""
