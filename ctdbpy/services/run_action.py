@@ -38,6 +38,7 @@ SUBJECTS: Final = {
     "document": "ctdbpy.services.nas.store",
     "inspection": "ctdbpy.services.nas.inspection",
     "membership": "ctdbpy.services.nas.domain",
+    "overview": "ctdbpy.services.nas.overview",
     "survey": "ctdbpy.services.nas.survey",
     "risks": "ctdbpy.services.system.risks",
     "samba": "ctdbpy.services.smb.setup",

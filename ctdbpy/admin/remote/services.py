@@ -25,6 +25,7 @@ from ctdbpy.admin.commands import reasons as _reasons
 from ctdbpy.admin.commands import risks as _risks
 from ctdbpy.admin.commands import scripts as _scripts
 from ctdbpy.admin.commands import shares as _shares
+from ctdbpy.admin.commands import summary as _summary
 from ctdbpy.admin.commands import users as _users
 from ctdbpy.admin.remote.stubs import C, Method, Service
 
@@ -227,6 +228,7 @@ class SharesService(Service[C]):
     file_ids = Method(_shares.file_ids)
     setup = Method(_shares.setup)
     undo_setup = Method(_shares.undo_setup)
+    overview = Method(_summary.overview)
 
 
 class UsersService(Service[C]):

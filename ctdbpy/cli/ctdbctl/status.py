@@ -2,6 +2,7 @@
 """`ctdbctl status`: the cluster at a glance, from what this node's daemon knows.
 
 It does not wait for other nodes. For an unresponsive node it shows the last known state, since when, and why.
+A single server shows its shares, their space and its clients in place of the state of a cluster.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ from ctdbpy.errors import ClientError
 from ctdbpy.wire.constants import RunState
 from ctdbpy.wire.link_security import PLAIN
 
-#: For each node. `ctdbctl ip list` shows all.
+#: For each node or protocol. `ctdbctl ip list` and `ctdbctl clients` show all.
 _ADDRESSES_SHOWN: Final = 4
 
 
@@ -44,11 +45,12 @@ _ADDRESSES_SHOWN: Final = 4
 @watch_option
 @click.pass_obj
 def status(session: Session, check: bool, allow_maintenance: bool) -> int:
-    """Show whether the cluster serves, what has to be repaired, and the states of the nodes."""
+    """Show whether the cluster serves, what has to be repaired, and the states of the nodes.
+
+    A single server also shows its shares, their free space, and its clients.
+    """
     if not (check or allow_maintenance):
-        result = session.run(cluster.status)
-        # The API has added the last run of `qualify` that its own node knows.
-        session.show(to_json_data(result if session.api else with_qualification(result)), _format_status)
+        _show_status(session)
         return 0
     try:
         verdict = session.run(cluster.judge)
@@ -59,6 +61,26 @@ def status(session: Session, check: bool, allow_maintenance: bool) -> int:
     # Scripts wait for the exit code 0 before they take out the next node.
     is_drained = not allow_maintenance and any(each.cause == Cause.MAINTENANCE for each in verdict.findings)
     return int(max(Level[verdict.level], Level.WARNING if is_drained else Level.OK))
+
+
+def _show_status(session: Session) -> None:
+    result = session.run(cluster.status)
+    # The API has added the last run of `qualify` that its own node knows.
+    answer = to_json_data(result if session.api else with_qualification(result))
+    if len(result.nodes) == 1:
+        answer = {**answer, "overview": _read_overview(session)}
+    session.show(answer, _format_status)
+
+
+def _read_overview(session: Session) -> Answer:
+    from ctdbpy.admin.commands import summary  # The status of a cluster does without its imports.
+
+    try:
+        found = session.run(summary.overview)
+    except ClientError as error:  # The API may be that of an older release.
+        found = summary.Overview(error=str(error))
+    answer: Answer = to_json_data(found)
+    return answer
 
 
 def _format_verdict(answer: Answer) -> str:
@@ -99,13 +121,49 @@ def _format_addresses(answer: Answer) -> str:
     served["no node"] = answer["unserved_addresses"]
     lines = ""
     for holder, addresses in served.items():
-        more = f" and {len(addresses) - _ADDRESSES_SHOWN} more" if addresses[_ADDRESSES_SHOWN:] else ""
         if addresses:
-            lines += f"{holder} has {', '.join(addresses[:_ADDRESSES_SHOWN])}{more}\n"
+            lines += f"{holder} has {_format_some(addresses)}\n"
     return f"\n{lines}" if lines and not answer["verdict"]["is_cut_off"] else ""
 
 
-def _format_status(answer: Answer) -> str:
+def _format_some(addresses: list[str]) -> str:
+    more = f" and {len(addresses) - _ADDRESSES_SHOWN} more" if addresses[_ADDRESSES_SHOWN:] else ""
+    return ", ".join(addresses[:_ADDRESSES_SHOWN]) + more
+
+
+def _format_shares(overview: Answer) -> str:
+    if overview["error"]:
+        return f"shares and clients are unknown: {overview['error']}\n"
+    if not overview["shares"]:
+        return "no share is known yet; see 'ctdbctl share --help'\n"
+    rows = [
+        {
+            "share": each["share"],
+            "protocol": each["protocol"],
+            "path": each["path"],
+            "size": tables.format_size(each["size_bytes"]),
+            "free": tables.format_size(each["free_bytes"]),
+        }
+        for each in overview["shares"]
+    ]
+    text = tables.format_table(rows, terminal_width())
+    if more := overview["share_count"] - len(rows):
+        text += f"and {more} more; see 'ctdbctl share list', 'export list' and 'lun list'\n"
+    for each in overview["shares"]:
+        if each["error"]:
+            text += f"{each['share']}: cannot reach its directory: {each['error']}\n"
+    return text
+
+
+def _format_clients(overview: Answer) -> str:
+    fields = {}
+    for each in overview["clients"]:
+        hosts = each["addresses"]
+        fields[f"{each['protocol']} clients"] = f"{len(hosts)} ({_format_some(hosts)})" if hosts else "none"
+    return tables.format_fields(fields)
+
+
+def _cluster_fields(answer: Answer) -> dict[str, Any]:
     fields = {
         "leader": "none is known" if answer["leader"] is None else f"node {answer['leader']}",
         "recovery_mode": answer["recovery_mode"],
@@ -122,6 +180,16 @@ def _format_status(answer: Answer) -> str:
             fields["arbiter"] = f"{arbiter['state'].replace('-', ' ')}{holder}{release}"
     if answer["run_state"] != RunState.RUNNING.name:
         fields = {"run_state": answer["run_state"], **fields}
+    return fields
+
+
+def _format_status(answer: Answer) -> str:
+    parts = [_format_verdict(answer)]
+    fields = _cluster_fields(answer)
+    if overview := answer.get("overview"):
+        parts += [_format_shares(overview), _format_clients(overview)]
+        # These exist only while something is amiss. The verdict names a recovery.
+        fields = {name: fields[name] for name in ("run_state", "quorum_waits") if name in fields}
     rows = answer["nodes"]
     if answer["verdict"]["is_cut_off"]:
         # No flag shows that a node is suspended.
@@ -133,5 +201,6 @@ def _format_status(answer: Answer) -> str:
         ]
     nodes = f"{format_nodes(rows)}* this node\n"
     nodes += _format_addresses(answer)
-    notes = "".join(f"\n{note}\n" for note in answer["notes"])
-    return f"{_format_verdict(answer)}\n{nodes}\n{tables.format_fields(fields, colourize)}{notes}"
+    parts += [nodes, tables.format_fields(fields, colourize)]
+    parts += [f"{note}\n" for note in answer["notes"]]
+    return "\n".join(filter(None, parts))

@@ -47,6 +47,7 @@ export function showVerdict(status) {
 
 export function showNodes(status, figures) {
   const lost = status.unserved_addresses;
+  const isCluster = status.nodes.length > 1;
   show(
     byId("node-list"),
     lost.length
@@ -65,8 +66,8 @@ export function showNodes(status, figures) {
           status.nodes.some((node) => node.addresses.length) && h("button", { type: "button", "data-all": "distribute" }, "Distribute addresses…"),
           h("button", { type: "button", "data-all": "recover" }, "Run a recovery…"))
       : null,
-    renderQualification(status.qualification),
-    status.quorum ? h("p", { class: "note" }, `To serve, nodes need ${withNodeNames(status.quorum.needed)}. `, withNodeNames(status.quorum.waits) ?? "") : null,
+    isCluster || status.qualification ? renderQualification(status.qualification) : null,
+    status.quorum && (isCluster || status.quorum.waits) ? h("p", { class: "note" }, `To serve, nodes need ${withNodeNames(status.quorum.needed)}. `, withNodeNames(status.quorum.waits) ?? "") : null,
     renderArbiter(status.quorum?.arbiter),
     status.notes.filter((note) => note !== status.qualification?.text).map((note) => h("p", { class: "note" }, `Note: ${withNodeNames(note)}.`)));
 }

@@ -17,6 +17,9 @@ export function setList(kind, answer) {
 }
 
 const allRows = () => [...lists.shares.rows, ...lists.exports.rows];
+// The [homes] of a distribution's smb.conf has no directory, no space and no buttons.
+const isStockHomes = (row) => row.share?.toLowerCase() === "homes" && !row.is_managed && !row.path;
+const shownRows = (status) => allRows().filter((row) => status.nodes.length > 1 || !isStockHomes(row));
 const isComplete = () => Object.values(lists).every((list) => list.at);
 const placeholder = () => (Object.values(lists).some((list) => list.error) ? "Unknown" : "…");
 const percentUsed = (row) => Math.floor(100 * (1 - row.free_bytes / row.size_bytes));
@@ -43,11 +46,11 @@ export function stateOf(row, { verdict, nodes }) {
 
 // The tiles of the overview.
 export function served(status) {
-  const rows = allRows();
+  const rows = shownRows(status);
   if (!rows.length) return { value: isComplete() ? "None yet" : placeholder() };
   const states = rows.map((row) => stateOf(row, status));
   const level = ["ERROR", "UNKNOWN"].find((each) => states.some((state) => state.level === each));
-  if (!level) return { level: "OK", value: `${states.filter((state) => state.level).length} served`, detail: `${pluralize(lists.shares.rows.length, "SMB share")}, ${pluralize(lists.exports.rows.length, "NFS export")}` };
+  if (!level) return { level: "OK", value: `${states.filter((state) => state.level).length} served`, detail: `${pluralize(rows.filter((row) => row.share).length, "SMB share")}, ${pluralize(lists.exports.rows.length, "NFS export")}` };
   const affected = rows.filter((row, index) => states[index].level === level);
   return { level, value: `${affected.length} of ${rows.length} ${stateOf(affected[0], status).words}`, detail: affected.map((row) => row.share ?? row.path).join(", ") };
 }
@@ -59,10 +62,12 @@ export function fullest() {
 }
 
 export function showShares(status) {
-  const rows = allRows();
+  const rows = shownRows(status);
+  const hasUnlistedHomes = allRows().some((row) => isStockHomes(row) && !row.problem && !rows.includes(row));
   show(byId("share-buttons"), formButton("share-add", "Add share…"), formButton("export-add", "Add NFS export…"), formButton("lun-add", "Add iSCSI LUN…"));
   show(byId("share-list"),
     rows.length ? cardTable(["Share", "State", "Space", "Access", ""], rows.map((row) => renderRow(row, status))) : isComplete() && note("Nothing is shared yet."),
+    hasUnlistedHomes && note("By smb.conf, users who have a home directory on this host can also open that."),
     Object.entries(lists).map(([kind, list]) => list.error
       ? note(TITLES[kind], list.at ? [" as of ", timeElement(list.at)] : " are unknown", `: ${withNodeNames(list.error)}`)
       : !list.at && note(`Asking for the ${TITLES[kind]}…`)));
@@ -89,11 +94,14 @@ function renderRow(row, status) {
 
 const featuresOf = (row) => [row.admits_guests && "guests", row.is_continuous && "continuous", ...(row.purposes ?? []), row.sec, row.snapshots && "snapshots", row.quota_bytes && "quota"].filter(Boolean);
 
+// In Samba's lists, %S is the share's name. For [homes], that is the name of its user.
+const nameIn = (row) => (name) => name.replace("%S", row.share.toLowerCase() === "homes" ? "its owner" : row.share);
+
 function accessOf(row) {
   const access = row.is_read_only ? "read-only" : row.clients?.some((each) => each.includes("(")) ? "by client" : "read, write";
   const lines = [["may connect", row.allow], [row.is_read_only ? "read" : "write", row.write], ["read", row.read]].filter(([, names]) => names?.length);
-  if (!row.read?.length && !row.write?.length) return [access, h("small", {}, (row.allow ?? row.clients).join(", ") || (row.share ? "all users" : ""))];
-  return lines.map(([what, names]) => h("small", {}, `${what}: ${names.join(", ")}`));
+  if (!row.read?.length && !row.write?.length) return [access, h("small", {}, (row.allow?.map(nameIn(row)) ?? row.clients).join(", ") || (row.share ? "all users" : ""))];
+  return lines.map(([what, names]) => h("small", {}, `${what}: ${names.map(nameIn(row)).join(", ")}`));
 }
 
 // -- forms ----------------------------------------------------------------------------------------------

@@ -1,0 +1,81 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""What one node serves, and to whom. The status of a single server shows it."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Final
+
+from ctdbpy.admin.commands.answers import Answer
+from ctdbpy.admin.commands.definition import Role, command
+from ctdbpy.client.nodes import Cluster
+from ctdbpy.services.runtime.node_actions import ask_nodes
+
+#: That of `services.nas.overview`. To import it would slow down the status.
+_ACTION: Final = "overview.read"
+_TIMEOUT_S: Final = 4.0
+
+
+@dataclass(frozen=True, slots=True)
+class ServedPath(Answer):
+    """A share, export or LUN, and the space on its file system.
+
+    Attributes:
+        protocol: `SMB`, `NFS` or `iSCSI`.
+        share: The name by which clients know it. That of a LUN is TARGET/NUMBER.
+        error: Why the space is unknown.
+    """
+
+    protocol: str
+    share: str
+    path: str
+    size_bytes: int | None
+    free_bytes: int | None
+    error: str | None
+
+
+@dataclass(frozen=True, slots=True)
+class ConnectedHosts(Answer):
+    """The addresses of the other hosts that have a TCP connection to one server."""
+
+    protocol: str
+    addresses: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class Overview(Answer):
+    """What the queried node serves, and to whom.
+
+    Attributes:
+        shares: The first 20 of each protocol.
+        share_count: The number of all shares, exports and LUNs.
+        error: Why the node cannot tell. The other fields are then empty.
+    """
+
+    shares: tuple[ServedPath, ...] = ()
+    share_count: int = 0
+    clients: tuple[ConnectedHosts, ...] = ()
+    error: str | None = None
+
+
+@command("Shares", Role.VIEW)
+def overview(cluster: Cluster) -> Overview:
+    """Show this node's shares, exports and LUNs, their space, and its clients, also in an outage."""
+    connection, pnn = cluster.connection, cluster.connection.pnn
+    results, errors = ask_nodes(connection, [pnn], _ACTION, {}, min(_TIMEOUT_S, connection.timeout_s))
+    if errors:
+        return Overview(error=errors[pnn])
+    found = results[pnn]
+    shares = tuple(
+        ServedPath(
+            protocol=row["protocol"],
+            share=row["share"],
+            path=row["path"],
+            size_bytes=row.get("size_bytes"),
+            free_bytes=row.get("free_bytes"),
+            error=row.get("error"),
+        )
+        for row in found["rows"]
+    )
+    clients = tuple(ConnectedHosts(protocol, tuple(hosts)) for protocol, hosts in found["clients"].items())
+    return Overview(shares, found["count"], clients)

@@ -1,0 +1,140 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The node action for the status of a single server: what it serves, the space there, and its clients.
+
+It has to answer while a server, a database or a disk hangs. So it reads only the node's own files and the
+kernel's list of connections, and measures each file system in a child. A server's modules are imported only
+if its script is enabled, because the status waits for this process.
+"""
+
+from __future__ import annotations
+
+import os
+from collections import defaultdict
+from contextlib import closing
+from ipaddress import ip_address
+from typing import Final, NotRequired, TypedDict
+
+from ctdbpy.config.schema import mounts
+from ctdbpy.host.ip import connections
+from ctdbpy.host.ip.netlink import Netlink
+from ctdbpy.services.runtime import directories
+from ctdbpy.services.runtime.actions import action, script_options
+from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.services.storage import space
+
+_ROWS_MAX: Final = 20
+_DISK_TIMEOUT_S: Final = 1.0
+
+
+class Row(TypedDict):
+    """A share, export or LUN. directory: where to measure its space; "" if this host has no mount for it."""
+
+    protocol: str
+    share: str
+    path: str
+    directory: str
+    size_bytes: NotRequired[int]
+    free_bytes: NotRequired[int]
+    error: NotRequired[str]
+
+
+class NodeOverview(TypedDict):
+    """rows: the first ones of each protocol, of `count` in all. clients: their addresses, by protocol."""
+
+    rows: list[Row]
+    count: int
+    clients: dict[str, list[str]]
+
+
+@action("overview.read", script="00.ctdb", needs_trust=False)
+def read(event: ScriptEvent) -> NodeOverview:
+    """Describe the servers whose scripts are enabled."""
+    overview = NodeOverview(rows=[], count=0, clients={})
+    for script, protocol, describe in (
+        ("50.samba", "SMB", _describe_smb),
+        ("60.nfs", "NFS", _describe_nfs),
+        ("70.iscsi", "iSCSI", _describe_iscsi),
+    ):
+        if event.is_enabled(script):
+            rows, ports = describe(event)
+            overview["rows"] += sorted(rows, key=lambda each: each["share"].casefold())[:_ROWS_MAX]
+            overview["count"] += len(rows)
+            overview["clients"][protocol] = _clients_at(ports)
+    add_space(event, overview["rows"])
+    return overview
+
+
+def add_space(event: ScriptEvent, rows: list[Row]) -> None:
+    """Measure the directories. A file system that hangs costs only its own rows their figures."""
+    table = mounts.read_mounts()
+    by_device: dict[str, list[Row]] = defaultdict(list)
+    for row in rows:
+        if row["directory"]:
+            mount = mounts.containing_mount(row["directory"], table)
+            by_device[mount.device if mount else ""].append(row)
+    for device, group in by_device.items():
+        state_dir = event.state_dir(f"overview/device-{device}")
+        paths = [row["directory"] for row in group]
+        try:
+            results = directories.probe_in_child(
+                paths, space.read_space, state=state_dir, timeout_s=_DISK_TIMEOUT_S
+            )
+        except TimeoutError as error:
+            results = [error] * len(group)
+        for row, result in zip(group, results, strict=True):
+            if isinstance(result, OSError):
+                row["error"] = result.strerror or str(result)
+            elif result["size_bytes"]:  # Some file systems report no size. They are not full.
+                row["size_bytes"] = result["size_bytes"]
+                row["free_bytes"] = result["free_bytes"]
+
+
+def _describe_smb(event: ScriptEvent) -> tuple[list[Row], list[int]]:
+    from ctdbpy.services.smb.smb_conf import ConfigurationCache
+
+    configuration = ConfigurationCache(event.state_dir("samba")).load()
+    if configuration is None:
+        return [], []
+    rows = []
+    for name in configuration.sections:
+        path = configuration.text(name, "path").replace('"', "")
+        is_for_files = name not in ("global", "print$") and configuration.value(name, "printable") != "yes"
+        if path and is_for_files and configuration.value(name, "available") != "no":
+            served = configuration.directory_of(name)
+            rows.append(
+                Row(protocol="SMB", share=name, path=path, directory=served.directory if served else "")
+            )
+    return rows, configuration.ports()
+
+
+def _describe_nfs(event: ScriptEvent) -> tuple[list[Row], list[int]]:
+    from ctdbpy.services.nfs.servers.selection import configured_server
+
+    rows = {}
+    with script_options("60.nfs", event.name) as nfs_event:
+        server = configured_server(nfs_event)
+        for export in server.all_exports():
+            path = export["path"]
+            name = export.get("pseudo", path)
+            directory = path if export["is_mounted"] else ""
+            rows[name] = Row(protocol="NFS", share=name, path=path, directory=directory)
+        return list(rows.values()), [server.profile().port]
+
+
+def _describe_iscsi(event: ScriptEvent) -> tuple[list[Row], list[int]]:
+    from ctdbpy.services.iscsi import events, stgt
+
+    rows = []
+    for target in events.declared_targets(event):
+        for lun in target.luns:
+            name = f"{target.name}/{lun.number}"
+            rows.append(Row(protocol="iSCSI", share=name, path=lun.file, directory=os.path.dirname(lun.file)))
+    return rows, [stgt.PORT]
+
+
+def _clients_at(ports: list[int]) -> list[str]:
+    """The other hosts that are connected to these ports. Health checks connect from this one."""
+    with closing(Netlink(connections.FAMILY)) as kernel:
+        sockets = [each for port in ports for each in connections.established_at(kernel, port)]
+    packed = sorted({each.client for each in sockets if each.client != each.address})
+    return [str(each) for each in map(ip_address, packed) if not each.is_loopback]
