@@ -31,5 +31,5 @@ def explain(error: str, path: str, log: Path) -> str:
         mount = mounts.mount_of(path)
         if mount and mount.kind in _NOT_EXPORTABLE:
             return f"it is on {mount.kind}, which NFS-Ganesha cannot export; use another file system"
-        return f"NFS-Ganesha cannot open the directory; see '{log}'"
+        return f"NFS-Ganesha cannot open the directory; see 'journalctl -u nfs-ganesha' or '{log}'"
     return f"see '{log}': {' '.join(cause.split())}"
