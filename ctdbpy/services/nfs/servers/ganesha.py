@@ -416,14 +416,30 @@ class Ganesha(NfsServer):
         return is_wanted and not self.configuration_by_hand().has_export_settings
 
     def read_back(self, exports: list[Export]) -> dict[int, str]:
+        """The server must have loaded the present rules of these exports; see `_unsafe_to_display`."""
         found = {}
+        unsafe = self._unsafe_to_display(exports)
         for each in exports:
-            result = self._call_export_manager("DisplayExport", f"uint16:{each['export_id']}")
-            if not result.status:
-                found[each["export_id"]] = read_back.compare_ganesha(each, result.output)
-            elif each["export_id"] not in self._served_ids():
-                found[each["export_id"]] = f"the server does not have it; see '{self._log}'"
+            if each["export_id"] not in unsafe:
+                result = self._call_export_manager("DisplayExport", f"uint16:{each['export_id']}")
+                if not result.status:
+                    found[each["export_id"]] = read_back.compare_ganesha(each, result.output)
+        if not_displayed := {each["export_id"] for each in exports} - found.keys():
+            for number in not_displayed - self._served_ids():
+                found[number] = f"the server does not have it; see '{self._log}'"
         return {number: how for number, how in found.items() if how}
+
+    def _unsafe_to_display(self, exports: list[Export]) -> set[int]:
+        """The ids for which DisplayExport would crash the server, because a client is a host name.
+
+        An export by hand counts, too: with the id of a managed one, the server may have loaded it instead.
+        """
+        if not exports:
+            return set()
+        unsafe = self.configuration().ids_with_host_names() & {each["export_id"] for each in exports}
+        if unsafe and ganesha_risks.can_list_host_names(self.major_version):
+            return set()
+        return unsafe
 
     def update_exports(self, exports: list[Export], changed: dict[int, str]) -> dict[str, str]:
         # Not SIGHUP: that reports no errors, and drops the exports that others have added over D-Bus.

@@ -33,6 +33,8 @@ _COMMENT: Final = re.compile(rf"({_QUOTED})|#.*")
 _LOCAL_FSALS: Final = frozenset({"VFS", "XFS", "GPFS", "LUSTRE"})
 #: These FSALs need no storage, so they never wait for one.
 _MEMORY_FSALS: Final = frozenset({"MEM", "PSEUDO"})
+#: A client that is no address, network, netgroup or pattern.
+_HOST_NAME: Final = re.compile(r"(?![\d.]+$)[\w.-]+")
 _CACHE_BLOCK: Final = "(?:MDCACHE|CacheInode)"
 _PORT_DEFAULT: Final = "EXPORT_DEFAULTS { PrivilegedPort = true; }  # For going back to ctdbpy 0.3."
 
@@ -85,6 +87,15 @@ class GaneshaConfiguration:
                 elif "GLUSTER" in _fsals(export):
                     described["location"] = [GLUSTERFS, _first(export, "Volume"), _first(export, "Volpath")]
                 found.append(described)
+        return found
+
+    def ids_with_host_names(self) -> set[int]:
+        """The exports with a client that the server resolves when it loads them, admitted or not."""
+        found: set[int] = set()
+        for export in _blocks(self._text, "EXPORT"):
+            clients = re.findall(r"""[^\s,"']+""", " ".join(_values(export, "Clients", _LIST)))
+            if any(map(_HOST_NAME.fullmatch, clients)):
+                found.update(int(each) for each in _values(export, "Export_Id") if each.isdecimal())
         return found
 
     @property

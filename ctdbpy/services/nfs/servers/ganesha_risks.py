@@ -85,6 +85,15 @@ def of_release(configuration: GaneshaConfiguration, major_version: int) -> Itera
         )
 
 
+def can_list_host_names(major_version: int) -> bool:
+    """Whether a release is known to survive listing the clients of an export that has a host name.
+
+    Source: `add_client` of 15.13 leaves such a client without the text that `client_of_export` and the MOUNT
+    call EXPORT send. 9.14 still makes that text from the address.
+    """
+    return 0 < major_version <= 9
+
+
 def _of_v4(configuration: GaneshaConfiguration) -> Iterator[Condition]:
     if (backend := configuration.value("RecoveryBackend", "fs").lower()) != "fs":
         problem = f"{_MOVES}: with RecoveryBackend = {backend} no clients are taken over"

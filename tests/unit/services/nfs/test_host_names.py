@@ -1,0 +1,49 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Which exports NFS-Ganesha is asked to display. tests/cluster/test_nfs_client_kinds.py runs it."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+
+import pytest
+
+from ctdbpy.services.nfs.servers.ganesha import Ganesha
+from ctdbpy.services.runtime.event import ScriptEvent
+
+BY_HAND = "EXPORT { Export_Id = %d; Path = /b; CLIENT { Clients = 10.0.0.1,\n 3d-pc; Access_Type = None; } }"
+
+
+@pytest.mark.parametrize(
+    ("release", "clients", "by_hand", "is_displayed"),
+    [
+        (15, "10.0.0.7 10.0.0.0/8 fd00::1 fd00::/64 @lab *.test pc? *", "", True),
+        (15, "10.0.0.7 pc", "", False),
+        (15, "pc.lab.test", "", False),
+        (15, "*", BY_HAND % 1000, False),
+        (15, "*", BY_HAND % 7, True),
+        (0, "pc", "", False),
+        (4, "pc", "", True),
+        (9, "pc", "", True),
+    ],
+)
+def test_a_server_that_would_crash_is_only_asked_whether_it_has_the_export(
+    tmp_path, release, clients, by_hand, is_displayed
+):
+    def call(method, *_arguments):
+        methods.append(method)
+        return SimpleNamespace(status=int(method == "DisplayExport"), output="")
+
+    methods, file = [], tmp_path / "ganesha.conf"
+    file.write_text(by_hand)
+    server = Ganesha(ScriptEvent("monitor", (), tmp_path, tmp_path, {"CTDB_GANESHA_CONF": str(file)}))
+    server.major_version, server._call_export_manager = release, call
+    export = {
+        "path": "/a",
+        "export_id": 1000,
+        "read_only": True,
+        "root_squash": True,
+        "clients": clients.split(),
+    }
+    server.write_exports([export])
+    assert "does not have it" in server.read_back([export])[1000]
+    assert ("DisplayExport" in methods) == is_displayed
