@@ -51,6 +51,7 @@ _COMMANDS: Final = {
     "domain": ("domain", "Join or leave an Active Directory domain."),
     "script": ("script", "Event scripts: show their results, run and enable them."),
     "tunable": ("tunable", "Settings that can be changed while the daemon runs."),
+    "demo": ("demo", "Try a cluster of three daemons on this host, without root."),
     "serve": ("serve", "Make this host a NAS of one node."),
     "cluster": ("cluster.group", "Create and upgrade a cluster; its key, lock and sites."),
     "arbiter": ("arbiter", "The arbiter: a third vote for a cluster of two nodes."),
@@ -84,6 +85,7 @@ _SECTIONS: Final = {
         "ip",
     ),
     "Set up and maintain": (
+        "demo",
         "serve",
         "cluster",
         "arbiter",

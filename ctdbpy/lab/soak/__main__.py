@@ -18,8 +18,8 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Final
 
+from ctdbpy.admin.demo.screen import Screen
 from ctdbpy.errors import LabError
-from ctdbpy.lab.screen import Screen
 from ctdbpy.lab.services import FLAVOURS
 from ctdbpy.lab.soak import report
 from ctdbpy.lab.soak.nas import Nas, NasSpec
