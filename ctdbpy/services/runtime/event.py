@@ -70,13 +70,11 @@ class ScriptEvent:
     @classmethod
     def from_environment(cls, name: str, arguments: Sequence[str], environ: Mapping[str, str]) -> ScriptEvent:
         """The event of a script that was started with this environment."""
-        return cls(
-            name,
-            tuple(arguments),
-            Path(environ.get("CTDB_BASE", "/etc/ctdb")),
-            Path(environ.get("CTDB_SCRIPT_VARDIR", "/var/lib/ctdb/scripts")),
-            environ,
-        )
+        base = Path(environ.get("CTDB_BASE", "/etc/ctdb"))
+        # Node actions do not run through `functions`, which makes the same choice.
+        var = base / "var" if environ.get("CTDB_TEST_MODE") else Path("/var/lib/ctdb")
+        state = Path(environ.get("CTDB_SCRIPT_VARDIR", var / "scripts"))
+        return cls(name, tuple(arguments), base, state, environ)
 
     def state_dir(self, service: str) -> Path:
         """The directory where a service keeps files for its next events. It is created if needed."""

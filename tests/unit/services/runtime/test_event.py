@@ -92,3 +92,10 @@ def test_a_bug_in_a_health_check_is_a_trouble(
     assert main(["samba", "monitor"]) == 0
     said = "cannot finish a check: ModuleNotFoundError: No module named 'missing_library'\n"
     assert capsys.readouterr().out == TROUBLE_PREFIX + said
+
+
+def test_in_test_mode_the_state_is_not_the_hosts(tmp_path):
+    environ = {"CTDB_BASE": str(tmp_path)}
+    assert ScriptEvent.from_environment("monitor", (), environ).state == Path("/var/lib/ctdb/scripts")
+    environ["CTDB_TEST_MODE"] = "1"
+    assert ScriptEvent.from_environment("monitor", (), environ).state == tmp_path / "var/scripts"
