@@ -163,8 +163,12 @@ class Bed:
 
     # --- setting up -------------------------------------------------------------------------------
 
-    def start(self) -> None:
-        """Set the NAS up in a lab that is up. NFS may still be in its first grace period afterwards."""
+    def start(self, log: Callable[[str], None] = lambda _text: None) -> None:
+        """Set the NAS up in a lab that is up. NFS may still be in its first grace period afterwards.
+
+        log: gets each step when it begins.
+        """
+        log("preparing the hosts and their file system")
         if not self._has_image:
             # Hosts cannot write to the tree, so each of their commands would compile it again.
             compileall.compile_dir(_TREE / "ctdbpy", quiet=2)
@@ -179,20 +183,27 @@ class Bed:
             for job in jobs:
                 job.result()
         self.on_all_nodes(self.storage.mount)
+        log("checking the hosts, and configuring the cluster: ctdbctl cluster init")
         self._init_cluster()
+        log("starting the daemons")
         self.on_all_nodes(self.start_daemon)
         self.wait_balanced()
         # NFS comes first, so that its grace period passes while the others are added.
         if "nfs" in self.services:
+            log("adding an NFS export: ctdbctl export add")
             self.add_export()
         if self.spec.domain:
+            log("joining the domain: ctdbctl domain join")
             join = f"ctdbctl domain join {domain.REALM.lower()} --name {NAME} --password-file - --yes"
             self.lab.shell("n0", f"echo {domain.ADMIN_PASSWORD} | {join}")
         if "smb" in self.services:
+            log("adding an SMB share: ctdbctl share add")
             self.add_share()
         if "iscsi" in self.services:
+            log("adding an iSCSI disk: ctdbctl lun add")
             self.add_lun()
         if self.services:
+            log("waiting until all nodes are healthy")
             self.wait_balanced()
 
     def add_share(self) -> None:

@@ -4,11 +4,13 @@
 from __future__ import annotations
 
 import os
+import re
 import subprocess
 import sys
 
 import pytest
 
+from ctdbpy.lab import Lab, wait_until
 from ctdbpy.lab.namespaces import state_dirs
 
 
@@ -24,11 +26,7 @@ def _demo(*arguments: str, limit_s: float) -> str:
     )
     print(done.stdout, done.stderr, sep="\n")
     assert state_dirs.find(name) is None, "it has taken everything down"
-    # The demo reports how long clients waited. On a busy machine these times prove nothing.
-    wrong = [
-        line for line in done.stdout.splitlines() if line.startswith("   NO") and "had to wait" not in line
-    ]
-    assert not wrong
+    assert done.returncode == 0
     assert "left behind" in done.stdout, "it has come to its end"
     return done.stdout
 
@@ -40,6 +38,28 @@ def test_the_demo_runs_to_its_end() -> None:
     assert "0 of 135" in told
     assert "ok  an NFSv3 lock" in told
     assert "ok  blocks of the iSCSI initiator" in told
+    assert "ok  the copy had to wait" in told
+    for step in ("cluster init", "export add", "share add", "lun add"):
+        assert f"ctdbctl {step}" in told
+
+
+@pytest.mark.release
+@pytest.mark.timeout(900)
+def test_a_write_that_the_storage_drops_fails_the_demo() -> None:
+    name = f"demo-{os.getpid()}"
+    argv = [sys.executable, "-m", "ctdbpy.lab.demo", "--name", name, "--mailboxes", "15"]
+    with subprocess.Popen(argv, stdout=subprocess.PIPE, text=True) as demo:
+        try:
+            assert any("An SMB client copies" in line for line in demo.stdout)
+            store = Lab.find(name).path("n0", "/cluster/voicemail")
+            wait_until("the first mailbox is acknowledged", (store / "1001").exists, timeout_s=120)
+            os.truncate(store / "1000/busy.wav", 0)
+            told = demo.stdout.read()
+            assert demo.wait() == 1, told
+        finally:
+            demo.kill()
+    assert re.findall(r"(?m)^   NO  (.+?)  ", told) == ["files of the store with another checksum"], told
+    assert "1000/busy.wav" in told
 
 
 @pytest.mark.long

@@ -1,16 +1,19 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""`./dev demo`: a cluster at work on one machine, with checks. Exit code 0 if all of them pass, else 1."""
+"""`./dev demo`: a cluster at work on one machine, with checks.
+
+The exit code is 1 if data is lost, a lock has two holders, or a client is not served within 60 s.
+"""
 
 from __future__ import annotations
 
 import argparse
 import sys
 
+from ctdbpy.admin.demo.screen import Screen
 from ctdbpy.errors import LabError
 from ctdbpy.lab.demo import steps
 from ctdbpy.lab.demo.cluster import NODES, LocalDemoCluster, StackDemoCluster
 from ctdbpy.lab.namespaces import state_dirs
-from ctdbpy.lab.screen import Screen
 from ctdbpy.lab.soak import __main__ as soak
 from ctdbpy.lab.stack import spec
 
@@ -19,11 +22,19 @@ _NAME = "demo"
 
 def main() -> int:
     """Run the demo and return its exit code."""
-    args = _parser().parse_args()
+    parser = _parser()
+    args = parser.parse_args()
+    if args.mailboxes < 1:
+        parser.error("--mailboxes has to be at least 1")
     if args.minutes:
         return soak.main(_soak_options(args))
-    stack_spec = spec.from_options(args, NODES)
     screen = Screen()
+    with screen.keepalive():
+        return _run(args, screen)
+
+
+def _run(args: argparse.Namespace, screen: Screen) -> int:
+    stack_spec = spec.from_options(args, NODES)
     name: str = args.name
     if state_dirs.find(name) is not None:
         print(
@@ -31,6 +42,7 @@ def main() -> int:
             file=sys.stderr,
         )
         return 1
+    screen.step(f"The lab starts: {NODES} nodes and a client, each in namespaces of its own")
     try:
         demo = (
             StackDemoCluster(stack_spec, name, stays_up=args.keep, fencing=args.fencing)
@@ -81,7 +93,7 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument(
         "--mailboxes",
         type=int,
-        default=60,
+        default=steps.MAILBOXES,
         metavar="N",
         help="how large the store is (default: %(default)s)",
     )

@@ -6,7 +6,7 @@
     python -m ctdbpy.lab.demo.client hold ADDRESS FILE
     python -m ctdbpy.lab.demo.client write ADDRESS WRITER MAILBOX...
 
-Each prints lines of JSON, and ends when its work is done. `write` and `hold` end when their stdin ends.
+Each prints lines of JSON, and ends when its work is done. All but `verify` go on until their stdin ends.
 """
 
 from __future__ import annotations
@@ -63,6 +63,11 @@ def copy(share: RetryingShare, source: Path, number: int) -> None:
             done += 1
             reporter.report(files=done)
             share.sleep(_BETWEEN_FILES_S)
+    # However late its node loses power, the client has to be at work then.
+    while not readable([sys.stdin], 0):
+        share.read(path)
+        reporter.report(files=done)
+        share.sleep(_BETWEEN_FILES_S)
     reporter.report(files=done, done=True, force=True)
 
 

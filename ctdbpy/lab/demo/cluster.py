@@ -19,8 +19,7 @@ from ctdbpy.lab.stack.stack import copy_out
 NODES: Final = 3
 ADDRESSES: Final = tuple(f"10.78.0.{200 + number}" for number in range(NODES))
 TIMEOUT_S: Final = 400.0
-#: On the shared directory, no address may be without service for longer than this: with a fence device, and
-#: without one.
+#: The limits of `./dev bench demo` for an SMB client's wait: with a fence device, and without one.
 FENCED_OUTAGE_MAX_S, OUTAGE_MAX_S = 2.0, 13.5
 _CLIENT: Final = "ctdbpy.lab.demo.client"
 
@@ -30,7 +29,7 @@ class DemoCluster:
 
     #: What the nodes run.
     title: str
-    #: The longest acceptable client wait in a failover. None if it depends on the file system.
+    #: The benchmark's limit for a client's wait in a failover. None if it depends on the file system.
     wait_max_s: float | None = None
     #: The share is continuously available.
     is_continuous = False
@@ -48,10 +47,11 @@ class DemoCluster:
         """The nodes of the cluster."""
         return self.cluster.hosts
 
-    def start(self) -> None:
+    def start(self, log: Callable[[str], None] = lambda _text: None) -> None:
         """Set the cluster and its services up, and wait until each node has an address."""
-        self.bed.start()
+        self.bed.start(log)
         if self.is_continuous:
+            log("making the share continuously available: ctdbctl share continuous")
             self.bed.ctl(f"share continuous {SHARE} --yes")
             self.wait_balanced()
         self.kerberos = Kerberos.of(self.bed)

@@ -6,10 +6,12 @@ from __future__ import annotations
 import json
 import os
 import sys
+import time
 from collections.abc import Sequence
 from pathlib import Path
 from typing import IO, Any, Final
 
+from ctdbpy.admin.demo.result import CLIENT_TIMEOUT_S
 from ctdbpy.errors import LabError
 from ctdbpy.lab.demo.voicemail import Message
 from ctdbpy.lab.lab import HostProcess, Lab
@@ -44,9 +46,10 @@ class ClientProcess:
         self.lines: list[dict[str, Any]] = []
         self.longest_us = 0
         self.is_done = False
+        self._reported_s = time.monotonic()
 
     def poll(self) -> list[dict[str, Any]]:
-        """Return its new reports. Raises `LabError` if it has ended before it was done."""
+        """Return its new reports. Raises `LabError` if it has ended early, or is not served in time."""
         reports: list[dict[str, Any]] = []
         while data := self._read():
             *lines, self._buffer = (self._buffer + data).split(b"\n")
@@ -60,6 +63,10 @@ class ClientProcess:
             raise LabError(
                 f"cannot go on without '{self.name}': it has ended: {stderr[-600:] or 'no output'}"
             )
+        if reports:
+            self._reported_s = time.monotonic()
+        elif not self.is_done and time.monotonic() - self._reported_s > CLIENT_TIMEOUT_S:
+            raise LabError(f"cannot serve the client '{self.name}' within {CLIENT_TIMEOUT_S:g} s")
         return reports
 
     def _read(self) -> bytes | None:
@@ -72,6 +79,8 @@ class ClientProcess:
     def finish(self) -> None:
         """Ask the process to exit after its current operation."""
         self._stdin.close()
+        # A client that only holds a file has had nothing to report.
+        self._reported_s = time.monotonic()
 
     def close(self) -> None:
         """Kill the process."""

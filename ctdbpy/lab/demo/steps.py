@@ -5,11 +5,12 @@ from __future__ import annotations
 
 import time
 from contextlib import ExitStack, closing
-from dataclasses import dataclass, field
 from typing import Final
 
 from impacket import nt_errors
 
+from ctdbpy.admin.demo.result import DemoResult
+from ctdbpy.admin.demo.screen import Screen
 from ctdbpy.lab.bed import SERVICES
 from ctdbpy.lab.clients import smb
 from ctdbpy.lab.clients.handles import HandleClient
@@ -18,9 +19,11 @@ from ctdbpy.lab.demo.client import SHARE
 from ctdbpy.lab.demo.cluster import ADDRESSES, DemoCluster
 from ctdbpy.lab.demo.nfs_and_iscsi import NfsAndIscsiClients
 from ctdbpy.lab.demo.programs import ClientProcess, acknowledged_messages
-from ctdbpy.lab.screen import Screen
 from ctdbpy.lab.waiting import wait_until
 
+MAILBOXES: Final = 60
+COPY_WAIT: Final = "the copy had to wait, while its node lost power"
+BYSTANDER_WAIT: Final = "clients of the other nodes had to wait"
 _COPY_TIMEOUT_S: Final = 900.0
 _STEP_TIMEOUT_S: Final = 400.0
 _POWER_OFF_AT: Final = 0.5
@@ -30,25 +33,11 @@ _SOURCE: Final = "/var/tmp/store"
 _TITLES: Final = {"smb": "SMB", "nfs": "NFS", "iscsi": "iSCSI"}
 
 
-@dataclass(slots=True)
-class DemoResult:
-    """The results, as rows of (label, value, passed)."""
-
-    rows: list[tuple[str, str, bool | None]] = field(default_factory=list)
-
-    def add(self, label: str, value: str, passed: bool | None = None) -> None:
-        self.rows.append((label, value, passed))
-
-    @property
-    def passed(self) -> bool:
-        return all(passed is not False for _, _, passed in self.rows)
-
-
 def run(demo: DemoCluster, screen: Screen, mailboxes: int) -> DemoResult:
     """Run the demo on a cluster that is up. Raises LabError if it cannot continue."""
     result = DemoResult()
     screen.step(f"The cluster starts, with ctdbpyd: {demo.title}")
-    demo.start()
+    demo.start(screen.log)
     _show_placement(demo, screen)
     if left_out := " and ".join(_TITLES[each] for each in SERVICES if each not in demo.bed.services):
         screen.log(
@@ -76,11 +65,12 @@ def run(demo: DemoCluster, screen: Screen, mailboxes: int) -> DemoResult:
 
         if others:
             screen.step("The NFS lock and the iSCSI disk, which were on that node, too")
-            result.rows += others.results()
+            others.check(result)
 
     screen.step(f"The power of {victim} comes back")
     began_s = time.monotonic()
     demo.boot(victim)
+    screen.log(f"{victim} boots, joins the cluster, and starts its servers")
     demo.wait_balanced()
     screen.log(f"{victim} is healthy, and has an address again")
     result.add(
@@ -148,6 +138,7 @@ def _copy_through_a_power_cut(
         return copier.is_done or _files(copier) >= part * files
 
     demo.poll_until(clients, lambda: watch(_POWER_OFF_AT), timeout_s=_COPY_TIMEOUT_S)
+    demo.poll_until(clients, lambda: all(writer.lines for writer in writers), timeout_s=_STEP_TIMEOUT_S)
     for program in clients:
         program.longest_us = 0
     demo.lab.power_off(victim)
@@ -163,19 +154,15 @@ def _copy_through_a_power_cut(
     successor = demo.holders(survivor)[address]
     copy_s = copier.longest_us / 1e6
     screen.log(f"{successor} has {address}; the copy had to wait for {copy_s:.2f} s and goes on")
+    copier.finish()
     demo.poll_until(clients, lambda: watch(1.0) and copier.is_done, timeout_s=_COPY_TIMEOUT_S)
     screen.log(f"the copy is done: {files:,} files, each read back with the right checksum")
     for writer in writers:
         writer.finish()
     demo.poll_until(writers, lambda: all(writer.is_done for writer in writers), timeout_s=_STEP_TIMEOUT_S)
 
-    copy_s = copier.longest_us / 1e6
-    others_s = max(writer.longest_us for writer in writers) / 1e6
-    for label, wait_s in (
-        ("the copy had to wait, while its node lost power", copy_s),
-        ("clients of the other nodes had to wait", others_s),
-    ):
-        result.add(label, f"{wait_s:.2f} s", None if demo.wait_max_s is None else wait_s <= demo.wait_max_s)
+    result.add_wait(COPY_WAIT, copier.longest_us / 1e6)
+    result.add_wait(BYSTANDER_WAIT, max(writer.longest_us for writer in writers) / 1e6)
     messages = acknowledged_messages(writers)
     collisions = sum(writer.lines[-2].get("taken", 0) for writer in writers if len(writer.lines) > 1)
     errors = voicemail.check_messages(demo.share_contents(successor), messages)
@@ -211,7 +198,8 @@ def _verify(
     for line in errors[:10]:
         screen.log(line)
     screen.log(f"{files:,} files compared twice")
-    result.add("files of the store with another checksum", f"{len(errors)} of {files:,}", not errors)
+    wrong_files = {line.partition(":")[0] for line in errors}
+    result.add("files of the store with another checksum", f"{len(wrong_files)} of {files:,}", not errors)
 
 
 def _show_transparent_failover(demo: DemoCluster, screen: Screen, result: DemoResult) -> None:
@@ -239,7 +227,8 @@ def _show_transparent_failover(demo: DemoCluster, screen: Screen, result: DemoRe
         holder.lock(handle, smb.UNLOCK)  # This fails if the lock was lost.
         holder.close_file(handle)
     screen.log(f"after {wait_s:.2f} s the first client writes with the same handle, and still has its lock")
-    result.add("an open, locked file in a power loss", f"back after {wait_s:.2f} s", bool(refusal))
+    result.add("an open, locked file in a power loss", "kept" if refusal else "opened twice", bool(refusal))
+    result.add_wait("its client had to wait", wait_s)
     demo.boot(victim)
     demo.wait_balanced()
 
