@@ -1,9 +1,8 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The test bed serves, and its clients notice what they are there for. Each test does the damage by hand."""
+"""The test bed's clients notice what they are there for. Each test does the damage by hand."""
 
 from __future__ import annotations
 
-import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
@@ -11,11 +10,9 @@ from contextlib import closing
 import pytest
 
 from ctdbpy.lab import wait_until
-from ctdbpy.lab.bed import EXPORT, INITIATOR, LUN_FILE, TARGET, Bed
+from ctdbpy.lab.bed import EXPORT, LUN_FILE, Bed
 from ctdbpy.lab.clients.iscsi import IscsiWriter
-from ctdbpy.lab.clients.nfs import MOUNTS, NfsHost
 from ctdbpy.lab.clients.nfs.lockers import Locker, Lockers
-from ctdbpy.lab.services import PASSWORD
 from ctdbpy.lab.soak.history import History
 from ctdbpy.lab.soak.nfs_workloads import NfsWorkloads
 from ctdbpy.net.rpc import oncrpc
@@ -35,23 +32,6 @@ def overwrite(bed, path, offset):
     with bed.lab.path("n0", path).open("r+b") as file:
         file.seek(offset)
         file.write(b"?")
-
-
-def test_a_share_an_export_and_a_lun_serve_with_the_shipped_settings(bed):
-    first, second = bed.addresses
-    options = f"-s /dev/null -U {bed.user}%{PASSWORD} -c"
-    bed.lab.shell("c0", f"echo by SMB | smbclient //{first}/{bed.share} {options} 'put - file'")
-    assert "by SMB" in bed.lab.shell("c0", f"smbclient //{second}/{bed.share} {options} 'get file -'")
-    with NfsHost(bed.lab) as host:
-        writer, reader = MOUNTS[4](host, first, EXPORT), MOUNTS[3](host, second, EXPORT)
-        written, read = writer.open("file"), reader.open("file")
-        assert reader.size(read) == 0
-        writer.write(written, 0, b"by NFS")
-        assert reader.size(read) == 6 and reader.read(read) == b"by NFS"
-        writer.unmount()
-    argv = [sys.executable, "-m", "ctdbpy.lab.clients.initiator", first, TARGET, INITIATOR]
-    bed.lab.run("c0", argv, input="login\nwrite 0 1 iSCSI\n", timeout_s=LIMIT_S)
-    assert bed.lab.shell("n1", f"head -c 5 {LUN_FILE}") == "iSCSI"
 
 
 @pytest.mark.release

@@ -17,10 +17,10 @@ from ctdbpy.lab.clients.nfs import MOUNTS, NfsHost
 from ctdbpy.lab.clients.nfs.lockers import Lockers
 from ctdbpy.lab.stack import StackSpec, domain
 from ctdbpy.lab.stack.stack import NAME
+from tests.cluster.handover import check, logged, other_than
 
 pytestmark = pytest.mark.timeout(1800)
 
-UNUSED = "10.78.0.210"
 #: By the release of NFS-Ganesha that comes with it.
 SAMBAS = {15: "4.25", 6: "4.22", 4: "4.17"}
 
@@ -48,18 +48,8 @@ def bed(cephfs):
     assert logged(cephfs, "have not come", "no sentinel", "no node serves") == before
 
 
-def logged(bed, *texts):
-    """The lines of all agents that have one of these texts."""
-    histories = (bed.lab.path(host, "/run/ctdb/nfs-handover/history").read_text() for host in bed.lab.nodes)
-    return {line for each in histories for line in each.splitlines() if any(text in line for text in texts)}
-
-
 def lock_node(bed):
     return "n" + bed.cluster.tool("n0", "pfetch", "ctdb_nfs.tdb", "lock-node").stdout.split()[0]
-
-
-def other_than(bed, host):
-    return next(each for each in bed.lab.nodes if each != host)
 
 
 @contextmanager
@@ -76,27 +66,6 @@ def cut_off(bed, mounts):
         yield
     finally:
         bed.lab.shell("c0", "nft delete table ip outage")
-
-
-def check(lockers):
-    report = lockers.report(timeout_s=280)
-    print(report)
-    assert not report.problems
-
-
-def test_only_an_address_with_clients_moves_in_a_grace_period():
-    with Bed(3, ["nfs"]) as bed, Lockers(bed) as lockers:
-        bed.ctl(f"ip add {UNUSED}/24")
-        for pnn in (0, 1):
-            bed.ctl(f"ip move {UNUSED} {pnn}")
-        assert not logged(bed, "a grace period begins")
-        assert not any(bed.on_all_nodes(bed.is_in_grace))
-        address = bed.addresses[0]
-        bed.ctl(f"ip move {address} {other_than(bed, bed.host_of(address))[1:]}")
-        assert all(bed.on_all_nodes(bed.is_in_grace))
-        check(lockers)
-        assert lockers.mounts["holder", 4, address].reclaims_s
-        assert not logged(bed, "have not come")
 
 
 @pytest.mark.release

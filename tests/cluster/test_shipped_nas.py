@@ -1,0 +1,56 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The gate's tests of the NAS as it is shipped. They share one, because it takes a minute to build."""
+
+from __future__ import annotations
+
+import sys
+
+import pytest
+
+from ctdbpy.lab.bed import EXPORT, INITIATOR, LUN_FILE, TARGET, Bed
+from ctdbpy.lab.clients.nfs import MOUNTS, NfsHost
+from ctdbpy.lab.clients.nfs.lockers import Lockers
+from ctdbpy.lab.services import PASSWORD
+from tests.cluster.handover import check, logged, other_than
+
+pytestmark = pytest.mark.timeout(1800)
+LIMIT_S = 120
+UNUSED = "10.78.0.210"
+
+
+@pytest.fixture(scope="module")
+def bed():
+    with Bed(3) as built:
+        yield built
+
+
+def test_a_share_an_export_and_a_lun_serve_with_the_shipped_settings(bed):
+    first, second = bed.addresses[:2]
+    options = f"-s /dev/null -U {bed.user}%{PASSWORD} -c"
+    bed.lab.shell("c0", f"echo by SMB | smbclient //{first}/{bed.share} {options} 'put - file'")
+    assert "by SMB" in bed.lab.shell("c0", f"smbclient //{second}/{bed.share} {options} 'get file -'")
+    with NfsHost(bed.lab) as host:
+        writer, reader = MOUNTS[4](host, first, EXPORT), MOUNTS[3](host, second, EXPORT)
+        written, read = writer.open("file"), reader.open("file")
+        assert reader.size(read) == 0
+        writer.write(written, 0, b"by NFS")
+        assert reader.size(read) == 6 and reader.read(read) == b"by NFS"
+        writer.unmount()
+    argv = [sys.executable, "-m", "ctdbpy.lab.clients.initiator", first, TARGET, INITIATOR]
+    bed.lab.run("c0", argv, input="login\nwrite 0 1 iSCSI\n", timeout_s=LIMIT_S)
+    assert bed.lab.shell("n1", f"head -c 5 {LUN_FILE}") == "iSCSI"
+
+
+def test_only_an_address_with_clients_moves_in_a_grace_period(bed):
+    with Lockers(bed) as lockers:
+        bed.ctl(f"ip add {UNUSED}/24")
+        for pnn in (0, 1):
+            bed.ctl(f"ip move {UNUSED} {pnn}")
+        assert not logged(bed, "a grace period begins")
+        assert not any(bed.on_all_nodes(bed.is_in_grace))
+        address = bed.addresses[1]
+        bed.ctl(f"ip move {address} {other_than(bed, bed.host_of(address))[1:]}")
+        assert all(bed.on_all_nodes(bed.is_in_grace))
+        check(lockers)
+        assert lockers.mounts["holder", 4, address].reclaims_s
+        assert not logged(bed, "have not come")
