@@ -4,10 +4,12 @@
 from __future__ import annotations
 
 import re
+import shutil
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
 
+from tests import privileges
 from tests.tidy import tree
 
 ROOT = tree.ROOT
@@ -47,6 +49,9 @@ def run() -> list[str]:
         ),
         "shellcheck": (["shellcheck", *shell_scripts()], "see above"),
     }
+    if not shutil.which("shellcheck") and not privileges.are_required():
+        say("check: shellcheck skipped, because it is not installed")
+        del steps["shellcheck"]
     failed = []
     with ThreadPoolExecutor() as pool:
         results = pool.map(_execute, [command for command, _ in steps.values()])

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Rules for every test run: it has one of three tiers, ends when told to, and leaves no process behind."""
+"""Rules for every test run: it has one of four tiers, ends when told to, and leaves no process behind."""
 
 from __future__ import annotations
 
@@ -7,8 +7,10 @@ import faulthandler
 import gc
 import logging
 import os
+import shutil
 import signal
 import zlib
+from collections import Counter
 from pathlib import Path
 from types import FrameType
 
@@ -17,7 +19,7 @@ import pytest
 from hypothesis.internal.conjecture import providers
 from hypothesis.internal.constants_ast import Constants
 
-from tests import leftovers
+from tests import leftovers, privileges
 from tests.run import PARTS
 
 # Their helper modules assert, too.
@@ -30,7 +32,7 @@ GRACE_S = 5.0
 
 _PRIVILEGED = {"cluster", "interop"}
 #: Markers, and the options of the same names.
-_TIERS = {"release": 1, "long": 2}
+_TIERS = {"ci": 1, "release": 2, "long": 3}
 
 # Hypothesis's profile "ci" has a fixed seed, no database of earlier examples, and no deadline.
 hypothesis.settings.register_profile("seeded", hypothesis.settings.get_profile("ci"), max_examples=25)
@@ -79,19 +81,19 @@ def _still_stopping(_signum: int, _frame: FrameType | None) -> None:
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--ci", action="store_true", help="also what .ci/run adds to the gate")
     parser.addoption("--release", action="store_true", help="also every feature once, and the promises")
     parser.addoption(
         "--long", action="store_true", help="also slow tests, all seeds, random examples, live ctdbd"
     )
     parser.addoption("--part", type=int, choices=range(PARTS), help="only this part of what --long adds")
-    parser.addoption("--slow-first", action="store_true", help="start with the files that have long timeouts")
+    parser.addoption(
+        "--slow-first", action="store_true", help="start with files of long timeouts, or many tests"
+    )
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Leave out the tests of higher tiers than the one that is asked for.
-
-    Tests that need root are skipped without it. On a build server that is an error.
-    """
+    """Leave out the tests of higher tiers than the one that is asked for, and skip the impossible ones."""
     wanted = max((tier for name, tier in _TIERS.items() if config.getoption(name)), default=0)
 
     def is_chosen(item: pytest.Item) -> bool:
@@ -104,24 +106,52 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     items[:] = filter(is_chosen, items)
     if config.getoption("--slow-first"):
         _sort_slow_first(items)
+    _skip_impossible(items)
+
+
+def _skip_impossible(items: list[pytest.Item]) -> None:
+    """Skip the tests that lack a privilege or a program. For `.ci/run` that is an error."""
     here = Path(__file__).parent
     for item in items:
         section = item.path.relative_to(here).parts[0] if item.path.is_relative_to(here) else ""
         if section in _PRIVILEGED:
-            item.add_marker(pytest.mark.root)
-    needing_root = [item for item in items if item.get_closest_marker("root")]
-    if os.geteuid() == 0 or not needing_root:
-        return
-    if os.environ.get("CI") == "true":
-        raise pytest.UsageError(f"cannot run {len(needing_root)} tests with CI=true: they need root")
-    for item in needing_root:
-        item.add_marker(pytest.mark.skip(reason="needs root"))
+            item.add_marker(pytest.mark.root(*privileges.LAB))
+        if obstacle := _obstacle(item):
+            if privileges.are_required():
+                raise pytest.UsageError(f"cannot run {item.nodeid}, which this run demands: {obstacle}")
+            item.add_marker(pytest.mark.skip(reason=obstacle))
+
+
+def _obstacle(item: pytest.Item) -> str:
+    for mark in item.iter_markers("root"):
+        if obstacle := privileges.obstacle(*mark.args):
+            return obstacle
+    for mark in item.iter_markers("programs"):
+        for program in mark.args:
+            if not shutil.which(program):
+                return f"{program} is not installed"
+    return ""
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_protocol(item: pytest.Item):
+    """A test of the gate fails if it asks for a stack, because building one takes minutes."""
+
+    def refuse(*_arguments, **_options):
+        pytest.fail("the gate builds no second Debian and no package: mark this test 'ci' or 'release'")
+
+    with pytest.MonkeyPatch.context() as patch:
+        if _tier(item) == 0 and item.path.parent.name in _PRIVILEGED:
+            patch.setattr("ctdbpy.lab.stack.images.prepare", refuse)
+            patch.setattr("ctdbpy.lab.stack.images.package", refuse)
+        return (yield)
 
 
 def _sort_slow_first(items: list[pytest.Item]) -> None:
     """A slow file that starts last keeps one worker busy long after the others have finished."""
     timeouts = {item.path: mark.args[0] for item in items if (mark := item.get_closest_marker("timeout"))}
-    items.sort(key=lambda item: -timeouts.get(item.path, 0))
+    counts = Counter(item.path for item in items)
+    items.sort(key=lambda item: (-timeouts.get(item.path, 0), -counts[item.path]))
 
 
 def _tier(item: pytest.Item) -> int:

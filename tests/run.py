@@ -16,13 +16,14 @@ from dataclasses import dataclass, field
 from datetime import date
 from pathlib import Path
 
-from tests import checks, leftovers
+from tests import checks, leftovers, privileges
 from tests.checks import PYTHON, ROOT, complain, say
 
 SECTIONS = ("tidy", "unit", "simulation", "cluster", "interop", "fuzz")
 _LAB_SECTIONS = ("tests/cluster", "tests/interop")
 _LARGE = "release(large=True)"
 _ALONE = "release(alone=True)"
+_SLOW_FIRST = ("--slow-first", "--no-loadscope-reorder")
 #: A whole run of --release adds one of so many parts of --long, each day the next.
 PARTS = 20
 #: pytest's exit code if no test was chosen.
@@ -40,9 +41,12 @@ class Tier:
     limit_s: int
 
 
-GATE = Tier((), "about 15 minutes", 3000)
+GATE = Tier((), "about 10 minutes", 3000)
+CI = Tier(("--ci",), "about 15 minutes, and 8 more to build the stacks", 3000)
 RELEASE = Tier(("--release",), "about three hours", 14400)
 LONG = Tier(("--long",), "about ten hours", 43200)
+#: By their options. Each tier includes those before it.
+_TIERS = {"--ci": CI, "--release": RELEASE, "--long": LONG}
 
 
 class UsageError(Exception):
@@ -68,8 +72,8 @@ def parse(arguments: list[str]) -> Request:
     request = Request()
     for previous, word in zip(["", *arguments], arguments, strict=False):
         is_path = word.startswith(("tests/", "./tests/")) and previous not in ("--deselect", "--ignore")
-        if word in ("--release", "--long"):
-            request.tier = LONG if "--long" in arguments else RELEASE
+        if word in _TIERS:
+            request.tier = next(tier for option, tier in reversed(_TIERS.items()) if option in arguments)
         elif word == "--coverage":
             request.wants_coverage = True
         elif is_path or not (word.startswith("-") or request.pytest_arguments):
@@ -102,7 +106,9 @@ class Stage:
     workers: int
     paths: list[str]
     options: tuple[str, ...]
-    needs_root: bool = True
+    needs_lab: bool = True
+    #: A module that first builds what the tests need. Beside labs, a compiler would use up their timeouts.
+    builder: str = ""
 
 
 def plan(request: Request, cores: int) -> list[Stage]:
@@ -110,11 +116,17 @@ def plan(request: Request, cores: int) -> list[Stage]:
     paths = request.paths or [f"tests/{section}" for section in SECTIONS]
     labs = [path for path in paths if path.startswith(_LAB_SECTIONS)]
     others = [path for path in paths if path not in labs]
-    stages = [Stage("unit", 2 * cores, others, request.tier.options, needs_root=False)]
-    if request.tier is GATE:
-        stages.append(Stage("labs", 2 * cores + 1, labs, ("--slow-first", "--no-loadscope-reorder")))
+    sambas = "tests.cluster.sambas" if request.is_whole else ""
+    stages = [Stage("unit", 2 * cores, others, (*request.tier.options, *_SLOW_FIRST), needs_lab=False)]
+    if request.tier in (GATE, CI):
+        stages.append(Stage("labs", 2 * cores + 1, labs, _SLOW_FIRST))
+        if request.tier is CI:
+            stages.append(
+                Stage("ci", 2 * cores, labs, (*CI.options, "-m", "ci", *_SLOW_FIRST), builder=sambas)
+            )
     elif request.tier is RELEASE:
-        stages.append(Stage("labs", 2 * cores, labs, (*RELEASE.options, "-m", f"not ({_LARGE} or {_ALONE})")))
+        small = f"not ({_LARGE} or {_ALONE})"
+        stages.append(Stage("labs", 2 * cores, labs, (*RELEASE.options, "-m", small), builder=sambas))
         stages.append(Stage("large", cores, labs, (*RELEASE.options, "-m", _LARGE)))
         stages.append(Stage("alone", 0, labs, (*RELEASE.options, "-m", _ALONE)))
         if request.is_whole:
@@ -122,7 +134,7 @@ def plan(request: Request, cores: int) -> list[Stage]:
             stages.append(Stage(f"part-{part}", (cores + 1) // 2, paths, (*LONG.options, f"--part={part}")))
     else:
         # Some labs have several emulated guests. With less than two cores, even ctdbd fails to start there.
-        stages.append(Stage("labs", (cores + 1) // 2, labs, LONG.options))
+        stages.append(Stage("labs", (cores + 1) // 2, labs, LONG.options, builder=sambas))
     return [stage for stage in stages if stage.paths]
 
 
@@ -131,6 +143,7 @@ class Run:
 
     def __init__(self, request: Request) -> None:
         self._request = request
+        self._obstacle = privileges.obstacle(*privileges.LAB)
         self._child: subprocess.Popen[bytes] | None = None
         self._interrupts = 0
         self._summary: list[str] = []
@@ -147,8 +160,8 @@ class Run:
         for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
             signal.signal(number, self._stop)
         for stage in plan(self._request, min(len(os.sched_getaffinity(0)), 8)):
-            if stage.needs_root and os.geteuid():
-                self._record(stage.name, "skipped: they need root", time.monotonic())
+            if stage.needs_lab and self._obstacle:
+                self._summary.append(f"  {stage.name:8} skipped (cluster, interop), because {self._obstacle}")
             else:
                 codes.append(pytest_code := self._run_stage(stage))
                 if self._interrupts:
@@ -161,25 +174,30 @@ class Run:
         if failures := [code for code in codes if code not in (0, _NO_TESTS)]:
             return failures[-1]
         if 0 not in codes:
-            complain("no test has run; slow ones need --release or --long")
+            complain("no test has run; slow ones need --ci, --release or --long")
             return _NO_TESTS
         return 0
 
     def _run_stage(self, stage: Stage) -> int:
         began_s = time.monotonic()
         mark = f"{os.getpid()}-{time.time_ns()}"
-        self._child = subprocess.Popen(
-            self._command(stage), env={**os.environ, leftovers.MARK_VARIABLE: mark}
-        )
-        code = self._child.wait()
-        code = 128 - code if code < 0 else code
+        code = 0
+        if stage.builder:
+            code = self._run_child([*_TIED, PYTHON, "-m", stage.builder], mark)
+        if code == 0:
+            code = self._run_child(self._command(stage), mark)
         for line in leftovers.end(mark):
             say(f"ended a leftover {line}")
-        if os.geteuid() == 0:
+        if not self._obstacle:
             _remove_orphaned_labs()
         verdicts = {0: "ok", _NO_TESTS: "no test chosen"}
-        self._record(stage.name, verdicts.get(code, f"FAILED (pytest's exit code {code})"), began_s)
+        self._record(stage.name, verdicts.get(code, f"FAILED (exit code {code})"), began_s)
         return code
+
+    def _run_child(self, command: list[str], mark: str) -> int:
+        self._child = subprocess.Popen(command, env={**os.environ, leftovers.MARK_VARIABLE: mark})
+        code = self._child.wait()
+        return 128 - code if code < 0 else code
 
     def _command(self, stage: Stage) -> list[str]:
         is_one_file = len(stage.paths) == 1 and Path(stage.paths[0].partition("::")[0]).is_file()
@@ -229,15 +247,13 @@ def _remove_orphaned_labs() -> None:
 
 def _set_up(request: Request) -> None:
     if request.is_whole:
-        say(f"test: {request.tier.duration} on two cores, after a set-up of 10 minutes on a new machine")
-    if request.tier is not GATE:
+        say(f"test: on two cores {request.tier.duration}, after a set-up of 4 minutes on a new machine")
+    if request.tier in (RELEASE, LONG):
         options = ["--long"]
     else:
         options = ["--lean"] if request.paths == ["tests/tidy"] else []
     subprocess.run([*_TIED, ROOT / "dev", "setup", *options], check=True)
-    if request.is_whole and os.geteuid() == 0:
-        subprocess.run([*_TIED, PYTHON, "-m", "tests.cluster.sambas"], check=True)
-    if request.is_whole and request.tier is not GATE:
+    if request.is_whole and request.tier in (RELEASE, LONG):
         # Beside the labs, a compiler would use up their timeouts.
         subprocess.run([*_TIED, PYTHON, "-m", "tests.releases"], check=True)
     if request.wants_coverage:
@@ -247,9 +263,10 @@ def _set_up(request: Request) -> None:
 def main(arguments: list[str]) -> int:
     try:
         request = parse(arguments)
-        if os.geteuid() and os.environ.get("CI") == "true":
+        if privileges.are_required() and (obstacle := privileges.obstacle(*privileges.LAB)):
             raise UsageError(
-                "cannot test with CI=true: not root, and tests that need it would be skipped", "run as root"
+                f"cannot run the labs, which this run demands: {obstacle}",
+                "run as root, on a host or in a privileged container; ./dev test runs the other tests",
             )
         _set_up(request)
         return Run(request).run()

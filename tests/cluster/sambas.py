@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The versions of Samba that every run tests. As a program, this downloads and builds what they need."""
+"""The versions of Samba that `.ci/run` tests. As a program, this downloads and builds what they need."""
 
 from __future__ import annotations
 

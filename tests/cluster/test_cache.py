@@ -111,6 +111,7 @@ def test_programs_see_what_they_would_see_on_a_kernels_mount(mounted: Stage) -> 
     "left_out", [("many_names", "removed_while_listed"), pytest.param((), marks=pytest.mark.long)]
 )
 @pytest.mark.parametrize("kind", ["write-back", "directory"])
+@pytest.mark.ci
 def test_programs_see_the_same_with_a_journal_and_with_a_directory_as_the_source(
     stage: Stage, kind: str, left_out: tuple[str, ...]
 ) -> None:

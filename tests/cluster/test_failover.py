@@ -189,6 +189,7 @@ def test_addresses_move_and_clients_of_other_nodes_notice_nothing(
     watched.settle()
 
 
+@pytest.mark.ci
 def test_a_node_that_shuts_down_hands_its_addresses_over(watched: Watched) -> None:
     victim = next(host for host in watched.lab.nodes if host != watched.cluster.leader())
     lost = watched.cluster.hosted(victim)

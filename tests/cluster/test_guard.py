@@ -123,6 +123,7 @@ def test_a_killed_guard_is_started_again_and_no_node_is_declared_silent(cluster:
     assert not any(log.has("node 1 is gone") for log in others)
 
 
+@pytest.mark.ci
 def test_a_hanging_daemon_is_declared_silent_although_its_guard_lives(cluster: Cluster) -> None:
     others = [Log(cluster, host) for host in ("n0", "n1")]
     sleeper = Log(cluster, "n2")

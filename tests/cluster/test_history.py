@@ -181,6 +181,7 @@ def test_copies_show_the_value_of_the_record(cluster: Cluster) -> None:
     assert len(seen) > 1_000, "copies were handed out and taken back while the records changed"
 
 
+@pytest.mark.ci
 def test_a_client_whose_node_owns_all_records_ends_with_its_daemon(cluster: Cluster) -> None:
     """The leader's clients are in this state right after a recovery, which gives it all records."""
     run = Run(cluster, "orphan.tdb", keys=2)

@@ -165,6 +165,7 @@ def serving_at_public_addresses(samba: str) -> Iterator[Cluster]:
         pytest.param("ban", "4.25", marks=pytest.mark.long),
     ],
 )
+@pytest.mark.ci
 def test_an_address_that_leaves_while_smbd_asks_for_a_holder_ends_only_its_clients_locks(how, samba) -> None:
     with serving_at_public_addresses(samba) as cluster, ExitStack() as stack:
         lab = cluster.lab

@@ -363,6 +363,7 @@ def test_a_daemon_killed_during_a_recovery_does_not_stop_it(begin: Begin) -> Non
     )
 
 
+@pytest.mark.ci
 def test_a_leader_killed_during_its_recovery_is_replaced(begin: Begin) -> None:
     scene = begin("leaderless.tdb")
     leader = scene.cluster.leader()

@@ -80,6 +80,7 @@ def nodes() -> Iterator[Nodes]:
         yield nodes
 
 
+@pytest.mark.ci
 def test_a_shared_fault_moves_nothing_and_the_fault_of_one_node_only_its_addresses(nodes: Nodes) -> None:
     places, released = nodes.places(), nodes.released()
     nodes.lab.shell("n0", "touch /cluster/broken")

@@ -161,6 +161,7 @@ def test_a_client_that_restarts_frees_its_locks_through_any_address(nfs: NfsClus
     assert held.holder.ask("lock", held.address_b, held.file, *RANGE, False) == "granted"
 
 
+@pytest.mark.ci
 def test_a_lock_outlives_the_lock_node(nfs: NfsCluster, held: Held) -> None:
     held.worker.ask("write", held.address_c, held.file, 0, "begin")
     thief = Repeated(held.thief, *held.steal())

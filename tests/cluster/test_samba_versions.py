@@ -54,6 +54,7 @@ def _recover(stack, opener, times):
     assert _logs(stack).count("recovery done") >= before + times
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("samba", [OLDEST, NEWEST])
 def test_clients_go_on_after_recoveries_and_the_loss_of_the_leader(samba):
     with _opening_clients(samba) as (stack, opener):

@@ -98,6 +98,7 @@ def test_a_silent_switch_costs_no_session_and_a_cut_node_only_its_own():
         assert not sessions.cluster.hosted(cut) and not sessions.paused_smbds(cut)
 
 
+@pytest.mark.ci
 def test_the_survivor_of_two_nodes_keeps_its_sessions():
     with sessions_on(2) as sessions:
         sessions.lab.power_off(sessions.leader)

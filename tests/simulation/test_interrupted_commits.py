@@ -40,6 +40,7 @@ def cluster():
 
 @pytest.mark.parametrize("delay_s", [0, 1], ids=["under way", "while suspended"])
 @pytest.mark.parametrize("others", [0, 1, 2])
+@pytest.mark.ci
 def test_a_client_is_disconnected_exactly_if_another_commit_has_its_number(cluster, delay_s, others):
     run = cluster.world.run
     cut_off, other = (Committer(cluster, node) for node in cluster.nodes[:2])

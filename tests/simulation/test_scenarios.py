@@ -13,6 +13,7 @@ import pytest
 from ctdbpy.sim import scenarios
 
 FILES = sorted((Path(__file__).parent / "scenarios").glob("*.txt"))
+_IN_THE_GATE = {"arbiter-node-commits-alone-and-dies", "leader-loses-power", "lock-lost", "two-nodes-split"}
 _SLOW = {
     "daemon-stalls",
     "fence-command-fails",
@@ -29,9 +30,15 @@ _SLOW = {
 }
 
 
+def _tier(name: str) -> list[pytest.MarkDecorator]:
+    if name in _IN_THE_GATE:
+        return []
+    return [pytest.mark.release if name in _SLOW else pytest.mark.ci]
+
+
 @pytest.mark.parametrize(
     "file",
-    [pytest.param(file, marks=[pytest.mark.release] if file.stem in _SLOW else []) for file in FILES],
+    [pytest.param(file, marks=_tier(file.stem)) for file in FILES],
     ids=lambda file: file.stem,
 )
 def test_a_scenario_has_the_recorded_log(file: Path) -> None:

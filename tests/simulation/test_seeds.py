@@ -24,8 +24,8 @@ from ctdbpy.wire.tunables import Tunables
 CAMPAIGN_FAULTS = 8
 #: For more seeds: CTDBPY_SEEDS=1000 ./dev test simulation --long
 SEEDS = int(os.environ.get("CTDBPY_SEEDS", "40"))
-#: Without --long, only every eighth seed of a series is run.
-STRIDE = 8
+#: Without --long, only every eighth seed of a series is run, and in the gate every 32nd.
+STRIDE, GATE_STRIDE = 8, 32
 #: (nodes, seed) of runs that once found a mistake, in the code or in the simulation. They are only more seeds
 #: by now: `reverted_fixes.py` guards against these mistakes.
 FOUND = [
@@ -100,7 +100,11 @@ FOUND_WITH_FENCING = [
 @pytest.fixture
 def share(request: pytest.FixtureRequest) -> slice:
     """The part of each series of seeds that this run tries."""
-    return slice(None, None, 1 if request.config.getoption("--long") else STRIDE)
+    if request.config.getoption("--long"):
+        return slice(None)
+    if request.config.getoption("--release") or request.config.getoption("--ci"):
+        return slice(None, None, STRIDE)
+    return slice(None, None, GATE_STRIDE)
 
 
 def _every_third(cases):

@@ -19,7 +19,7 @@ def stages(line):
 
 def test_sections_subjects_and_paths_go_to_their_stages():
     assert stages("tidy cluster/test_ocfs2 ./tests/interop/test_tool.py::test_x") == [
-        ("unit", ["tests/tidy"], ()),
+        ("unit", ["tests/tidy"], ("--slow-first", "--no-loadscope-reorder")),
         (
             "labs",
             ["tests/cluster/test_ocfs2.py", "tests/interop/test_tool.py::test_x"],
@@ -53,6 +53,48 @@ def test_a_whole_release_run_ends_with_a_part_of_the_long_tier():
     assert options == ("--long", f"--part={name.removeprefix('part-')}")
 
 
+def test_a_build_server_builds_the_stacks_after_the_gate_which_builds_none():
+    def builders(*words):
+        return [(each.name, each.builder) for each in run.plan(run.parse(list(words)), cores=2)]
+
+    assert builders() == [("unit", ""), ("labs", "")]
+    assert builders("--ci") == [*builders(), ("ci", "tests.cluster.sambas")]
+    assert builders("--ci", "--release") == builders("--release")
+
+
+@pytest.fixture
+def without_namespaces(tmp_path, monkeypatch):
+    """`unshare` fails as under a container's seccomp filter."""
+    program = tmp_path / "unshare"
+    program.write_text("#!/bin/sh\necho 'unshare: unshare failed: Operation not permitted' >&2; exit 1\n")
+    program.chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
+    monkeypatch.delenv("CTDBPY_REQUIRE_LABS", raising=False)
+    monkeypatch.delenv("CI_DEBIAN", raising=False)
+
+
+@pytest.mark.parametrize("line", [".ci/run fuzz", "./dev demo --fs cephfs", "./dev soak"])
+def test_what_needs_the_lab_refuses_before_the_set_up(without_namespaces, line):
+    argv = line.split()
+    if not (os.path.exists(checks.PYTHON) and (checks.ROOT / argv[0]).exists()):
+        pytest.skip("needs a clone that ./dev has set up")
+    done = subprocess.run(argv, cwd=checks.ROOT, capture_output=True, text=True, check=False)
+    assert (done.returncode, done.stdout) == (1, "")
+    assert re.search(r"cannot create namespaces here \(Operation not permitted\)|is not root", done.stderr)
+
+
+def test_without_namespaces_the_other_tests_run_and_the_labs_are_named(without_namespaces):
+    program = """
+import sys
+from tests import run
+run.Run._run_stage = lambda self, stage: print("ran", stage.name) or 0
+sys.exit(run.Run(run.parse(["fuzz", "cluster"])).run())
+"""
+    output = subprocess.check_output([sys.executable, "-c", program], cwd=checks.ROOT, text=True)
+    assert re.findall(r"ran (\w+)", output) == ["unit"]
+    assert re.search(r"labs +skipped \(cluster, interop\), because \w", output)
+
+
 def test_shell_scripts_are_found_by_name_and_by_first_line():
     found = set(checks.shell_scripts())
     assert {"dev", ".ci/run", "eventscripts/functions", "tests/interop/upstream.sh"} <= found
@@ -62,6 +104,8 @@ def test_shell_scripts_are_found_by_name_and_by_first_line():
 TIERS = """
 import pytest
 def test_gate(): pass
+@pytest.mark.ci
+def test_ci(): pass
 @pytest.mark.release
 def test_release(): pass
 @pytest.mark.long
@@ -79,13 +123,14 @@ def test_cases(case): pass
     ("options", "expected"),
     [
         ([], "gate"),
-        (["--release"], "gate release chosen cases[first]"),
-        (["--long"], "gate release long chosen cases[first] cases[further]"),
+        (["--ci"], "gate ci"),
+        (["--release"], "gate ci release chosen cases[first]"),
+        (["--long"], "gate ci release long chosen cases[first] cases[further]"),
     ],
 )
 def test_the_closest_marker_decides_the_tier(tmp_path, options, expected):
     (tmp_path / "test_it.py").write_text(TIERS)
-    (tmp_path / "pytest.ini").write_text("[pytest]\nmarkers =\n  long\n  release\n")
+    (tmp_path / "pytest.ini").write_text("[pytest]\nmarkers =\n  ci\n  long\n  release\n")
     argv = [sys.executable, "-m", "pytest", "-p", "tests.conftest", "--collect-only", "-q", *options]
     environ = {
         **os.environ,

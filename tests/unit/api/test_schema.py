@@ -152,6 +152,7 @@ def test_an_incompatible_change_is_refused(generator, locked_fields, error):
         proto_of_ban(generator, locked_fields)
 
 
+@pytest.mark.programs("protoc", "protoc-gen-go")
 def test_the_protos_generate_for_go(tmp_path):
     protos = [path.relative_to(tree.ROOT) for path in V1.glob("*.proto")]
     subprocess.run(["protoc", f"--go_out={tmp_path}", *protos], cwd=tree.ROOT, check=True)

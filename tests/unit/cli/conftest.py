@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from tests import privileges
 from tests.unit.cli.warm import WarmPython
 from tests.unit.daemon import conftest as daemons
 
@@ -18,6 +19,16 @@ Run = Callable[..., subprocess.CompletedProcess[str]]
 
 make = daemons.make
 daemon = daemons.daemon
+
+
+@pytest.fixture(autouse=True)
+def readable_firewall(tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Checks of the host list its firewall. If this process is not allowed to, they get an empty one."""
+    if privileges.obstacle("CAP_NET_ADMIN"):
+        program = tmp_path_factory.mktemp("firewall") / "nft"
+        program.write_text("#!/bin/sh\necho '{\"nftables\": []}'\n")
+        program.chmod(0o755)
+        monkeypatch.setenv("PATH", str(program.parent), prepend=os.pathsep)
 
 
 @pytest.fixture(scope="module")

@@ -64,7 +64,7 @@ def test_another_mode_is_refused_with_its_repair(path: Path, mode: int) -> None:
         assert refusal(path).endswith(f"its mode is {mode:04o}, not 0400; run 'chmod 0400 {path}'")
 
 
-@pytest.mark.root
+@pytest.mark.root("CAP_CHOWN")
 def test_another_owner_is_refused_with_the_repair(path: Path) -> None:
     put(path, TEXT.encode())
     os.chown(path, 1234, 0)

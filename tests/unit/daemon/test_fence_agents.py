@@ -30,6 +30,9 @@ from ctdbpy.host.process.children import Children
 from tests.unit.daemon.conftest import wait_until
 from tests.unit.daemon.helpers.fencer.conftest import SECRET, free_port, run_controller
 
+# The first run downloads the agents.
+pytestmark = pytest.mark.ci
+
 ROOT = Path(__file__).resolve().parents[3]
 AGENTS = ROOT / ".dev" / "agents"
 RECIPES = re.findall(r"`(\{agent: .*?\})`", (ROOT / "docs/how-to/fencing.md").read_text())
@@ -294,7 +297,7 @@ def test_fence_apc(tmp_path: Path) -> None:
 
 
 @pytest.mark.release
-@pytest.mark.root
+@pytest.mark.root("CAP_SYS_ADMIN")
 def test_fence_sbd(tmp_path: Path) -> None:
     """With sbd, and a shared disk of its own."""
     sbd, image = f"{AGENTS}/usr/sbin/sbd", tmp_path / "disk"

@@ -191,7 +191,7 @@ def test_a_wrong_setting_stops_the_start_and_names_its_line(make: Cluster) -> No
 
 
 @pytest.mark.release
-@pytest.mark.root
+@pytest.mark.root("namespaces")
 def test_locked_memory_and_priority_are_set_or_a_refusal_is_logged(tmp_path: Path) -> None:
     log = tmp_path / "log"
     # Outside of test mode the daemon's paths are fixed, so this runs in a mount namespace of its own.
@@ -217,7 +217,7 @@ def test_locked_memory_and_priority_are_set_or_a_refusal_is_logged(tmp_path: Pat
 
 
 @pytest.mark.release
-@pytest.mark.root
+@pytest.mark.root("namespaces", "CAP_NET_ADMIN")
 def test_a_node_recognises_itself_on_hosts_that_can_bind_every_address(tmp_path: Path) -> None:
     """keepalived and haproxy need `ip_nonlocal_bind`.
 

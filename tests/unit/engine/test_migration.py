@@ -75,8 +75,13 @@ def test_copies_that_cannot_be_revoked_delay_only_writers(seed: int) -> None:
     counting.check_rest()
 
 
+SEEDS = range(int(os.environ.get("CTDBPY_SOAK_SEEDS", "20")))
+
+
 # 100075: an update sent before a recovery arrived after it, and replaced a newer header.
-@pytest.mark.parametrize("seed", [100075, *range(int(os.environ.get("CTDBPY_SOAK_SEEDS", "20")))])
+@pytest.mark.parametrize(
+    "seed", [100075, *SEEDS[:4], *(pytest.param(n, marks=pytest.mark.ci) for n in SEEDS[4:])]
+)
 def test_any_seed_ends_with_correct_counters(seed: int) -> None:
     chance = random.Random(seed)
     readonly = chance.random() < 0.5

@@ -223,6 +223,7 @@ def test_only_a_committed_transaction_survives_a_kill(
 
 
 @pytest.mark.parametrize("flags", [MUTEX, FCNTL, PERSISTENT], ids=["mutex", "fcntl", "persistent"])
+@pytest.mark.programs("tdbdump", "tdbtool")
 def test_debians_tools_read_our_files(tmp_path: Path, flags: int) -> None:
     path = tmp_path / "a.tdb.0"
     with Tdb.open(path, hash_size=1009, flags=flags) as tdb:

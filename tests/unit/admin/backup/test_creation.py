@@ -69,6 +69,7 @@ def test_every_node_gets_its_own_files_back(tmp_path: Path) -> None:
     }
 
 
+@pytest.mark.programs("gpg")
 def test_secrets_cannot_be_read_without_their_passphrase(tmp_path: Path) -> None:
     path = tmp_path / "backup"
     write_cluster(path, PARTS, DATABASES, [], b"key")

@@ -27,7 +27,7 @@ from ctdbpy.wire.records import SEQNUM_KEY, RecordHeader
 NODE = NodeEntry(2, "10.0.0.3", "", "/var/lib/ctdb/persistent", "/etc/ctdb/nodes")
 RECORDS = {b"share": b"docs", SEQNUM_KEY: (7).to_bytes(8, "little")}
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
+pytestmark = pytest.mark.root
 
 
 @pytest.fixture

@@ -31,7 +31,7 @@ print(*(address for address in {HERE + ELSEWHERE} if is_local_address(address)))
 """
 
 
-@pytest.mark.root
+@pytest.mark.root("namespaces", "CAP_NET_ADMIN")
 @pytest.mark.parametrize("nonlocal_bind", ["0", "1"])
 def test_an_address_belongs_to_the_host_if_an_interface_has_it(nonlocal_bind: str) -> None:
     command = ["unshare", "-n", "sh", "-ec", HOST, sys.executable, nonlocal_bind, ASK]

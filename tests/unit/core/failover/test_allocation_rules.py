@@ -130,6 +130,7 @@ def test_the_fast_lcp2_equals_the_plain_one(start: Start) -> None:
 
 
 @pytest.mark.parametrize("seed", range(200))
+@pytest.mark.ci
 def test_both_stay_equal_while_nodes_come_and_go(seed: int) -> None:
     random = Random(seed)
     everyone = frozenset(range(NODES))

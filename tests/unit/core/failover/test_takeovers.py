@@ -234,6 +234,7 @@ def test_a_run_waits_for_slow_scripts_only_while_they_make_progress(is_busy: boo
 
 
 @pytest.mark.parametrize("fault", ["fail", "hang"])
+@pytest.mark.ci
 def test_scripts_that_fail_a_run_on_all_nodes_ban_none_and_move_nothing(fault: str) -> None:
     cluster = Addressed()
     before = cluster.holders()
@@ -250,6 +251,7 @@ def test_scripts_that_fail_a_run_on_all_nodes_ban_none_and_move_nothing(fault: s
     )
 
 
+@pytest.mark.ci
 def test_a_node_that_uses_up_the_time_of_a_run_is_blamed_although_the_others_take_a_moment() -> None:
     cluster = Addressed(scripts_first=True)
     leader = cluster.leader
@@ -440,6 +442,7 @@ def test_an_interface_that_fails_soon_after_moveip_does_not_keep_its_addresses(l
 
 @pytest.mark.parametrize("what", ["dies", "is disabled", "ends"])
 @pytest.mark.parametrize("leads", [True, False])
+@pytest.mark.ci
 def test_long_after_moveip_a_nodes_failure_moves_addresses_at_once(what: str, leads: bool) -> None:
     cluster = Addressed()
     node = cluster.leader if leads else (cluster.leader + 1) % 3
@@ -459,6 +462,7 @@ def test_long_after_moveip_a_nodes_failure_moves_addresses_at_once(what: str, le
 
 @pytest.mark.parametrize("what", ["dies", "is disabled", "ends"])
 @pytest.mark.parametrize("leads", [True, False])
+@pytest.mark.ci
 def test_shortly_after_moveip_a_nodes_failure_moves_addresses_after_a_moment(what: str, leads: bool) -> None:
     cluster = Addressed()
     node = cluster.leader if leads else (cluster.leader + 1) % 3
@@ -511,6 +515,7 @@ def test_an_address_that_a_tool_left_on_no_node_is_taken_when_runs_are_enabled_a
 
 @pytest.mark.parametrize("algorithm", [0, 1, 2])
 @pytest.mark.parametrize("ends_it", [True, False])
+@pytest.mark.ci
 def test_an_address_that_a_tool_has_moved_stays_when_runs_are_enabled_again(
     algorithm: int, ends_it: bool
 ) -> None:

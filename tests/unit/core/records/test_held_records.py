@@ -369,6 +369,7 @@ def sample(cluster, seconds, lock_at, gap_s=1):
         pytest.param(lambda _: ContendedLock(OUTER, ASLEEP, 1, may_last=True), False, False, id="may last"),
     ],
 )
+@pytest.mark.ci
 def test_without_a_recovery_only_a_holder_that_does_nothing_is_killed(cluster, lock_at, is_named, is_killed):
     assert sample(cluster, 19, lock_at) == (is_named, False)
     assert sample(cluster, 3 if is_killed else 120, lock_at) == (is_named, is_killed)
@@ -377,6 +378,7 @@ def test_without_a_recovery_only_a_holder_that_does_nothing_is_killed(cluster, l
 
 
 @pytest.mark.parametrize("excuse", ["storage", "record", "paused host"])
+@pytest.mark.ci
 def test_a_holder_that_sleeps_for_a_reason_is_only_named(cluster, excuse):
     cluster.nodes[0].node.state.parts.probes[Part.STORAGE] = HANG if excuse == "storage" else None
     cluster.nodes[0].records.awaits_call = lambda _client_id: excuse == "record"

@@ -86,6 +86,7 @@ def test_a_file_that_cannot_be_used_is_one_line_and_the_keys_stay(make: Cluster)
 
 
 @pytest.mark.parametrize("text", ["nonsense\n", ""])
+@pytest.mark.ci
 def test_a_daemon_starts_without_keys_if_its_file_is_damaged(make: Cluster, text: str) -> None:
     (node,) = make()
     path = put(node)

@@ -60,7 +60,7 @@ def test_all_unsuitable_directories_are_refused_at_once_with_reasons(tmp_path: P
     ]
 
 
-@pytest.mark.root
+@pytest.mark.root("CAP_CHOWN")
 def test_a_directory_of_another_user_is_refused(tmp_path: Path) -> None:
     (tmp_path / "theirs").mkdir()
     os.chown(tmp_path / "theirs", 65534, 65534)

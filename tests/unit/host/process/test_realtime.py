@@ -36,6 +36,7 @@ def in_process(body: str, *prefix: str) -> Any:
     return json.loads(done.stdout)
 
 
+@pytest.mark.root("CAP_IPC_LOCK")
 def test_memory_is_locked_and_later_maps_from_their_first_use() -> None:
     result = in_process("""
 outcome = lock_memory()
@@ -98,6 +99,7 @@ print(json.dumps([outcome.succeeded, outcome.text, os.sched_getscheduler(0)]))
     assert policy == os.SCHED_OTHER
 
 
+@pytest.mark.root("CAP_SYS_NICE")
 def test_precedence_is_set_and_not_inherited_by_children() -> None:
     done, text, policy, nice, child = in_process("""
 outcome = set_nice()
@@ -110,6 +112,7 @@ print(json.dumps([outcome.succeeded, outcome.text, os.sched_getscheduler(0), nic
     assert (policy, nice, child) == (os.SCHED_OTHER | os.SCHED_RESET_ON_FORK, -20, 0)
 
 
+@pytest.mark.root("CAP_SYS_NICE")
 @pytest.mark.skipif(not os.path.exists("/proc/self/autogroup"), reason="this kernel does not group sessions")
 @pytest.mark.parametrize(("leads_session", "nice"), [(True, -20), (False, 0)])
 def test_only_a_session_of_its_own_gets_precedence(leads_session: bool, nice: int) -> None:

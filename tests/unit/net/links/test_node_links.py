@@ -265,7 +265,7 @@ def test_a_node_that_connects_again_replaces_a_dead_link() -> None:
     network.run(scenario)
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root connects from such ports")
+@pytest.mark.root("CAP_NET_BIND_SERVICE")
 def test_no_ordinary_user_of_a_node_can_replace_the_connection_of_its_daemon() -> None:
     network = Network(2)
 
@@ -282,7 +282,7 @@ def test_no_ordinary_user_of_a_node_can_replace_the_connection_of_its_daemon() -
     network.run(scenario)
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root connects from such ports")
+@pytest.mark.root("CAP_NET_BIND_SERVICE")
 def test_where_only_privileged_ports_are_allowed_others_are_refused() -> None:
     network = Network(2)
 

@@ -36,6 +36,7 @@ def settings(file):
 
 
 @pytest.mark.parametrize(("defaults", "newline"), [(GLOBALS[0], "\n"), (GLOBALS[1], "\r\n")])
+@pytest.mark.programs("testparm")
 def test_no_share_changes(tmp_path, defaults, newline):
     main, more = tmp_path / "smb.conf", tmp_path / "more.conf"
     more.write_text("hosts allow = 192.0.2.1\n[below]\npath = /srv/below", newline=newline)

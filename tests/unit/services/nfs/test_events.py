@@ -107,6 +107,7 @@ def test_startup_restarts_everything_and_clears_statds_list_of_clients(nfs: Nfs)
     assert not known.exists()
 
 
+@pytest.mark.ci
 def test_statd_is_restarted_if_it_has_taken_a_port_of_ganesha(nfs: Nfs) -> None:
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as taken:
         taken.bind(("127.0.0.1", 0))
@@ -397,6 +398,7 @@ def test_one_server_for_several_services_is_restarted_once(nfs: Nfs) -> None:
     assert nfs.units() == ["stop nfs-ganesha", "start nfs-ganesha"]
 
 
+@pytest.mark.ci
 def test_restart_commands_of_an_administrator_are_used(nfs: Nfs) -> None:
     for name in ("first", "second", "third"):
         nfs.program(name, "")

@@ -183,7 +183,7 @@ def test_a_client_that_does_not_answer_remains_in_the_list() -> None:
     assert nsm.send([], 1, timeout_s=0.1) == []
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="needs a network namespace")
+@pytest.mark.root("namespaces", "CAP_NET_ADMIN")
 def test_a_connection_that_was_tracked_from_its_answer_is_forgotten_too():
     track = "conntrack -I -p tcp -s 192.0.2.1 -d 192.0.2.2 -t 99 --state ESTABLISHED"
     script = f"""

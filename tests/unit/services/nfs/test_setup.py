@@ -22,6 +22,7 @@ STOCK = "[mountd]\nmanage-gids=y\n# port=0\n"
         ({"exports": "/fs *(rw)\n"}, False, ["", "", ""]),
     ],
 )
+@pytest.mark.programs("/usr/sbin/nfsconf")
 def test_only_a_kernel_server_that_nobody_uses_is_configured(tmp_path, files, has_old_clients, expected):
     def value(*name):
         argv = ["/usr/sbin/nfsconf", "--file", tmp_path / "nfs.conf", "--get", *name]

@@ -34,6 +34,7 @@ def enable(stage, script):
 
 
 @pytest.mark.parametrize("newline", ["\n", "\r\n"])
+@pytest.mark.programs("testparm")
 def test_smb_conf_keeps_its_text_and_gets_one_include(stage, newline):
     before = SMB_CONF.replace("\n", newline).encode()
     (stage.home / "smb.conf").write_bytes(before)
@@ -44,6 +45,7 @@ def test_smb_conf_keeps_its_text_and_gets_one_include(stage, newline):
     assert "posix locking = No" in (stage.state / "samba/smb.conf").read_text().partition("[Machines]")[2]
 
 
+@pytest.mark.programs("testparm")
 def test_a_share_and_a_global_setting_may_be_added_behind_the_include(stage):
     run(stage, "continuous", "on", "machines")
     with (stage.home / "smb.conf").open("a") as file:
@@ -66,11 +68,13 @@ def test_the_check_is_silent_while_the_registry_cannot_be_read(stage):
 
 
 @pytest.mark.parametrize("name", ["other", "global"])
+@pytest.mark.programs("testparm")
 def test_an_unknown_share_is_refused(stage, name):
     assert run(stage, "continuous", "on", name) == (1, f"Samba has no share '{name}'\n")
 
 
 @pytest.mark.parametrize(("export", "status"), [("/srv", 1), ("/srv/machines/a", 1), ("/srv/machines2", 0)])
+@pytest.mark.programs("testparm")
 def test_a_share_whose_files_nfs_exports_is_refused(stage, export, status):
     enable(stage, "60.nfs")
     stage.stub("exportfs", f"echo '{export} <world>'")

@@ -349,6 +349,7 @@ def test_only_local_directories_are_checked() -> None:
         ("CTDB_SAMBA_CHECK_TIMEOUT", "0", "it must be from 1"),
     ],
 )
+@pytest.mark.ci
 def test_a_broken_option_gives_one_line(stage: Stage, option: str, value: str, rule: str) -> None:
     said = f"TROUBLE: cannot use {option}='{value}' of '{stage.base}/script.options': {rule}\n"
     with listening() as (_, port):

@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import os
 import socket
 
 import pytest
@@ -87,7 +86,7 @@ def test_any_bytes_are_an_answer_or_refused(data: bytes) -> None:
         assert "cannot decode a" in str(error)
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="more than net.core.wmem_max is root's to have")
+@pytest.mark.root("CAP_NET_ADMIN")  # for more than net.core.wmem_max
 def test_buffers_of_records_are_sent_before_the_other_end_reads() -> None:
     # Three buffers of the default RecBufferSizeLimit.
     records = bytes(3_000_000)

@@ -20,6 +20,8 @@ from tests.unit.daemon.conftest import wait_until
 from tests.unit.daemon.helpers.fencer.conftest import LIMIT_S, Box, Process, ipmi
 
 _VERSION_2 = Path("/sys/fs/cgroup")
+pytestmark = pytest.mark.root("CAP_IPC_LOCK")
+
 _VERSION_1 = _VERSION_2 / "memory"
 _LIMIT_BYTES = 96 << 20
 #: Each version of cgroups has two of these.

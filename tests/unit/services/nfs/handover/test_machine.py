@@ -66,7 +66,12 @@ def run_faults(seed):
 
 
 @pytest.mark.parametrize(
-    "seed", [*range(12), *(pytest.param(n, marks=pytest.mark.long) for n in range(12, 300))]
+    "seed",
+    [
+        *range(3),
+        *(pytest.param(n, marks=pytest.mark.ci) for n in range(3, 12)),
+        *(pytest.param(n, marks=pytest.mark.long) for n in range(12, 300)),
+    ],
 )
 def test_no_lock_is_lost_in_overlapping_faults(seed):
     run_faults(seed)
@@ -161,6 +166,7 @@ def test_a_client_that_returns_to_a_node_is_seen_to_arrive():
     [({"interval_s": 40}, 0), ({"locks": 220}, 0), ({}, 35), ({"interval_s": 40}, 70)],
     ids=["idle", "slow", "outage", "idle-and-outage"],
 )
+@pytest.mark.ci
 def test_the_grace_period_waits_for_a_late_holder(version, habits, outage_s):
     world = World()
     client = world.client(A, version, **habits)
