@@ -108,7 +108,7 @@ class HostPort(Protocol):
 
     def probe_host(self, effect: effects.ProbeHost) -> None: ...
 
-    def probe_storage(self) -> None: ...
+    def probe_storage(self, *, writes: bool) -> None: ...
 
     def remount(self, effect: effects.Remount) -> None: ...
 
@@ -210,8 +210,8 @@ def execute_effect(effect: effects.Effect, engine: EnginePort, host: HostPort) -
             host.release_node(effect)
         case effects.ProbeHost():
             host.probe_host(effect)
-        case effects.ProbeStorage():
-            host.probe_storage()
+        case effects.ProbeStorage(writes):
+            host.probe_storage(writes=writes)
         case effects.Remount():
             host.remount(effect)
         case effects.RunEvent():

@@ -553,7 +553,12 @@ class ProbeHost:
 
 @dataclass(frozen=True, slots=True)
 class ProbeStorage:
-    """Have the storage driver probe this host's mounts. `inputs.StorageProbed` answers."""
+    """Have the storage driver probe this host's mounts. `inputs.StorageProbed` answers.
+
+    writes: also prove that they store data.
+    """
+
+    writes: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -667,6 +667,7 @@ class ProbedMount:
     is_used: False if the shares and the cluster lock are known to lie on other mounts.
     is_hung: an earlier probe still waits.
     is_mount: False for a file system that only the servers' own sessions reach. The probe cannot see those.
+    fails_writes: it answers, but has not stored the probe's data in time.
     """
 
     mount_point: str
@@ -676,6 +677,7 @@ class ProbedMount:
     is_used: bool = True
     is_hung: bool = False
     is_mount: bool = True
+    fails_writes: bool = False
 
 
 @dataclass(frozen=True, slots=True)

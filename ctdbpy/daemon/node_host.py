@@ -184,8 +184,8 @@ class NodeHost:
     def probe_host(self, effect: effects.ProbeHost) -> None:
         self.probes.run(effect)
 
-    def probe_storage(self) -> None:
-        self.storage.probe()
+    def probe_storage(self, *, writes: bool) -> None:
+        self.storage.probe(writes=writes)
 
     def remount(self, effect: effects.Remount) -> None:
         self.storage.remount(effect)

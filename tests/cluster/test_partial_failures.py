@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
 
 import pytest
@@ -171,6 +172,52 @@ class TestOnOneCluster:
 def ceph_bed():
     with Bed(StackSpec(3, "4.25", "cephfs"), ["smb"]) as bed:
         yield bed
+
+
+@pytest.mark.release(large=True)
+def test_a_pause_of_all_osds_costs_the_busiest_node_nothing_but_its_own_fault_is_cured(ceph_bed):
+    def append(client, name, *, flushes):
+        handle, size = write(client, name), 1
+        while not ended.wait(0.1):
+            client.call(smb.write(handle, size, b"x" * 4096))
+            size += 4096
+            if flushes:
+                client.call(smb.flush(handle))
+        client.call(smb.close(handle))
+        return size
+
+    bed, ended = ceph_bed, threading.Event()
+    holders = bed.holders()
+    with ExitStack() as stack:
+        # ceph-fuse has ten threads. The first client copies a file, and does not flush it.
+        hosts = ["n2"] * 14 + ["n0", "n1"]
+        clients = [stack.enter_context(connect(bed, holders[each][0], 120)) for each in hosts]
+        pool = stack.enter_context(ThreadPoolExecutor(len(clients)))
+        stack.callback(ended.set)
+        jobs = [pool.submit(append, each, f"busy{n}", flushes=n > 0) for n, each in enumerate(clients)]
+        time.sleep(5)
+        bed.lab.shell("ceph", "ceph osd pause")
+        try:
+            time.sleep(50)
+            print(said := status(bed))
+        finally:
+            bed.lab.shell("ceph", "ceph osd unpause")
+        assert bed.lab.address("n2", "private") not in bed.lab.shell("ceph", "ceph osd blocklist ls")
+        time.sleep(25)
+    for number, job in enumerate(jobs):
+        assert job.result() == int(bed.lab.shell("n0", f"tr -dc x </cluster/share/busy{number} | wc -c"))
+    assert bed.holders() == holders
+
+    with session_kept(bed, "n0"), connect(bed, holders["n2"][0]) as client:
+        write(client, sharing=0)
+        # The others' proof must not need the capabilities that this gives the node.
+        bed.lab.shell("n2", "touch /cluster/new; ls -la /cluster")
+        bed.lab.silence("n2", "ceph")
+        wait_served_without(bed, "n2")
+    bed.lab.mend("n2")
+    wait(bed, "the node is back", lambda: bed.is_balanced() and serves(bed), 180)
+    bed.wait_balanced()
+    assert "'/cluster' does not answer" in said, "the load has not held up the probe during the pause"
 
 
 def test_a_node_that_loses_its_storage_is_evicted_but_a_stall_of_all_moves_nothing(ceph_bed):

@@ -74,7 +74,7 @@ class MountMonitor:
         self._is_probe_outdated = self._was_left_out = False
         #: Done when there is a reason to probe before the interval has passed.
         self._wake: Promise[None] = Promise()
-        self._facts = (False, False)
+        self._facts = (False, False, False)
         self._is_slow = False
         self._attempts = 0
         self._retry_s = 0.0
@@ -92,7 +92,7 @@ class MountMonitor:
             self._runner.spawn("probe the storage", self._probe_loop())
 
     def reconcile(self) -> None:
-        """Track suspensions. Probe at once when this node turns unhealthy, or may mount again."""
+        """Track suspensions. Probe at once when this node turns unhealthy, may mount, or has to write."""
         state = self._state
         if not state.config.has_storage_driver:
             return
@@ -103,7 +103,7 @@ class MountMonitor:
             # A leader may have evicted this node for a recovery that then included it, or failed.
             state.storage.unverified_until_s = state.now_s + VERIFY_TIMEOUT_S
             self._wake.resolve(None)
-        facts = (self._is_unhealthy, state.storage.holds_servers and self._may_mount)
+        facts = (self._is_unhealthy, state.storage.holds_servers and self._may_mount, state.parts.must_write)
         if any(new > old for new, old in zip(facts, self._facts, strict=True)):
             self._wake.resolve(None)
         self._facts = facts
@@ -132,18 +132,22 @@ class MountMonitor:
             self._wake = Promise()
             await self._check()
             is_urgent = self._is_suspect and not self._state.storage.keeps_dead_mount
-            interval_s = SLOW_RETRY_S if self._is_slow else PROBE_INTERVAL_S
+            interval_s = SLOW_RETRY_S if self._is_slow or self._state.parts.must_write else PROBE_INTERVAL_S
             await self._runner.with_timeout(self._wake, RETRY_S if is_urgent else interval_s, None)
 
     async def _check(self) -> None:
         state, storage = self._state, self._state.storage
         self._probe, self._is_probe_outdated = Promise(), False
-        state.emit(ProbeStorage())
+        writes = state.parts.must_write
+        state.emit(ProbeStorage(writes))
         awaited_until_s = storage.unverified_until_s
         mounts = (await self._probe).mounts
         if storage.unverified_until_s == awaited_until_s < math.inf:
             storage.unverified_until_s = 0.0
         self._note_hang([each for each in mounts or () if each.is_used])
+        state.parts.can_write = None
+        if writes and mounts:
+            state.parts.can_write = not any(each.fails_writes for each in mounts)
         if mounts is None or self._is_probe_outdated or state.runstate is RunState.SHUTDOWN:
             return
         mounts = tuple(each for each in mounts if each.is_mount)

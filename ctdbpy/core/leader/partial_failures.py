@@ -8,6 +8,9 @@ some time, then
 2. the leader bans it, if the fault also harms the clients of other nodes;
 3. the leader has it evicted, if it has lost the storage.
 
+If the storage stalls for all nodes, only the probes of the busy ones may hang. So a node's storage counts as
+better only while that node proves that it can write data.
+
 Source: docs/decisions/027.
 """
 
@@ -25,10 +28,13 @@ from ctdbpy.core.membership.bans import Bans
 from ctdbpy.core.membership.promptness import Promptness
 from ctdbpy.core.model.parts import (
     COMPARISON,
+    WRITE,
     Part,
     Report,
     format_report,
     is_clearly_worse,
+    is_storage_stalled,
+    may_wait_for_storage,
     parse_report,
     still_fails,
 )
@@ -43,6 +49,8 @@ CONFIRM_S: Final = 6.0
 ERROR_CONFIRM_S: Final = 3.0
 #: A node without storage leaves the leader this long to ban it. Only the ban ends its hung smbd processes.
 BAN_FIRST_S: Final = 2.0
+#: After a stall of the storage, a busy node gets as long again for its queued writes, but at most this time.
+CATCH_UP_MAX_S: Final = 30.0
 #: A ban ends when the part has worked for this time, and twice as long after each relapse.
 RECOVERED_S: Final = 10.0
 #: With these, the node holds up the records or the files of all nodes.
@@ -76,6 +84,8 @@ class PartialFailures:
         self._reports: dict[int, Report] = {}
         #: By node and part: since when it is clearly worse. All nodes keep that, for a new leader.
         self._worse_since_s: dict[tuple[int, Part], float] = {}
+        #: By node that may wait for the storage: for how long that has stalled on another node, too.
+        self._shared_stall_s: dict[int, float] = {}
         self._failed_part: Part | None = None
         self._ban: _Ban | None = None
         #: The interfaces on which this node has had its addresses last.
@@ -123,6 +133,7 @@ class PartialFailures:
         peers = [pnn for pnn in pnns if pnn != state.pnn and self._report_of(pnn) and not state.own.is_remote]
         links = self._promptness.measure(peers)
         works = {str(part): fault is None for part, fault in probes.items()}
+        self._add_write_proof(works, peers)
         self._own_report = works | {str(pnn): each for pnn, each in links.items()}
         slow = [pnn for pnn, is_prompt in links.items() if not is_prompt]
         state.set_warning("slow nodes", codes.NODE_SLOW(peers=slow) if slow else None)
@@ -130,6 +141,19 @@ class PartialFailures:
             # The reason why the node is unhealthy needs no second line, unless a ban hides it.
             is_shown = part is self._failed_part and state.own.flags == NodeFlag.UNHEALTHY
             state.set_warning(f"part {part}", None if is_shown else probes.get(part), is_urgent=True)
+
+    def _add_write_proof(self, works: dict[str, bool], peers: list[int]) -> None:
+        """While a peer may wait for the storage, report that it works here only after a write."""
+        facts = self._state.parts
+        is_peer_waiting = any(may_wait_for_storage(self._report_of(pnn)) for pnn in peers)
+        facts.must_write = is_peer_waiting and self._state.config.has_storage_driver
+        if not facts.must_write:
+            facts.can_write = None
+            return
+        if facts.can_write is not None:
+            works[WRITE] = facts.can_write
+        if works.get(Part.STORAGE) and not facts.can_write:
+            del works[Part.STORAGE]  # A leader of release 0.4 goes by this word alone.
 
     def _public_targets(self) -> tuple[tuple[str, str], ...]:
         """For each interface in use, one IPv4 address of each other node that serves there."""
@@ -165,13 +189,26 @@ class PartialFailures:
             for pnn in pnns
             if is_clearly_worse(pnn, part, reports, self._others(pnn))
         }
+        self._count_shared_stalls()
         return [
-            key for key, since_s in self._worse_since_s.items() if state.now_s - since_s >= self._confirm_s
+            key
+            for key, since_s in self._worse_since_s.items()
+            if state.now_s - since_s >= self._confirm_s(*key)
         ]
 
-    @property
-    def _confirm_s(self) -> float:
-        return CONFIRM_S + self._state.tunables.pause_tolerance
+    def _count_shared_stalls(self) -> None:
+        waiting = [pnn for pnn, report in self._reports.items() if may_wait_for_storage(report)]
+        self._shared_stall_s = {pnn: self._shared_stall_s.get(pnn, 0.0) for pnn in waiting}
+        for pnn in waiting:
+            if any(is_storage_stalled(self._reports[each]) for each in self._others(pnn)):
+                self._shared_stall_s[pnn] += INTERVAL_S
+
+    def _confirm_s(self, pnn: int, part: Part) -> float:
+        """For how long a node has to be clearly worse."""
+        confirm_s = CONFIRM_S + self._state.tunables.pause_tolerance
+        if part in (Part.STORAGE, Part.CHECK):
+            confirm_s += min(self._shared_stall_s.get(pnn, 0.0), CATCH_UP_MAX_S)
+        return confirm_s
 
     def _set_fault(self, parts: list[Part]) -> None:
         """It lasts as long as the probe fails, whatever the other nodes find once they have its work."""
@@ -181,7 +218,10 @@ class PartialFailures:
             parts = [*parts, Part.DISK]
         lost_s = self._worse_since_s.get((state.pnn, Part.STORAGE))
         facts.has_lost_storage = lost_s is not None
-        if lost_s is not None and state.now_s < lost_s + self._confirm_s + BAN_FIRST_S:
+        if (
+            lost_s is not None
+            and state.now_s < lost_s + self._confirm_s(state.pnn, Part.STORAGE) + BAN_FIRST_S
+        ):
             parts = [each for each in parts if each is not Part.STORAGE]
         self._failed_part = next((e for e in (self._failed_part, *parts) if e and facts.probes.get(e)), None)
         facts.fault = facts.probes[self._failed_part] if self._failed_part else None

@@ -15,6 +15,8 @@ from ctdbpy.conditions.condition import Condition
 Report = Mapping[str, bool]
 #: In a report, this fails while the node is unhealthy because it was clearly worse than the others.
 COMPARISON: Final = "comparison"
+#: Whether the node can write data to the storage. It tries that only while another node may wait for it.
+WRITE: Final = "write"
 
 
 class Part(StrEnum):
@@ -36,6 +38,8 @@ class PartFacts:
     fault: why this node is unhealthy, because it alone has that fault.
     has_disk_error: the disk of the databases fails writes, and does not merely hang.
     has_lost_storage: this node alone cannot reach the storage, however briefly.
+    must_write: another node may wait for the storage, so this one has to prove that it can write there.
+    can_write: the result of its last attempt since then.
     """
 
     probes: dict[Part, Condition | None] = field(default_factory=dict)
@@ -43,6 +47,8 @@ class PartFacts:
     fault: Condition | None = None
     has_disk_error: bool = False
     has_lost_storage: bool = False
+    must_write: bool = False
+    can_write: bool | None = None
 
 
 def format_report(report: Report) -> str:
@@ -53,13 +59,23 @@ def parse_report(text: str) -> Report:
     return {word[1:]: word[0] == "+" for word in text.split()}
 
 
+def may_wait_for_storage(report: Report) -> bool:
+    return report.get(Part.STORAGE) is False or report.get(Part.CHECK) is False
+
+
+def is_storage_stalled(report: Report) -> bool:
+    return report.get(Part.STORAGE) is False or report.get(WRITE) is False
+
+
 def is_clearly_worse(pnn: int, part: Part, reports: Mapping[int, Report], others: Collection[int]) -> bool:
     """Whether a part has failed on this node, but on none of the others, and is known to work there."""
     if part is Part.LINK:
         among = [reports[one].get(str(other)) for one in others for other in others if one != other]
         return bool(among) and all(among) and all(reports[each].get(str(pnn)) is False for each in others)
-    if part is Part.CHECK and any(reports[each].get(Part.STORAGE) is False for each in (pnn, *others)):
-        return False  # Its check may wait for another node's locks, or theirs may pass from a cache.
+    if part is Part.CHECK and reports[pnn].get(Part.STORAGE) is False:
+        return False  # The checks of the others may pass from a cache.
+    if part in (Part.STORAGE, Part.CHECK) and any(is_storage_stalled(reports[each]) for each in others):
+        return False  # It may only have more clients, or wait for another node's locks.
     theirs = {reports[each].get(part) for each in others}
     return reports[pnn].get(part) is False and True in theirs and False not in theirs
 

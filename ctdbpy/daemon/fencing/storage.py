@@ -153,11 +153,11 @@ class StorageDriverClient:
         """Call a method of the driver."""
         return await self._await_reply(self._request(method, *arguments))
 
-    def probe(self) -> None:
+    def probe(self, *, writes: bool = False) -> None:
         """Probe this host's mounts. `StorageProbed` follows."""
 
         async def run() -> None:
-            error, mounts = await self._request("probe", self.remount_journal, self.cluster_lock)
+            error, mounts = await self._request("probe", self.remount_journal, self.cluster_lock, writes)
             found = (ProbedMount(at, MountState(state), *rest) for at, state, *rest in mounts or ())
             self.step(StorageProbed(None if error else tuple(found)))
 

@@ -17,7 +17,7 @@ from typing import Final, NamedTuple
 from ctdbpy.services.storage import acls
 from ctdbpy.services.storage.acls import ACCESS_XATTR, DEFAULT_XATTR, WINDOWS_XATTR, Access, Account, Trustee
 from ctdbpy.services.storage.closed_files import FileRights, is_closed
-from ctdbpy.services.storage.shared_directory import OpenDirectory, Status
+from ctdbpy.services.storage.shared_directory import MARKER_PREFIX, OpenDirectory, Status
 from ctdbpy.services.storage.windows_acl import WindowsAcl
 
 #: Each level keeps a descriptor open.
@@ -72,6 +72,8 @@ class TreeChange:
         status = file.status()
         rights = _rights(status, _read_attributes(file, status))
         for below in ((*place, name) for name in sorted(file.names())):
+            if self.access and below[-1].startswith(MARKER_PREFIX):
+                continue  # The nodes' own probes are not for users.
             if below >= after[: len(below)]:
                 try:
                     with file.child(below[-1]) as child:

@@ -132,7 +132,7 @@ class SimNodeHost:
             self._probed = (node.incarnation, probed)
             node.post(probed)
 
-    def probe_storage(self) -> None:
+    def probe_storage(self, *, writes: bool) -> None:
         raise AssertionError("simulated nodes have no storage driver")
 
     # -- databases ------------------------------------------------------------------------------

@@ -26,8 +26,9 @@ from ctdbpy.config.schema.storage import (
     served_directly,
 )
 from ctdbpy.daemon.helpers.storage_drivers import glusterfs, remount
-from ctdbpy.daemon.helpers.storage_drivers.driver import SILENT, MountFinding, load
+from ctdbpy.daemon.helpers.storage_drivers.driver import SILENT, WORKS, MountFinding, load
 from ctdbpy.daemon.helpers.storage_drivers.gluster_deadlocks import Deadlocks
+from ctdbpy.daemon.helpers.storage_drivers.write_probes import WriteProbes
 
 TIMEOUT_S: Final = 2.0
 _DEAD: Final = ("evicted", "crashed")
@@ -45,10 +46,14 @@ class MountProbes:
         self._direct_probes: dict[str, Future[MountFinding]] = {}
         self._table = b""
         self._deadlocks = Deadlocks()
+        self._writes = WriteProbes()
         self._probes: dict[str, Future[MountFinding]] = {}
 
-    def probe(self, journal: str, cluster_lock: str) -> list[tuple[str | bool, ...]]:
-        """The fields of each `inputs.ProbedMount`. journal: that of `remount`; "" if that is off."""
+    def probe(self, journal: str, cluster_lock: str, writes: bool = False) -> list[tuple[str | bool, ...]]:
+        """The fields of each `inputs.ProbedMount`. journal: that of `remount`; "" if that is off.
+
+        writes: see `effects.ProbeStorage`.
+        """
         if self._driver not in FILE_SYSTEMS:
             return []
         hung = set(filter(self._is_hung, self._probes))
@@ -73,6 +78,8 @@ class MountProbes:
                         "evicted",
                         f"the GlusterFS client of '{each}' had deadlocked, and was killed",
                     )
+        working = {each for each, finding in found.items() if finding == WORKS}
+        unwritable = self._probe_writes(working - unused, writes=writes)
         return [
             (
                 each,
@@ -81,9 +88,21 @@ class MountProbes:
                 remount.obstacle(each) if journal and state in _DEAD else "",
                 state == "unmounted" or each not in unused,
                 each in hung and state == SILENT[0],
+                True,
+                each in unwritable,
             )
             for each, (state, error) in found.items()
         ]
+
+    def _probe_writes(self, working: set[str], *, writes: bool) -> set[str]:
+        """The mount points that fail a write. Other drivers' own probes reach the disks or their servers."""
+        if self._driver != CEPHFS:
+            return set()
+        mounts = [each for each in mounts_of(CEPHFS) if each.mount_point in working]
+        if writes:
+            return self._writes.find_failing(mounts, TIMEOUT_S)
+        self._writes.prepare(mounts)
+        return set()
 
     def _run(self) -> dict[str, MountFinding]:
         if (table := MOUNTS.read_bytes()) != self._table:

@@ -8,7 +8,8 @@ from dataclasses import replace
 import pytest
 
 from ctdbpy.conditions import codes
-from ctdbpy.core.inputs import ClientConnected, HostProbed
+from ctdbpy.core.effects import ProbeStorage
+from ctdbpy.core.inputs import ClientConnected, HostProbed, MountState, ProbedMount, StorageProbed
 from ctdbpy.core.model.parts import Part, has_lost_to, is_clearly_worse, parse_report
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.tunables import Tunables
@@ -77,6 +78,48 @@ def test_the_smbd_of_a_node_without_storage_is_gone_before_its_address_moves(clu
     assert smbd.is_dropped
 
 
+class OnCeph(Addressed):
+    """hung: the nodes whose mounts do not answer. is_paused: no OSD stores a write."""
+
+    def __init__(self):
+        self.hung, self.is_paused, self.writes = set(), False, 0
+        super().__init__(probes_parts=True, has_storage_driver=True, tunables=Tunables(pause_tolerance=0))
+
+    def _send_all(self, harness, effects):
+        super()._send_all(harness, effects)
+        for effect in effects:
+            if isinstance(effect, ProbeStorage):
+                self.writes += effect.writes
+                mount = ProbedMount("/nas", MountState.WORKS, fails_writes=effect.writes and self.is_paused)
+                if harness.config.pnn in self.hung:
+                    mount = ProbedMount("/nas", MountState.SILENT, is_hung=True)
+                self._queue.append((harness.config.pnn, StorageProbed((mount,))))
+
+
+@pytest.mark.parametrize("is_leader", [False, True])
+@pytest.mark.parametrize("catches_up", [False, True])
+def test_a_busy_node_outlasts_a_pause_of_the_osds_and_gets_time_to_catch_up(is_leader, catches_up):
+    cluster = OnCeph()
+    pnn = cluster.leader if is_leader else (cluster.leader + 1) % 3
+    cluster.hung = {pnn}
+    for cluster.is_paused in (True, False):
+        cluster.advance(20)
+        assert cluster.counts() == [4, 4, 4] and not banned(cluster)
+    if catches_up:
+        cluster.hung = set()
+    cluster.advance(10)
+    assert banned(cluster) == list(cluster.hung)
+
+
+def test_nodes_write_only_while_one_hangs_and_then_ban_it_without_delay():
+    cluster = OnCeph()
+    cluster.advance(10)
+    assert not cluster.writes
+    cluster.hung = {1}
+    cluster.advance(14)
+    assert cluster.writes and banned(cluster) == [1]
+
+
 def test_only_one_node_is_left_out(cluster):
     first, second = {0, 1, 2} - {cluster.leader}
     for pnn in (first, second):
@@ -94,6 +137,9 @@ def test_only_one_node_is_left_out(cluster):
         (Part.LINK, "-1, -0", False),
         (Part.STORAGE, "-storage, +storage", True),
         (Part.STORAGE, "-storage, ,", False),
+        (Part.STORAGE, "-storage, +storage +write, -write", False),
+        (Part.STORAGE, "-write, +storage +write", False),
+        (Part.CHECK, "-check, +check -write", False),
         (Part.CHECK, "-check, +check, +check", True),
         (Part.CHECK, "-check, +check, +check -storage", False),
     ],
