@@ -190,21 +190,21 @@ def test_a_later_grant_reaches_what_earlier_grantees_have_made(bed, share, mode,
 
 def test_on_overlayfs_a_grant_reaches_the_files_of_all_layers_but_no_other_mount():
     script = """
-        mkdir /cluster/lower /cluster/upper /cluster/docs; cd /cluster
+        mkdir /cluster/lower /cluster/upper /cluster/both; cd /cluster
         mount -t tmpfs none lower; mount -t tmpfs none upper; mkdir upper/files upper/work lower/disk
         touch lower/old lower/bound upper/files/new upper/outside
-        mount -t overlay none -o xino=off,lowerdir=lower,upperdir=upper/files,workdir=upper/work docs
-        mount -t tmpfs -o mode=755 none docs/disk; mount --bind upper/outside docs/bound
+        mount -t overlay none -o xino=off,lowerdir=lower,upperdir=upper/files,workdir=upper/work both
+        mount -t tmpfs -o mode=755 none both/disk; mount --bind upper/outside both/bound
         """
     files = ["old", "new", "bound", "disk/file"]
     with Bed(1, []) as bed:
         bed.lab.shell("n0", script)
         with_password(bed, "user add owner")
-        bed.ctl("share add docs /cluster/docs")
-        bed.ctl("share grant docs owner")
-        assert can_write(bed, "docs", "owner", files) == ["old", "new"]
-        bed.ctl("share revoke docs owner")
-        assert not can_write(bed, "docs", "owner", files)
+        bed.ctl("share add both /cluster/both")
+        bed.ctl("share grant both owner")
+        assert can_write(bed, "both", "owner", files) == ["old", "new"]
+        bed.ctl("share revoke both owner")
+        assert not can_write(bed, "both", "owner", files)
 
 
 def test_guests_and_hosts_are_one_option_each(bed):
