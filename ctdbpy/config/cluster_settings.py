@@ -19,6 +19,7 @@ from ctdbpy.config.parsing.values import (
     read_log_location,
     read_script,
 )
+from ctdbpy.config.paths import Paths
 from ctdbpy.config.schema.cluster_file import ClusterFile, ClusterNode, RawSetting
 from ctdbpy.config.schema.public_addresses import ConfiguredAddress
 from ctdbpy.config.schema.settings import Settings
@@ -83,6 +84,11 @@ def public_addresses_for(file: ClusterFile, number: int) -> tuple[ConfiguredAddr
         for each in file.addresses
         if each.is_for(number)
     )
+
+
+def is_single_server(file: ClusterFile, paths: Paths) -> bool:
+    """Whether this is the host's file, `ctdbctl serve` has run here, and there never was a second node."""
+    return file.source == str(paths.cluster) and len(file.nodes) == 1 and paths.local_folders.exists()
 
 
 def own_node(file: ClusterFile, node_file: Path, is_ours: Callable[[str], bool] | None = None) -> ClusterNode:

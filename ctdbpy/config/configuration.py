@@ -9,7 +9,13 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from ctdbpy.conditions import codes
-from ctdbpy.config.cluster_settings import own_node, public_addresses_for, settings_for, tunables_for
+from ctdbpy.config.cluster_settings import (
+    is_single_server,
+    own_node,
+    public_addresses_for,
+    settings_for,
+    tunables_for,
+)
 from ctdbpy.config.fences import (
     cluster_fence_problem,
     cluster_fences,
@@ -82,7 +88,7 @@ def load_cluster(text: str, source: str, paths: Paths, *, number: int | None = N
     Raises ConfigError.
     """
     file = read_cluster(text, source)
-    node = own_node(file, paths.own_node) if number is None else file.node(number)
+    node = _this_node(file, paths) if number is None else file.node(number)
     if node is None:
         line = next((each.line for each in file.nodes if each.number == number), 0)
         raise ConfigError(
@@ -104,7 +110,7 @@ def cluster_problems(text: str, source: str, paths: Paths) -> list[str]:
     node = file.nodes[0] if file.nodes else ClusterNode(0, "")
     try:
         if file.nodes:
-            node = own_node(file, paths.own_node)
+            node = _this_node(file, paths)
         addresses = public_addresses_for(file, node.number)
     except ConfigError as error:
         problems += str(error).split("\n")
@@ -113,6 +119,11 @@ def cluster_problems(text: str, source: str, paths: Paths) -> list[str]:
     except ConfigError as error:
         problems += str(error).split("\n")
     return [*problems, *_interface_problems(addresses, source)]
+
+
+def _this_node(file: ClusterFile, paths: Paths) -> ClusterNode:
+    """A single server stays its cluster's node when the host gets another address."""
+    return file.nodes[0] if is_single_server(file, paths) else own_node(file, paths.own_node)
 
 
 def configure(file: ClusterFile, node: ClusterNode, paths: Paths) -> Configuration:

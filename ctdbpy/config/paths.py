@@ -136,6 +136,16 @@ class Paths:
         return self.cluster.with_name("node")
 
     @property
+    def local_folders(self) -> Path:
+        """The folders on the host's own disks that may be shared. `ctdbctl serve` writes this file first."""
+        return self.cluster.with_name("local-folders")
+
+    @property
+    def undo_marker(self) -> Path:
+        """Exists from `ctdbctl serve --undo` until the daemon's next start. A purge does not delete it."""
+        return self.cluster.with_name("cluster.undone")
+
+    @property
     def cluster_options(self) -> Path:
         """Variables from the cluster file for scripts that the daemon does not start itself."""
         return self.run / "script.options"

@@ -55,6 +55,7 @@ from ctdbpy.daemon.fencing.disk_heartbeat import DiskHeartbeat
 from ctdbpy.daemon.fencing.fencer import Fencer
 from ctdbpy.daemon.fencing.fences import FenceRunner
 from ctdbpy.daemon.fencing.storage import StorageDriverClient, boot_id
+from ctdbpy.daemon.files import own_address
 from ctdbpy.daemon.files.configuration import (
     ConfigurationFiles,
     script_options,
@@ -150,6 +151,7 @@ def run(
     try:
         base = Paths.from_environment(os.environ)
         notes = restore_at_start(base.cluster)
+        notes += own_address.replace_if_lost(base)
         configuration = load(base)
     except ConfigError as error:
         sys.stderr.write(f"{error}\n")

@@ -8,6 +8,7 @@ earlier release may have accepted them: the daemon starts, and reports the error
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator
+from ipaddress import ip_address
 from typing import Final
 
 from ctdbpy.config.cluster_settings import tunables_for
@@ -28,6 +29,7 @@ def file_errors(file: ClusterFile) -> list[str]:
         *file.below_minimum,
         *(f"{file.source}: {text}" for text in dict.fromkeys(conflicts) if text),
         *_short_prefixes(file.addresses, file.source),
+        *_loopback_nodes(file),
         *shared_devices(file),
         *unsupported_devices(file),
     ]
@@ -59,6 +61,16 @@ def static_address_conflicts(configuration: Configuration, public: Collection[st
         for each in configured
         if each.address not in public and is_local_address(each.address)
     ]
+
+
+def _loopback_nodes(file: ClusterFile) -> Iterator[str]:
+    nodes = [each for each in file.nodes if not each.deleted]
+    on_loopback = [each for each in nodes if ip_address(each.address).is_loopback]
+    if on_loopback and on_loopback != nodes:
+        yield (
+            f"{file.source}:{on_loopback[0].line}: other hosts cannot reach '{on_loopback[0].address}'; "
+            "on a single server, 'ctdbctl serve --address' or 'ctdbctl node add' replaces it"
+        )
 
 
 def _short_prefixes(addresses: Iterable[ConfiguredAddress | ClusterAddress], source: str) -> Iterator[str]:

@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import logging
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -28,14 +29,12 @@ class QuorumFile:
     def read(self) -> QuorumConfig | None:
         """Return the configuration, or None if there is no valid one. Logs why a file is ignored."""
         try:
-            lines = [line for line in self.path.read_text().splitlines() if not line.startswith("#")]
+            address, config = _parse(self.path)
         except FileNotFoundError:
             return None
         except (OSError, UnicodeDecodeError) as error:
             log.warning("cannot use '%s', the next recovery rewrites it: %s", self.path, error)
             return None
-        address, text = (*lines, "", "")[:2]
-        config = parse_quorum_config(text)
         if config is None:
             log.warning("'%s' is damaged; the next recovery rewrites it", self.path)
         elif address != self._address:
@@ -50,3 +49,19 @@ class QuorumFile:
         except OSError as error:
             return f"'{self.path}': {error.strerror}"
         return ""
+
+
+def stored_members(state: Path) -> set[int]:
+    """The nodes that the readable quorum files in this directory name."""
+    members: set[int] = set()
+    for path in state.glob("quorum.*"):
+        with suppress(OSError, UnicodeDecodeError):
+            if path.suffix[1:].isdecimal() and (config := _parse(path)[1]):
+                members.update(*(rule.members for rule in config.rules), [int(path.suffix[1:])])
+    return members
+
+
+def _parse(path: Path) -> tuple[str, QuorumConfig | None]:
+    lines = [line for line in path.read_text().splitlines() if not line.startswith("#")]
+    address, text = (*lines, "", "")[:2]
+    return address, parse_quorum_config(text)
