@@ -82,6 +82,21 @@ def run(event: ScriptEvent) -> None:
             pass  # other events are ignored
 
 
+def rehearse_start(
+    event: ScriptEvent, configuration: SambaConfiguration
+) -> tuple[list[str], list[Condition]]:
+    """See `shares.rehearse`."""
+    file_server = replace(
+        _file_server(event, _smbd(event)), shares=configuration.shares, direct_storage=tuple
+    )
+    return shares.rehearse(event, file_server)
+
+
+def forget_storage(event: ScriptEvent) -> None:
+    """See `shares.forget`."""
+    shares.forget(event, _file_server(event, _smbd(event)))
+
+
 def reconfigure(
     event: ScriptEvent, *, needs_persistent_handles: bool = False, local_open_ids: bool | None = None
 ) -> None:

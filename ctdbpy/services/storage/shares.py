@@ -14,10 +14,11 @@ import errno
 import os
 import select
 import socket
+import tempfile
 import zlib
 from collections.abc import Callable, Collection, Iterator, Sized
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -89,6 +90,34 @@ def before_start(event: ScriptEvent, file_server: FileServer) -> None:
             file_server.stop()
             raise ServiceError(codes.SERVER_NOT_STARTED(server=file_server.name, because=reason))
         _clear_stopped(event, file_server)
+
+
+def rehearse(event: ScriptEvent, file_server: FileServer) -> tuple[list[str], list[Condition]]:
+    """Raise ServiceError if the shares would keep the server from starting, or fail its first check.
+
+    This leaves the server and the node's state alone. Returns the mount points that the server would be
+    stopped for, and the check's warnings.
+    """
+
+    def give_up(wait: Condition) -> None:
+        raise ServiceError(wait)
+
+    with tempfile.TemporaryDirectory() as scratch:
+        environ = {**event.environ, "CTDB_SOCKET": f"{scratch}/no-daemon"}
+        event = replace(event, state=Path(scratch), environ=environ, conditions=[], report_wait=give_up)
+        reason, _must_stop = _find_unmounted(event, file_server)
+        if reason:
+            raise ServiceError(reason)
+        check(event, file_server)
+        mount_points = state.read_dict(_mounts_file(event, file_server))
+    roots = {os.path.realpath(share.directory) for share in file_server.shares()}
+    return sorted(roots.intersection(mount_points)), event.conditions
+
+
+def forget(event: ScriptEvent, file_server: FileServer) -> None:
+    """Forget on which mounts the shares were, and which were writable: the server leaves the node."""
+    state.delete(_mounts_file(event, file_server))
+    state.delete(_writable_file(event, file_server))
 
 
 def start_if_mounted(event: ScriptEvent, file_server: FileServer, start: Callable[[], None]) -> None:
@@ -177,7 +206,7 @@ def check(
     errors, warnings = [], []
     mount_points: dict[str, bool] = {}
     known = state.read_dict(_mounts_file(event, file_server))
-    state_file = state.persistent_path(event, f"{file_server.service}.writable")
+    state_file = _writable_file(event, file_server)
     was_writable, writable = set(state.read(state_file) or ()), set()
     table = mounts.read_mounts()
     read_only, usages = [], {}
@@ -468,6 +497,10 @@ def _save_served(event: ScriptEvent, file_server: FileServer) -> None:
 
 def _mounts_file(event: ScriptEvent, file_server: FileServer) -> Path:
     return state.persistent_path(event, f"{file_server.service}.mounts")
+
+
+def _writable_file(event: ScriptEvent, file_server: FileServer) -> Path:
+    return state.persistent_path(event, f"{file_server.service}.writable")
 
 
 def _state_dir(event: ScriptEvent, file_server: FileServer) -> Path:

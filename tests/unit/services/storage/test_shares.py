@@ -143,3 +143,13 @@ def test_only_the_daemons_next_event_starts_a_server_that_was_killed_for_a_dead_
     shares.enforce_mounts(event(tmp_path), sharing)
     sharing.restart.assert_called_once()
     assert not shares.is_stopped(event(tmp_path), "samba")
+
+
+def test_a_rehearsal_names_an_absent_disk_and_leaves_the_server_and_the_state_alone(tmp_path):
+    file_server = sharing_of(tmp_path)
+    assert shares.rehearse(event(tmp_path), file_server)[0] == []
+    (tmp_path / "fstab").write_text(f"LABEL=stick {tmp_path} ext4 nofail 0 0\n")
+    with pytest.raises(ServiceError, match=f"'{tmp_path}' is not mounted"):
+        shares.rehearse(event(tmp_path), file_server)
+    assert shares.rehearse(event(tmp_path, SKIP="yes"), file_server) == ([], [])
+    assert not file_server.stop.called and not (tmp_path / "state").exists()
