@@ -40,6 +40,7 @@ SUBJECTS: Final = {
     "membership": "ctdbpy.services.nas.domain",
     "overview": "ctdbpy.services.nas.overview",
     "survey": "ctdbpy.services.nas.survey",
+    "reach": "ctdbpy.services.nas.reach",
     "risks": "ctdbpy.services.system.risks",
     "samba": "ctdbpy.services.smb.setup",
     "script": "ctdbpy.services.runtime.script_setup",

@@ -423,6 +423,7 @@ def grant(cluster: Cluster, *, share: str, account: str, read_only: bool = False
         read_only: Only let them read.
     """
     outcome = grants.set_access(cluster, share, account, Access.READ if read_only else Access.MODIFY)
+    outcome.notes += grants.describe_reach(cluster, share)
     text = f"'{account}' may {'read' if read_only else 'write to'} {share!r}"
     return Done(outcome.describe(text), warning=outcome.warning)
 

@@ -9,7 +9,7 @@ from dataclasses import replace
 from ctdbpy.admin.nas.change import Changes, Current, Outcome, change, put, require_ready, run_here
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.errors import ClientError, InvalidArgument
-from ctdbpy.services.nas import grants, share_lists
+from ctdbpy.services.nas import grants, reach, share_lists
 from ctdbpy.services.nas.entries import Share, key_of
 from ctdbpy.services.nas.planning.shares import needs_grant
 from ctdbpy.services.storage.acls import Access
@@ -47,6 +47,14 @@ def set_access(
         how = "may admit it through a group" if old.valid_users else "admits all users"
         outcome.warnings.append(f"'{name}' may still have access, because {old} {how}")
     return outcome
+
+
+def describe_reach(cluster: Cluster, share: str) -> list[str]:
+    """A note that says who can reach a share now. There is none if the node cannot tell."""
+    try:
+        return [run_here(cluster, reach.describe, share=share)]
+    except ClientError:
+        return []
 
 
 def set_guest_access(cluster: Cluster, share: Share, *, is_on: bool) -> Outcome:

@@ -40,6 +40,7 @@ class ShareEntry(TypedDict):
     client: NotRequired[str]
     finding: NotRequired[direct_shares.Finding]
     admits_guests: NotRequired[bool]
+    forces_identity: NotRequired[bool]
     hosts_allow: NotRequired[list[str]]
     read_list: NotRequired[list[str]]
     write_list: NotRequired[list[str]]
@@ -88,6 +89,7 @@ def _describe(
         comment=configuration.text(name, "comment"),
         allow=split_list(configuration.text(name, "valid users")),
         admits_guests=configuration.value(name, "guest ok") == "yes",
+        forces_identity=any(configuration.text(name, each) for each in ("force user", "force group")),
         hosts_allow=split_list(configuration.text(name, "hosts allow")),
         read_list=split_list(configuration.text(name, "read list")),
         write_list=split_list(configuration.text(name, "write list")),
