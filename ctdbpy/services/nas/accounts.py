@@ -28,8 +28,11 @@ from ctdbpy.wire.controls import Control
 from ctdbpy.wire.records import db_id_of
 
 
-def follow(run: Run) -> None:
-    """Make the host's accounts as the document says, also after a change by hand."""
+def follow(run: Run, *, has_daemon: bool = True) -> None:
+    """Make the host's accounts as the document says, also after a change by hand.
+
+    has_daemon: False while the daemon and smbd are stopped. The cluster's passwords then stay as they are.
+    """
     users, groups = run.document.values(User), run.document.values(Group)
     wanted: list[User | Group] = [*groups, *users]
     gone: list[User | Group] = [*run.gone(User), *run.gone(Group)]
@@ -39,14 +42,16 @@ def follow(run: Run) -> None:
         return
     # While this node was off, a name may have gone to another account.
     former = gone + [old for each in wanted if (old := run.last_applied(each)) and old.id != each.id]
-    removed = [each for each in former if isinstance(each, User) and not _is_rolled_back(run, each)]
+    removed = [each for each in former if isinstance(each, User) and not is_rolled_back(run, each)]
     demoted = [each for each in users if (old := run.last_applied(each)) and old.all_groups - each.all_groups]
 
     def edit(tables: AccountTables) -> dict[str, str]:
         tables.remove(former)
-        return tables.put(users, groups, [each for each in former if not _is_rolled_back(run, each)])
+        return tables.put(users, groups, [each for each in former if not is_rolled_back(run, each)])
 
-    _delete_passwords(run.event, [each for each in removed if entries.key_of(each) in run.document.entries])
+    if has_daemon:
+        being_removed = [each for each in removed if entries.key_of(each) in run.document.entries]
+        _delete_passwords(run.event, being_removed)
     tables = host.read()
     before, refused = tables.texts(), edit(tables)
     notices = []
@@ -87,7 +92,7 @@ def _describe_undone(
     return notices
 
 
-def _is_rolled_back(run: Run, account: User | Group) -> bool:
+def is_rolled_back(run: Run, account: User | Group) -> bool:
     """An adoption that another node has refused leaves the password and the memberships as they were."""
     return bool(run.to_revert(account))
 

@@ -41,7 +41,8 @@ from ctdbpy.services.smb.smb_conf import (
 )
 from ctdbpy.services.storage.locations import DirectLocation
 
-GLOBAL_SETTINGS: Final = {PERSISTENT: "yes", "rpc start on demand helpers": "no"}
+_ON_DEMAND: Final = "rpc start on demand helpers"
+GLOBAL_SETTINGS: Final = {PERSISTENT: "yes", _ON_DEMAND: "no"}
 PERSISTENT_KIND: Final = "persistent"
 #: smb.conf includes this file last, so its settings win.
 _INCLUDE_FILE: Final = "ctdbpy-continuous.conf"
@@ -94,6 +95,11 @@ def set_local_open_ids(event: ScriptEvent, *, is_on: bool) -> None:
     if configuration.has_local_open_ids != is_on:
         _apply(event, configuration, open_ids.settings(is_on=is_on))
     smbd.reconfigure(event, local_open_ids=is_on)
+
+
+def start_rpc_on_demand() -> None:
+    """Have smbd start the RPC servers itself again, because 47.samba-dcerpcd ends. Raises OSError."""
+    _set_in_file("global", {_ON_DEMAND: "yes"}, ExitStack())
 
 
 def _plan(

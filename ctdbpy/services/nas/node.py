@@ -52,7 +52,7 @@ def run(event: ScriptEvent) -> None:
         previous_versions.run(event)
     elif event.name == "reconcile":
         signal.alarm(_RUN_TIMEOUT_S)
-        if checks.is_locked(_lock_file(event)):
+        if checks.is_locked(lock_file(event)):
             from ctdbpy.services.nas import exports, store
 
             with suppress(CtdbpyError):  # That run may hang, and must not keep an export open.
@@ -61,7 +61,7 @@ def run(event: ScriptEvent) -> None:
             # One run may wait for the present one. It will see all that a third one would.
             try:
                 with checks.locked(event.state_dir("nas") / "next.lock", blocking=False):
-                    running.enter_context(checks.locked(_lock_file(event)))
+                    running.enter_context(checks.locked(lock_file(event)))
             except BlockingIOError:
                 return
             _reconcile(event)
@@ -84,19 +84,20 @@ def _monitor(event: ScriptEvent) -> None:
         ):
             cache.refresh(event)
         is_current = last.get("inputs") == [_cluster_inputs(connection), _node_inputs(event)]
-        if not is_current and not checks.is_locked(_lock_file(event)):
+        if not is_current and not checks.is_locked(lock_file(event)):
             commands.spawn_event("nas", "reconcile")
 
 
 def _start(event: ScriptEvent) -> None:
     """A node gets no address before it has the services."""
-    from ctdbpy.services.nas import store
+    from ctdbpy.services.nas import give_back, store
     from ctdbpy.services.nas.entries import SambaSetup, Service
     from ctdbpy.services.nas.run import Run
 
     before = _enabled_scripts(event)
-    with checks.locked(_lock_file(event)):
+    with checks.locked(lock_file(event)):
         try:
+            give_back.update_document(event)
             this = Run(event, store.read(event).prepared(), is_starting=True)
         except CheckError as error:
             # All nodes have the same document, so none would start.
@@ -238,7 +239,8 @@ def _connect(event: ScriptEvent) -> Connection:
     return Connection(configured.daemon_socket(event), timeout_s=_DAEMON_TIMEOUT_S)
 
 
-def _lock_file(event: ScriptEvent) -> Path:
+def lock_file(event: ScriptEvent) -> Path:
+    """The file that a run of the reconciler holds locked."""
     return event.state_dir("nas") / "run.lock"
 
 

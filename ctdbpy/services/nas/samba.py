@@ -9,12 +9,13 @@ from dataclasses import replace
 from functools import partial
 
 from ctdbpy.services.domain import winbind
-from ctdbpy.services.nas import adoption, continuous, entries, services, shares, store
+from ctdbpy.services.nas import adoption, continuous, entries, samba_daemons, services, shares, store
 from ctdbpy.services.nas.document import Phase
 from ctdbpy.services.nas.entries import SAMBA, WINBIND, Continuous, LocalOpenIds, SambaSetup
 from ctdbpy.services.nas.run import Run
 from ctdbpy.services.runtime import script_setup
-from ctdbpy.services.smb import dcerpcd, setup, smbd, standalone
+from ctdbpy.services.smb import dcerpcd, password_sync, registry, setup, smbd, standalone
+from ctdbpy.services.smb.smb_conf import ConfigurationCache
 
 #: What `_set_up` has changed.
 _FILE, _FILE_AND_SERVER = "smb.conf", "smb.conf and smbd"
@@ -32,6 +33,7 @@ def configure(run: Run) -> None:
     _follow_open_ids(run, is_on=False)
     if not run.is_starting:
         shares.write_registry(run)
+        _allow_password_changes(run)
     adoption.retire_sections(run)
     if run.due(Continuous) or run.gone(Continuous):
         _follow_continuous(run)
@@ -84,10 +86,9 @@ def _take_over(run: Run, value: SambaSetup) -> str:
     changed = _WITH_WINBIND if winbind.is_running(event) else _FILE_AND_SERVER
     with ExitStack() as undo, store.connect(event) as connection:
         setup.restart.function(event, start=False)
-        undo.callback(setup.restart.function, event, start=True)
+        undo.callback(_start_again, run, changed)
         if changed == _WITH_WINBIND:
             winbind.run(replace(event, name="shutdown"))
-            undo.callback(winbind.run, replace(event, name="startup"))
         standalone.import_databases(event, connection, setup.read_configuration())
         setup.configure_node(netbios_name=value.netbios_name, is_imported=True)
         undo.pop_all()
@@ -109,13 +110,14 @@ def _undo_setup(run: Run, value: SambaSetup) -> str:
             for script in filter(event.is_enabled, (SAMBA, WINBIND)):
                 script_setup.disable.function(event, script=script)
                 undo.callback(services.enable, run, script)
-            standalone.export_databases(event, connection, setup.read_configuration())
+            read = partial(standalone.fetch_database, connection)
+            standalone.export_databases(event, read, setup.read_configuration())
             undo.pop_all()
     with shares.locked(event):
+        if gives_back:
+            setup.make_standalone()
         while setup.revert_node():
             pass
-    if gives_back:
-        setup.keep_registry()
     if not _is_clustered():
         script_setup.disable.function(event, script=SAMBA)
     _start_again(run, rolled_back)
@@ -124,10 +126,21 @@ def _undo_setup(run: Run, value: SambaSetup) -> str:
 
 def _start_again(run: Run, changed: str) -> None:
     """Start the daemons that a set-up has stopped before it was rolled back."""
-    if changed == _WITH_WINBIND and not run.is_starting:
-        winbind.run(replace(run.event, name="startup"))
     if changed in (_WITH_WINBIND, _FILE_AND_SERVER) and not run.is_starting:
-        setup.restart.function(run.event, start=True)
+        # Not by 50.samba, whose conditions may be the reason for the rollback.
+        samba_daemons.start(run.event, [WINBIND] if changed == _WITH_WINBIND else [])
+
+
+def _allow_password_changes(run: Run) -> None:
+    """See `password_sync`. A value that the administrator has put into the registry stays."""
+    if run.due(SambaSetup) or not run.document.is_on(SambaSetup()) or not setup.has_clustering_block():
+        return
+    cached = ConfigurationCache(run.event.state_dir("samba")).load()
+    if not password_sync.blocks_changes(cached or shares.last_configuration(run.event)):
+        return
+    with shares.locked(run.event):
+        if password_sync.PARAMETER not in registry.read()["global"]:
+            registry.set_parameter("global", password_sync.PARAMETER, "no")
 
 
 def _follow_continuous(run: Run) -> None:

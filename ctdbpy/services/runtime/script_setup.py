@@ -71,6 +71,16 @@ def disable_units(event: ScriptEvent, script: str) -> None:
             _systemctl("stop", unit)  # It serves nothing, but has port 3260 of every address.
 
 
+def restore_units(event: ScriptEvent, script: str) -> None:
+    """Undo `disable_units` for the next boot. Raises ServiceError."""
+    _enable_units(_units_file(event, script))
+
+
+def enable_units(units: list[str]) -> None:
+    """Have systemd start these at boot. Raises ServiceError."""
+    _change_links("enable", units)
+
+
 def disable_all_units(event: ScriptEvent) -> None:
     """`disable_units` for a host that has got its enabled scripts as files."""
     for script in filter(event.is_enabled, _UNITS):

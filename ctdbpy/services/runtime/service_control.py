@@ -88,10 +88,10 @@ def kill(event: ScriptEvent, daemon: Daemon) -> None:
     """
     _end_supervision(event, daemon)
     if is_systemd(event):
-        argv = ["systemctl", "kill", "--signal=KILL", _unit(daemon)]
+        argv = ["systemctl", "kill", "--signal=KILL", unit_of(daemon)]
         commands.run(argv, timeout_s=_STOP_TIMEOUT_S, check=False)
         # Otherwise `Restart=` could start it again.
-        commands.run(["systemctl", "stop", "--no-block", _unit(daemon)], timeout_s=_STOP_TIMEOUT_S)
+        commands.run(["systemctl", "stop", "--no-block", unit_of(daemon)], timeout_s=_STOP_TIMEOUT_S)
         return
     killed: set[int] = set()
     # A process may have forked meanwhile.
@@ -138,7 +138,7 @@ def is_running(event: ScriptEvent, daemon: Daemon) -> bool:
     """Whether the daemon runs, according to systemd or to its processes. It may hang nevertheless."""
     if is_systemd(event):
         result = commands.run(
-            ["systemctl", "is-active", "--quiet", _unit(daemon)], timeout_s=_COMMAND_TIMEOUT_S, check=False
+            ["systemctl", "is-active", "--quiet", unit_of(daemon)], timeout_s=_COMMAND_TIMEOUT_S, check=False
         )
         return result.status == 0
     return bool(processes(daemon))
@@ -217,7 +217,23 @@ def identify(pid: int) -> str:
 
 def has_unit(daemon: Daemon) -> bool:
     """Whether one of its systemd units is installed."""
-    return _is_installed(_unit(daemon))
+    return _is_installed(unit_of(daemon))
+
+
+def starts_at_boot(event: ScriptEvent, daemon: Daemon) -> bool:
+    """Whether systemd runs, and the daemon's unit is enabled. Raises ServiceError."""
+    if not is_systemd(event):
+        return False
+    argv = ["systemctl", "is-enabled", unit_of(daemon)]
+    return commands.run(argv, timeout_s=_COMMAND_TIMEOUT_S, check=False).output.strip() == "enabled"
+
+
+def reset_start_limit(event: ScriptEvent, daemon: Daemon) -> None:
+    """Let systemd start a unit whose last starts have failed. Raises ServiceError."""
+    if is_systemd(event):
+        commands.run(
+            ["systemctl", "reset-failed", unit_of(daemon)], timeout_s=_COMMAND_TIMEOUT_S, check=False
+        )
 
 
 def supervision_file(event: ScriptEvent, daemon: Daemon) -> Path:
@@ -291,7 +307,7 @@ def _wait_listening(daemon: Daemon) -> None:
 
 def _stop_unit(daemon: Daemon) -> None:
     """systemd gives a daemon that hangs 90 s to exit, which is longer than an event may take."""
-    unit = _unit(daemon)
+    unit = unit_of(daemon)
     try:
         commands.run(["systemctl", "stop", unit], timeout_s=_STOP_TIMEOUT_S)
     except ServiceError:
@@ -300,13 +316,13 @@ def _stop_unit(daemon: Daemon) -> None:
 
 
 def _systemctl(verb: str, daemon: Daemon) -> None:
-    commands.run(["systemctl", verb, _unit(daemon)], timeout_s=_COMMAND_TIMEOUT_S)
+    commands.run(["systemctl", verb, unit_of(daemon)], timeout_s=_COMMAND_TIMEOUT_S)
 
 
 def _unit_properties(daemon: Daemon) -> dict[str, str]:
     names = "MainPID,Result,ActiveExitTimestampMonotonic,ExecMainExitTimestampMonotonic"
     result = commands.run(
-        ["systemctl", "show", f"--property={names}", _unit(daemon)], timeout_s=_SHOW_TIMEOUT_S
+        ["systemctl", "show", f"--property={names}", unit_of(daemon)], timeout_s=_SHOW_TIMEOUT_S
     )
     return dict(line.partition("=")[::2] for line in result.output.splitlines())
 
@@ -319,7 +335,7 @@ def _read_pid_file(daemon: Daemon) -> int:
         return 0
 
 
-def _unit(daemon: Daemon) -> str:
+def unit_of(daemon: Daemon) -> str:
     """The first of its unit names that is installed.
 
     If none is, the first one, so that systemd reports it.

@@ -12,7 +12,7 @@ from ctdbpy.services.runtime import checks, commands, service_control
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.service_control import Daemon
 
-_NMBD: Final = Daemon(("nmbd", "nmb"), ("nmbd", "-D"), "nmbd", Path("/run/samba/nmbd.pid"))
+NMBD: Final = Daemon(("nmbd", "nmb"), ("nmbd", "-D"), "nmbd", Path("/run/samba/nmbd.pid"))
 #: smbcontrol has to have a timeout. This one is longer than an event.
 _PING_TIMEOUT_S: Final = 3600
 
@@ -20,7 +20,7 @@ _PING_TIMEOUT_S: Final = 3600
 def run(event: ScriptEvent) -> None:
     """Handle an event. Raises ServiceError on failure."""
     name = event.option("CTDB_SERVICE_NMB")
-    nmbd = replace(_NMBD, units=(name,)) if name else _NMBD
+    nmbd = replace(NMBD, units=(name,)) if name else NMBD
     match event.name:
         case "startup":
             service_control.restart(event, nmbd)

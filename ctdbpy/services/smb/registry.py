@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """Samba's configuration in registry.tdb, through `net`. A change of a section is one transaction.
 
-All functions raise ServiceError.
+All functions raise ServiceError. By default they use the cluster's registry, even while this node's smb.conf
+is not clustered.
 """
 
 from __future__ import annotations
@@ -12,10 +13,8 @@ from typing import Final
 
 from ctdbpy.errors import ServiceError
 from ctdbpy.services.runtime import commands
-from ctdbpy.services.smb.smb_conf import SambaConfiguration
+from ctdbpy.services.smb.smb_conf import SambaConfiguration, clustering_option
 
-#: A node changes the cluster's registry even while its own smb.conf is not clustered.
-_CLUSTERED: Final = "--option=clustering=yes"
 _KEY: Final = r"HKLM\SOFTWARE\Samba\smbconf"
 #: Samba's time for a transaction grows with the square of its size.
 _BATCH: Final = 40
@@ -24,7 +23,7 @@ _TIMEOUT_S: Final = 60
 
 def read(*, is_clustered: bool = True) -> Mapping[str, Mapping[str, str]]:
     """The parameters of each section. "global" is always there. Of several includes it has only the last."""
-    argv = ["net", "conf", "list", *[_CLUSTERED] * is_clustered]
+    argv = ["net", "conf", "list", clustering_option(is_clustered)]
     return SambaConfiguration.parse(
         commands.run(argv, timeout_s=_TIMEOUT_S, title="net conf list").output
     ).sections
@@ -36,7 +35,7 @@ def update_section(name: str, changes: Mapping[str, str | None]) -> None:
     update_sections({name: {key: value for key, value in changes.items() if value != old.get(key)}})
 
 
-def update_sections(changes: Mapping[str, Mapping[str, str | None]]) -> None:
+def update_sections(changes: Mapping[str, Mapping[str, str | None]], *, is_clustered: bool = True) -> None:
     """Create sections, or set some of their parameters. None deletes one, which has to exist.
 
     The names have to be those that testparm prints. `net conf` would take one process for each parameter, or
@@ -55,7 +54,7 @@ def update_sections(changes: Mapping[str, Mapping[str, str | None]]) -> None:
             # Without an empty line at the end, `net` drops the last value, and reports no error.
             file.write("\n".join([*lines, "", ""]))
             file.flush()
-            argv = ["net", "registry", "import", file.name, _CLUSTERED]
+            argv = ["net", "registry", "import", file.name, clustering_option(is_clustered)]
             commands.run(argv, timeout_s=_TIMEOUT_S, title="net registry import")
 
 
@@ -67,13 +66,13 @@ def set_parameter(section: str, name: str, value: str | None) -> None:
         _net_conf("setparm", section, name, value)
 
 
-def delete_section(name: str) -> None:
+def delete_section(name: str, *, is_clustered: bool = True) -> None:
     """Delete a section, and the share's own ACL."""
-    _net_conf("delshare", name)
+    _net_conf("delshare", name, is_clustered=is_clustered)
 
 
-def _net_conf(verb: str, *arguments: str) -> None:
-    argv = ["net", "conf", verb, _CLUSTERED, "--", *arguments]
+def _net_conf(verb: str, *arguments: str, is_clustered: bool = True) -> None:
+    argv = ["net", "conf", verb, clustering_option(is_clustered), "--", *arguments]
     commands.run(argv, timeout_s=_TIMEOUT_S, title=f"net conf {verb}")
 
 

@@ -18,7 +18,6 @@ from typing import Final
 
 from ctdbpy.host.files.atomic import rewrite_file
 
-_MARK: Final = b"#adopted by ctdbctl# "
 #: A comment, a header, or a parameter, which goes on after a backslash.
 _LINE: Final = re.compile(rb"[ \t]*[#;][^\n]*\n?|(?:[^\n]*\\[ \t\r]*\n)*[^\n]*\n?")
 _DEPTH_MAX: Final = 10
@@ -60,13 +59,14 @@ class SectionFiles:
                 return f"[{each.section}] includes '{each.file}', too; adopt both together"
         return ""
 
-    def comment_out(self, sections: Collection[str]) -> None:
+    def comment_out(self, sections: Collection[str], reason: str = "adopted") -> None:
         """An include stays if it has further sections."""
+        mark = f"#{reason} by ctdbctl# ".encode()
         # Included files first: without the header, their parameters would go to the section above.
         for file, text in reversed(self._texts.items()):
             own = (each for each in self._lines if each.file == file and each.section in sections)
             for start, end in sorted({each.span for each in own if not each.has_sections}, reverse=True):
-                comment = b"".join(_MARK + each for each in text[start:end].splitlines(keepends=True))
+                comment = b"".join(mark + each for each in text[start:end].splitlines(keepends=True))
                 text = text[:start] + comment + text[end:]
             if text != self._texts[file]:
                 rewrite_file(file, text)

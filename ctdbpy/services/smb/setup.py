@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import re
 import shutil
+import tempfile
 from contextlib import ExitStack
 from dataclasses import replace
 from pathlib import Path
@@ -81,7 +82,7 @@ def inspect(event: ScriptEvent) -> SambaState:
     domain_users = f"{options['workgroup']}{options['winbind separator']}domain users"
     return SambaState(
         is_clustered=is_clustered,
-        was_standalone=any(_CLUSTERING.encode() in block for block in _BLOCK.findall(text)),
+        was_standalone=_has_clustering_block(text),
         has_registry_shares=configuration.value("global", "registry shares") == "yes",
         has_registry_globals=bool(_USES_REGISTRY.search(text)),
         has_local_users="passwords" in (found := own_state(configuration)),
@@ -89,11 +90,11 @@ def inspect(event: ScriptEvent) -> SambaState:
         runs_winbind=bool(found) and accounts.has_winbind(),
         obstacle="" if is_clustered else _find_obstacle(configuration),
         has_fileid_module=FILEID in modules,
-        is_member=_is_in_domain(configuration),
+        is_member=is_in_domain(configuration),
         is_enabled=event.is_enabled(SCRIPT),
         is_running=smbd.is_running(event),
         netbios_name=options["netbios name"],
-        default_group=domain_users if _is_in_domain(configuration) else "users",
+        default_group=domain_users if is_in_domain(configuration) else "users",
         sections=list(configuration.sections),
         has_block=bool(_BLOCK.search(text)),
         modules=modules,
@@ -131,7 +132,7 @@ def configure_node(
     before, path = read_configuration(), main_file()
     text = path.read_bytes()
     if before.value("global", "clustering") != "yes":
-        if not is_imported and (_is_in_domain(before) or _uses_registry(before)):
+        if not is_imported and (is_in_domain(before) or _uses_registry(before)):
             raise ServiceError(
                 "cannot make Samba clustered: it would lose this host's domain membership or registry "
                 f"configuration; if that is intended, set '{_CLUSTERING}' in '{path}'"
@@ -171,11 +172,34 @@ def own_state(configuration: SambaConfiguration) -> list[str]:
     return standalone.own_state(configuration) + ["registry configuration"] * _uses_registry(configuration)
 
 
-def keep_registry() -> None:
-    """Have a Samba that is stand-alone again use the shares and settings of its registry."""
-    if not _USES_REGISTRY.search(main_file().read_bytes()):
-        lines = b"\n\n# 'net conf list' shows these shares and settings.\n[global]\n\tinclude = registry\n"
-        rewrite_file(main_file(), main_file().read_bytes() + lines)
+def has_clustering_block() -> bool:
+    """Whether `configure_node` has made smb.conf clustered. This needs no daemon."""
+    path = main_file()
+    return path.exists() and _has_clustering_block(path.read_bytes())
+
+
+def make_standalone() -> None:
+    """In one step, remove our lines from smb.conf, and have it use the host's own registry."""
+    path = main_file()
+    text = _without_blocks(path.read_bytes())
+    if not _USES_REGISTRY.search(text):
+        text += b"\n\n# 'net conf list' shows these shares and settings.\n[global]\n\tinclude = registry\n"
+    rewrite_file(path, text)
+
+
+def read_standalone_configuration() -> SambaConfiguration:
+    """The configuration without our lines. Raises ServiceError if that is clustered all the same."""
+    path = main_file()
+    try:
+        with tempfile.NamedTemporaryFile() as copy:
+            copy.write(_without_blocks(path.read_bytes()))
+            copy.flush()
+            configuration = read_configuration(copy.name)
+    except OSError as error:
+        raise ServiceError(f"cannot copy '{path}': {error.strerror}") from None
+    if configuration.value("global", "clustering") == "yes":
+        raise ServiceError(f"cannot go back: '{path}' has a line '{_CLUSTERING}' of its own; remove it")
+    return configuration
 
 
 def revert_node() -> bool:
@@ -201,16 +225,29 @@ def remove_block(text: bytes) -> bytes:
     )
 
 
-def read_configuration() -> SambaConfiguration:
-    """The configuration as it is now. Raises ServiceError."""
+def read_configuration(file: str = "") -> SambaConfiguration:
+    """The configuration as it is now, or with this file in place of smb.conf. Raises ServiceError."""
     if not shutil.which("smbd"):
         raise ServiceError("cannot find smbd: install the package samba")
-    result = commands.run(["testparm", "-v", "-s"], timeout_s=_TIMEOUT_S, check=False)
+    argv = ["testparm", "-v", "-s"]
+    if file:
+        argv.append(file)
+    result = commands.run(argv, timeout_s=_TIMEOUT_S, check=False)
     if result.status:
         # Its last line is only a summary.
         lines = result.errors.strip().splitlines()[-5:] if main_file().exists() else ["it does not exist"]
         raise ServiceError(f"cannot load '{main_file()}': {'; '.join(filter(None, lines))}")
     return SambaConfiguration.parse(result.output)
+
+
+def _has_clustering_block(text: bytes) -> bool:
+    return any(_CLUSTERING.encode() in block for block in _BLOCK.findall(text))
+
+
+def _without_blocks(text: bytes) -> bytes:
+    while (shorter := remove_block(text)) != text:
+        text = shorter
+    return text
 
 
 def _find_obstacle(configuration: SambaConfiguration) -> str:
@@ -233,7 +270,7 @@ def _find_obstacle(configuration: SambaConfiguration) -> str:
     return ""
 
 
-def _is_in_domain(configuration: SambaConfiguration) -> bool:
+def is_in_domain(configuration: SambaConfiguration) -> bool:
     role = configuration.value("global", "server role")
     return configuration.value("global", "security") in ("ads", "domain") or not role.startswith(
         ("auto", "standalone")

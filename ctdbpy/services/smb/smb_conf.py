@@ -313,6 +313,11 @@ def is_remote_module(module: str) -> bool:
     return bool(locations.direct_module([module]))
 
 
+def clustering_option(is_clustered: bool) -> str:
+    """Makes one of Samba's tools use the cluster's databases or the host's own, whatever smb.conf says."""
+    return f"--option=clustering={'yes' if is_clustered else 'no'}"
+
+
 def main_file() -> Path:
     """The real path of smb.conf. Raises ServiceError."""
     return Path(build_option("CONFIGFILE") or "/etc/samba/smb.conf").resolve()

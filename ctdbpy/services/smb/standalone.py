@@ -9,6 +9,8 @@ from __future__ import annotations
 
 import os
 import shutil
+from collections.abc import Callable
+from itertools import count
 from pathlib import Path
 from typing import Final
 
@@ -40,6 +42,10 @@ _STATE: Final = {
     "LDAP password": ("secrets.tdb", b"SECRETS/LDAP_BIND_PW/"),
 }
 _MARKER: Final = "samba-imported"
+PASSWORDS, REGISTRY = "passdb.tdb", "registry.tdb"
+
+#: Returns the records of the cluster's database with this name; none if there is no such database.
+DatabaseReader = Callable[[str], dict[bytes, bytes]]
 
 
 def own_state(configuration: SambaConfiguration) -> list[str]:
@@ -56,14 +62,14 @@ def import_databases(event: ScriptEvent, connection: Connection, configuration: 
     """Replace the cluster's records by the host's. Samba's daemons have to be stopped."""
     if not was_imported(event):
         for what, (name, start) in _STATE.items():
-            if any(key.startswith(start) for key in _fetch(connection, name)):
+            if any(key.startswith(start) for key in fetch_database(connection, name)):
                 raise ServiceError(
                     f"cannot take over this host's Samba: the cluster has its own {what}; to use "
                     "only the cluster's, set 'clustering = yes' in smb.conf"
                 )
-        state.write(state.persistent_path(event, _MARKER), True)
+        mark_imported(event)
     for name, file in _files(configuration).items():
-        is_unused = name == "registry.tdb" and configuration.value("global", "registry shares") != "yes"
+        is_unused = name == REGISTRY and configuration.value("global", "registry shares") != "yes"
         if not is_unused and (records := _read(file)):
             with Transaction(connection, attach(connection, name, DbFlag.PERSISTENT)) as transaction:
                 for key in {*transaction.fetch_all(), *records} - {SEQNUM_KEY}:
@@ -75,19 +81,29 @@ def was_imported(event: ScriptEvent) -> bool:
     return state.persistent_path(event, _MARKER).exists()
 
 
-def export_databases(event: ScriptEvent, connection: Connection, configuration: SambaConfiguration) -> None:
+def mark_imported(event: ScriptEvent) -> None:
+    """See `was_imported`."""
+    state.write(state.persistent_path(event, _MARKER), True)
+
+
+def export_databases(event: ScriptEvent, read: DatabaseReader, configuration: SambaConfiguration) -> None:
     """Replace the host's files by the cluster's records: passwords may have changed. Raises OSError, too."""
     for name, file in _files(configuration).items():
-        if not (records := _fetch(connection, name)):
+        if not (records := read(name)):
             continue
-        if file.exists() and not (kept := Path(f"{file}.before-ctdbpy")).exists():
-            shutil.copy2(file, kept)
+        if file.exists():
+            _keep_copy(file)
         new = Path(f"{file}.new")
         with Tdb.open(new, open_flags=os.O_RDWR | os.O_CREAT | os.O_TRUNC) as tdb:
             for key, value in records.items():
                 tdb.store(key, value)
         rename_durably(new, file)
-    state.write(state.persistent_path(event, _MARKER), True)
+    mark_imported(event)
+
+
+def _keep_copy(file: Path) -> None:
+    names = (Path(f"{file}.before-ctdbpy{number or ''}") for number in count())
+    shutil.copy2(file, next(each for each in names if not each.exists()))
 
 
 def _files(configuration: SambaConfiguration) -> dict[str, Path]:
@@ -111,7 +127,8 @@ def _read(file: Path) -> dict[bytes, bytes]:
         return dict(tdb.traverse())
 
 
-def _fetch(connection: Connection, name: str) -> dict[bytes, bytes]:
+def fetch_database(connection: Connection, name: str) -> dict[bytes, bytes]:
+    """With a connection, this is a `DatabaseReader`."""
     for database in list_databases(connection, connection.pnn):
         if database.name == name:
             with Transaction(connection, database, readonly=True) as transaction:
