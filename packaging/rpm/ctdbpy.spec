@@ -62,6 +62,8 @@ if %{environment}/bin/python -I -c 'import ctdbpy.services.nfs.downgrade' 2>/dev
 fi
 
 %preun
+# A single server goes back to its own Samba. If it cannot, nothing is removed.
+if [ "$1" -eq 0 ]; then %{environment}/bin/python -I -m ctdbpy.admin.bootstrap.serve_undo || exit 1; fi
 if [ "$1" -eq 0 ] && [ -d /run/systemd/system ]; then
     # If the daemon cannot stop, nothing is removed: the node's addresses have to move first.
     systemctl stop 'ctdbpy-*.service' ctdbpyd.service || exit 1

@@ -34,6 +34,7 @@ SETTLE_TIMEOUT_S = 180
 #: What programs ask, and what the reader types.
 ANSWERS = {
     "continue connecting": "yes",
+    "Go on?": "y",
     "Password of 'Administrator'": ADMIN_PASSWORD,
     "SMB password": PASSWORD,
     "Password for": PASSWORD,

@@ -10,6 +10,7 @@ import pytest
 from ctdbpy.lab.services import PASSWORD
 from ctdbpy.lab.stack import booted, domain
 from tests.cluster import manual
+from tests.cluster.sambas import NEWEST
 
 pytestmark = [pytest.mark.release(large=True), pytest.mark.timeout(2400)]
 
@@ -48,7 +49,7 @@ def test_a_server_keeps_its_users_and_their_rights(prefix):
     identity = f"net cache flush; net getlocalsid; id -u '{prefix}outsider'; sharesec payroll --view"
     serve, add_user, go_back, move, grow = manual.read_steps("start/one-server.md")
     with booted.BootedLab(
-        booted.image("4.22", packages=["rsync", "python3-impacket"]), domain=bool(prefix)
+        booted.image(NEWEST, packages=["rsync", "python3-impacket"]), domain=bool(prefix)
     ) as lab:
         first = lab.nodes[0]
         for name in PEOPLE if prefix else ():
@@ -72,3 +73,9 @@ def test_a_server_keeps_its_users_and_their_rights(prefix):
         assert list(map(rights, booted.ADDRESSES)) == [RIGHTS] * 3 and lab.on_nodes(identity) == [before] * 3
         first.shell("ctdbctl share test docs --user nina --password-file -", stdin=PASSWORD)
         first.wait_for("ctdbctl status --check")
+
+        smb_conf = first.shell("cat /etc/samba/smb.conf")
+        for damage in ("true", "systemctl stop ctdbpyd", "echo [ >/etc/ctdbpy/cluster.yaml"):
+            assert "several nodes" in first.run(f"{damage}; ctdbctl serve --undo --yes").stderr
+        first.shell("dpkg --remove ctdbpy")
+        assert first.shell("cat /etc/samba/smb.conf") == smb_conf and first.run("pgrep smbd").returncode

@@ -8,9 +8,11 @@ step is idempotent, so repeating the command goes on after a failure.
 from __future__ import annotations
 
 import base64
+import socket
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
+from ipaddress import ip_address
 from pathlib import Path
 from typing import Final
 
@@ -26,9 +28,12 @@ from ctdbpy.client.connection import Refused, TimeUp
 from ctdbpy.client.nodes import Cluster, connected
 from ctdbpy.config.configuration import load
 from ctdbpy.config.key_file import read_keys
+from ctdbpy.config.parsing.addresses import is_local_address
 from ctdbpy.config.paths import Paths
 from ctdbpy.config.schema.cluster_file import ClusterFile, ClusterNode
+from ctdbpy.config.schema.nodes import PORT_DEFAULT
 from ctdbpy.config.yaml.reader import read_cluster
+from ctdbpy.daemon.files import own_address
 from ctdbpy.errors import ClientError, InvalidArgument, NotFound
 from ctdbpy.services.nas import targets
 from ctdbpy.services.nas.entries import LOCK_FORWARDING, Service
@@ -45,12 +50,16 @@ _HEALTH_TIMEOUT_S: Final = 180.0
 
 @dataclass(slots=True)
 class Enrolment:
-    """A host that has passed all checks. plan: None if the cluster file has the node already."""
+    """A host that has passed all checks. plan: None if the cluster file has the node already.
+
+    own_address: this node is alone, and has to restart with this address first. Then there is no plan yet.
+    """
 
     node: ClusterNode
     text: str
     plan: RolloutPlan | None = None
     new_arbiter: str = ""
+    own_address: str = ""
     files: list[CopiedFile] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
 
@@ -64,6 +73,8 @@ def prepare_new(
     if node and node.number in connected(cluster.nodes()) and _is_finished(node):
         raise InvalidArgument(f"cannot add {new.address}: it is {node.title} already")
     _require_public_targets(cluster, file, new)
+    if address := _address_towards(file, new.address):
+        file = own_address.with_address(file, address)
     own, ours, report = _look(cluster, file, new)
     if node and not report.is_unfinished:
         raise InvalidArgument(
@@ -81,7 +92,14 @@ def prepare_new(
         grown = read_cluster(text, file.source)
         arbiter.check_host(new_arbiter, grown)
         text = arbiter.with_arbiter(grown, new_arbiter)
-    enrolment = Enrolment(node, text, edits.plan(cluster, file, text, skip_unreachable=False), new_arbiter)
+    enrolment = Enrolment(node, text, new_arbiter=new_arbiter, own_address=address)
+    if address:
+        enrolment.warnings.append(
+            f"this node restarts with the address {address}, which disconnects its clients; "
+            "that address must not change afterwards"
+        )
+    else:
+        enrolment.plan = edits.plan(cluster, file, text, skip_unreachable=False)
     if note:
         enrolment.warnings.append(note)
     if any(each.fences for each in file.nodes):
@@ -134,6 +152,20 @@ def run(cluster: Cluster, paths: Paths, enrolment: Enrolment) -> None:
     setup.request_all([node], prefix, host_steps.finish)
     if enrolment.new_arbiter and len(file.at_site(file.effective_main_site)) == 2:
         arbiter.wait_ready(cluster, enrolment.new_arbiter)
+
+
+def _address_towards(file: ClusterFile, peer: str) -> str:
+    """The address that a single node needs so that this peer reaches it; "" if it has one."""
+    own, *others = (each.address for each in file.nodes if not each.deleted)
+    is_reachable = is_local_address(own) and ip_address(own).is_loopback == ip_address(peer).is_loopback
+    if others or is_reachable or is_local_address(peer):
+        return ""
+    try:
+        with socket.socket(socket.AF_INET6 if ":" in peer else socket.AF_INET, socket.SOCK_DGRAM) as probe:
+            probe.connect((peer, PORT_DEFAULT))  # This only looks the route up.
+            return str(probe.getsockname()[0])
+    except OSError as error:
+        raise ClientError(f"{_prefix(peer)}{error.strerror}") from None
 
 
 def _prefix(address: str) -> str:

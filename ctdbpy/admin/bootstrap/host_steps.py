@@ -30,10 +30,12 @@ from ctdbpy.config.parsing.addresses import is_local_address
 from ctdbpy.config.paths import Paths
 from ctdbpy.config.validation.secrets import has_secrets
 from ctdbpy.config.yaml.reader import read_cluster
+from ctdbpy.daemon.files import own_address
 from ctdbpy.daemon.files.history_file import formed_marker, mark_formed
 from ctdbpy.daemon.files.rollback_file import restore_at_start
 from ctdbpy.errors import ClientError, CtdbpyError, ProgramError
 from ctdbpy.host.files.atomic import replace_file
+from ctdbpy.host.process.file_users import end_users
 from ctdbpy.programs import run_program
 from ctdbpy.services.nas.services import missing_package
 from ctdbpy.services.runtime import script_setup
@@ -191,11 +193,28 @@ def start_daemon(event: ScriptEvent) -> None:
         _start(_paths(event))
 
 
-def disable(paths: Paths) -> None:
-    """Stop this host's daemon, and do not start it at boot. Raises ClientError."""
+def change_address(paths: Paths, address: str) -> None:
+    """Restart the only node of a cluster with another address. Raises CtdbpyError."""
+    end_daemon(paths)
+    try:
+        own_address.store(paths, address)
+    finally:
+        start_daemon.function(ScriptEvent.from_environment("start", (), os.environ))
+
+
+def end_daemon(paths: Paths) -> None:
+    """Stop the daemon of a cluster's only node, and kill one that hangs. Raises ClientError."""
+    if _SYSTEMD.is_dir():
+        _run(["systemctl", "stop", "ctdbpyd"], "stop")
+    with suppress(ClientError):
+        _stop(paths)
+    end_users(paths.pidfile, grace_s=0)
+
+
+def disable_at_boot() -> None:
+    """Stop the units of a node, and do not start them at boot. Raises ClientError."""
     if _SYSTEMD.is_dir():
         _run(["systemctl", "disable", "--now", *UNITS], "stop")
-    _stop(paths)
 
 
 def _decode(file: CopiedFile) -> HostFile:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Makes this host a NAS of one node, with the Samba that it has, and takes that back.
+"""Makes this host a NAS of one node, with the Samba that it has. `serve_undo` takes that back.
 
 It is a sequence of the other commands, and each of them is idempotent. So a second run finishes a first one.
 """
@@ -9,63 +9,85 @@ from __future__ import annotations
 import os
 import stat
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass, field
+from contextlib import ExitStack, contextmanager, suppress
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
-from ctdbpy.admin.bootstrap import account_adoption, host_facts, host_steps
+from ctdbpy.admin.bootstrap import account_adoption, host_facts, host_steps, stored_node
 from ctdbpy.admin.bootstrap import setup as bootstrap
-from ctdbpy.admin.bootstrap.plan import HostReport, InitAnswers, NewNode, parse_node
+from ctdbpy.admin.bootstrap.plan import InitAnswers, parse_node
 from ctdbpy.admin.commands import shares
 from ctdbpy.admin.commands.answers import Done
-from ctdbpy.admin.nas import change
+from ctdbpy.admin.nas import grants
+from ctdbpy.client.connection import Connection, NoDaemon
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.config.configuration import load
+from ctdbpy.config.parsing.addresses import is_local_address
 from ctdbpy.config.paths import Paths
-from ctdbpy.errors import ClientError
+from ctdbpy.daemon.files.own_address import LOOPBACK
+from ctdbpy.errors import CheckError, ClientError, ServiceError
 from ctdbpy.host.files.atomic import replace_file
-from ctdbpy.services.domain import winbind
-from ctdbpy.services.nas import adoption, survey
+from ctdbpy.services.nas import adoption, give_back, reach, samba_daemons, survey
 from ctdbpy.services.nas.document import Document
-from ctdbpy.services.nas.entries import WINBIND, SambaSetup, Service, Share
-from ctdbpy.services.runtime import service_control
+from ctdbpy.services.nas.entries import HOMES, SAMBA, Share
+from ctdbpy.services.runtime import checks
+from ctdbpy.services.runtime.actions import script_options
 from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.services.smb import password_sync, smbd
 from ctdbpy.services.smb import setup as samba
-from ctdbpy.services.smb import smbd
-from ctdbpy.services.smb.smb_conf import SambaConfiguration
+from ctdbpy.services.smb.section_files import SectionFiles
+from ctdbpy.services.smb.smb_conf import SambaConfiguration, main_file
 from ctdbpy.services.storage import shared_directory
+
+
+@dataclass(frozen=True, slots=True)
+class Folder:
+    """What to share. name: "" for the folder's own. acls: see `Share`."""
+
+    path: str
+    name: str = ""
+    is_private: bool = False
+    acls: bool | None = None
 
 
 @dataclass(slots=True)
 class SingleNode:
-    """What has passed the checks. cluster: None if the host is a node already. notes: what will happen."""
+    """What has passed the checks.
+
+    cluster: None if the host is a node already. new_address: what that node's address becomes, or "".
+    share: None unless it is new. share_name: that of the folder, also if it is shared already.
+    notes: what will happen. side_effects: what else changes for the host's users.
+    """
 
     cluster: bootstrap.ClusterSetup | None = None
+    new_address: str = ""
     share: Share | None = None
+    share_name: str = ""
+    disconnects: bool = False
+    disables_homes: bool = False
     notes: list[str] = field(default_factory=list)
+    side_effects: list[str] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
 
 
-def check(paths: Paths, folder: str | None, name: str, address: str) -> SingleNode:
+def check(paths: Paths, folder: Folder | None, address: str) -> SingleNode:
     """Raises CtdbpyError. It changes nothing."""
-    found, configuration = SingleNode(), samba.read_configuration()
-    if (report := host_facts.collect_report(paths)).taken and paths.cluster.exists():
-        _require_single(paths)
+    found, event = SingleNode(), samba_event()
+    if host_facts.collect_report(paths).taken and paths.cluster.exists():
+        _check_node(found, paths, address)
     else:
-        node = parse_node(address, "") if address else NewNode(_own_address(report))
-        reports = bootstrap.collect_reports([node], lambda _what: None)
-        found.cluster = bootstrap.plan_setup(paths, [node], reports, InitAnswers(), "")
-        bootstrap.check_all(found.cluster, lambda _what: None)
-        found.notes.append(f"ctdbpyd starts at {node.address}, now and at each boot; keep that address fixed")
+        _plan_node(found, paths, address)
+    configuration = samba.read_configuration()
+    if configuration.value("global", "clustering") != "yes":
+        _rehearse_samba(found, event, configuration)
     old = adoption.file_shares(configuration)
     directories = filter(None, map(configuration.directory_of, old))
     shared_directory.allowed_folders().update(each.directory for each in directories if not each.is_parent)
     if folder is not None:
-        found.share = _new_share(configuration, os.path.realpath(folder), name, found.warnings)
+        _plan_share(found, configuration, replace(folder, path=os.path.realpath(folder.path)))
     users, groups = account_adoption.samba_accounts()
     Document().propose(account_adoption.plan(Document(), users, groups))
-    plan = survey.rehearse(_event(), [found.share] if found.share else [])
-    if state := samba.own_state(configuration):
-        found.notes.append(f"Samba restarts, and keeps its SIDs, {', '.join(state)}")
+    plan = survey.rehearse(event, [found.share] if found.share else [])
     if old or users:
         found.notes.append(f"ctdbctl takes over the shares ({len(old)}) and local users ({len(users)})")
     if found.share:
@@ -75,75 +97,171 @@ def check(paths: Paths, folder: str | None, name: str, address: str) -> SingleNo
 
 
 def start(paths: Paths, checked: SingleNode, progress: Callable[[str], None]) -> None:
-    """Start the daemon. Samba goes on as it is. Raises CtdbpyError."""
+    """Start the daemon. A Samba that is not clustered goes on as it is. Raises CtdbpyError."""
+    try:
+        _store_folders(paths)
+        if checked.disables_homes:
+            SectionFiles(main_file()).comment_out([HOMES], "disabled")
+    except OSError as error:
+        raise ClientError(f"cannot write '{error.filename2 or error.filename}': {error.strerror}") from None
     if checked.cluster:
         bootstrap.install(checked.cluster, paths, progress)
-    else:
-        host_steps.start.function(_event())
-    lines = ["# Folders of this host that may be shared. Written by 'ctdbctl serve'."]
-    lines += sorted(shared_directory.allowed_folders())
-    replace_file(shared_directory.ALLOWED_FILE, os.fsencode("".join(f"{each}\n" for each in lines)), 0o644)
+        return
+    if checked.new_address:
+        host_steps.change_address(paths, checked.new_address)
+    host_steps.start.function(samba_event())
 
 
 def take_over(cluster: Cluster, checked: SingleNode) -> Iterator[Done]:
     """Make Samba clustered, adopt what it has, and add the share. Raises CtdbpyError."""
     cluster.wait_healthy()
-    host_steps.finish.function(_event())
+    event = samba_event()
+    host_steps.finish.function(event)
+    give_back.update_document(event)
     yield shares.adopt(cluster, all=True)
     if any(accounts := account_adoption.samba_accounts()):
         yield account_adoption.adopt(cluster, *accounts)
-    if checked.share:
-        yield shares.add(cluster, share=checked.share.name, path=checked.share.path)
+    if new := checked.share:
+        yield shares.add(
+            cluster,
+            share=new.name,
+            path=new.path,
+            owner=new.owner,
+            group=new.group,
+            allow=tuple(new.allow),
+            acls=new.acls,
+        )
+    if checked.share_name:
+        yield from map(Done, grants.describe_reach(cluster, checked.share_name))
 
 
-def undo(cluster: Cluster, paths: Paths) -> str:
-    """Stop the daemon, and start a Samba that was taken over. Returns the result in words."""
-    _require_single(paths)
-    document = change.read(cluster).document
-    if warning := shares.undo_setup(cluster).warning:
-        raise ClientError(f"cannot go back yet, repeat this command: {warning}")
-    configuration, event = samba.read_configuration(), _event()
-    if configuration.value("global", "clustering") == "yes":
-        raise ClientError("cannot go back: smb.conf still has 'clustering = yes'; see 'ctdbctl status'")
-    result = "ctdbpyd and Samba are stopped; all files stay, and 'ctdbctl serve' starts them again"
-    if (document.find(SambaSetup()) or SambaSetup()).imports:
-        needs_winbind = document.is_on(Service(WINBIND)) or samba.inspect.function(event)["is_member"]
-        for daemon in (*[winbind.WINBINDD] * needs_winbind, smbd.SMBD):
-            service_control.restart(event, daemon)
-        result = "ctdbpyd is stopped, and Samba serves the same users and shares by itself"
-    host_steps.disable(paths)
-    return result
+@contextmanager
+def locked(paths: Paths) -> Iterator[None]:
+    """Allow one `serve` or `serve --undo` at a time. Raises ClientError."""
+    with ExitStack() as stack:
+        try:
+            stack.enter_context(checks.locked(paths.run.with_name("ctdbctl-serve.lock"), blocking=False))
+        except BlockingIOError:
+            raise ClientError("cannot go on: another 'ctdbctl serve' runs; wait for it, or end it") from None
+        yield
 
 
-def _new_share(configuration: SambaConfiguration, path: str, name: str, warnings: list[str]) -> Share | None:
-    """None if the folder is shared already."""
+def samba_event() -> ScriptEvent:
+    """An event with the options of 50.samba, or without them if they do not load."""
+    plain = ScriptEvent.from_environment("serve", (), os.environ)
+    os.environ.setdefault("CTDB_BASE", str(plain.base))
+    with suppress(CheckError), script_options(SAMBA, plain.name) as event:
+        return event
+    return plain
+
+
+def _plan_node(found: SingleNode, paths: Paths, address: str) -> None:
+    node = parse_node(address or LOOPBACK, "")
+    reports = bootstrap.collect_reports([node], lambda _what: None)
+    found.cluster = bootstrap.plan_setup(paths, [node], reports, InitAnswers(), "")
+    bootstrap.check_all(found.cluster, lambda _what: None)
+    place = f" at {node.address}" if address else ""
+    found.notes.append(f"ctdbpyd starts{place}, now and at each boot")
+
+
+def _check_node(found: SingleNode, paths: Paths, address: str) -> None:
+    stored_node.require_single(paths)
+    try:
+        Connection(paths.socket).close()
+    except NoDaemon:
+        if samba.has_clustering_block():
+            raise ClientError(
+                "cannot serve: Samba needs ctdbpyd, which does not run; start it with 'systemctl start "
+                "ctdbpyd', or go back with 'ctdbctl serve --undo'"
+            ) from None
+    wanted = parse_node(address, "").address if address else ""
+    if wanted and wanted != load(paths).settings.node_address:
+        if not is_local_address(wanted):
+            raise ClientError(f"cannot use the address {wanted}: this host does not have it")
+        found.new_address, found.disconnects = wanted, True
+        found.notes.append(f"ctdbpyd and its servers restart, and the node gets the address {wanted}")
+
+
+def _rehearse_samba(found: SingleNode, event: ScriptEvent, configuration: SambaConfiguration) -> None:
+    """A node's smbd starts only on conditions that a stand-alone one does not have."""
+    try:
+        mount_points, warnings = smbd.rehearse_start(event, configuration)
+    except ServiceError as error:
+        raise ClientError(
+            f"cannot serve, nothing was changed: {error}; repair that, or give the share 'available = no'"
+        ) from None
+    found.disconnects = True
+    found.warnings += map(str, warnings)
+    if state := samba.own_state(configuration):
+        found.notes.append(f"Samba restarts, and keeps its SIDs, {', '.join(state)}")
+    elif _has_unused_homes(configuration):
+        found.disables_homes = True
+        found.side_effects.append("[homes] in smb.conf becomes a comment: ctdbctl's users have no home there")
+    found.side_effects.append(
+        "Samba's tools on this host need root from now on, also smbpasswd, testparm and 'net usershare'; "
+        "users change their passwords from a client"
+    )
+    if password_sync.blocks_changes(configuration):
+        found.side_effects.append(
+            f"'{password_sync.PARAMETER}' is turned off, because with Debian's 'passwd chat' it lets no "
+            "user change a password"
+        )
+    if samba_daemons.would_lose_netbios(event):
+        found.side_effects.append("nmbd stops; 'ctdbctl script enable 48.netbios' starts it again")
+    for each in mount_points:
+        found.side_effects.append(f"if '{each}' is unmounted, smbd stops until it is mounted again")
+
+
+def _has_unused_homes(configuration: SambaConfiguration) -> bool:
+    """For a Samba without passwords. Its distribution's [homes] would list a dead share for each new user."""
+    if samba.is_in_domain(configuration) or configuration.value("global", "passdb backend") != "tdbsam":
+        return False
+    homes = configuration.sections.get(HOMES, {})
+    is_stock = homes.get("valid users", "").startswith("%S") and not configuration.text(HOMES, "path")
+    return is_stock and not SectionFiles(main_file()).obstacle(HOMES, [HOMES])
+
+
+def _plan_share(found: SingleNode, configuration: SambaConfiguration, folder: Folder) -> None:
+    path = folder.path
+    found.share_name = _find_share(configuration, folder)
+    if found.share_name:
+        if folder.is_private and not configuration.text(found.share_name, "valid users"):
+            raise ClientError(
+                f"cannot make {path!r} private: all users have it as {found.share_name!r} already; "
+                "name those who keep it with 'ctdbctl share set --allow'"
+            )
+        return
+    share = Share(folder.name or Path(path).name, path, acls=folder.acls)
+    if folder.is_private:
+        has_files = os.path.isdir(path) and shared_directory.has_files(path)
+        owner = "" if has_files else reach.ROOT
+        share = replace(share, allow=[reach.ROOT], owner=owner, group=owner)
+    share.check()
+    found.share, found.share_name = share, share.name
+    shared_directory.allowed_folders().add(path)
+    for parent in Path(path).parents:
+        if parent.exists() and not parent.stat().st_mode & stat.S_IXOTH:
+            found.warnings.append(f"other users cannot pass through '{parent}'; 'chmod o+x' on it lets them")
+
+
+def _find_share(configuration: SambaConfiguration, folder: Folder) -> str:
+    """The name under which the folder is shared already, or "". Raises ClientError if it overlaps a share."""
     served = {each: found for each in configuration.sections if (found := configuration.directory_of(each))}
     places = {each: os.path.realpath(found.directory) for each, found in served.items()}
-    if any(place == path and name.lower() in ("", each.lower()) for each, place in places.items()):
-        return None
-    for other, place in places.items():
-        if shared_directory.overlaps(path, place):
+    for name, place in places.items():
+        if place == folder.path and folder.name.lower() in ("", name.lower()):
+            return name
+    for name, place in places.items():
+        if shared_directory.overlaps(folder.path, place):
             raise ClientError(
-                f"cannot share {path!r}: it has files of the share {other!r}, whose restrictions would not "
-                "hold there; leave the folder out, and use 'ctdbctl share add' afterwards"
+                f"cannot share {folder.path!r}: it has files of the share {name!r}, whose restrictions would "
+                "not hold there; leave the folder out, and use 'ctdbctl share add' afterwards"
             )
-    share = Share(name or Path(path).name, path)
-    share.check()
-    shared_directory.allowed_folders().add(path)
-    closed = (each for each in Path(path).parents if each.exists() and not each.stat().st_mode & stat.S_IXOTH)
-    warnings += [f"other users cannot pass through '{each}'; 'chmod o+x' on it lets them" for each in closed]
-    return share
+    return ""
 
 
-def _own_address(report: HostReport) -> str:
-    found = sorted(report.networks(), key=lambda pair: (not pair[0].has_default, pair[1].version))
-    return str(found[0][1].ip) if found else "127.0.0.1"
-
-
-def _require_single(paths: Paths) -> None:
-    if sum(not each.deleted for each in load(paths).nodes) > 1:
-        raise ClientError("cannot do that in a cluster of several nodes; see 'ctdbctl share --help'")
-
-
-def _event() -> ScriptEvent:
-    return ScriptEvent.from_environment("serve", (), os.environ)
+def _store_folders(paths: Paths) -> None:
+    lines = ["# Folders of this host that may be shared. Written by 'ctdbctl serve'."]
+    lines += sorted(shared_directory.allowed_folders())
+    paths.local_folders.parent.mkdir(mode=0o755, exist_ok=True)
+    replace_file(paths.local_folders, os.fsencode("".join(f"{each}\n" for each in lines)), 0o644)

@@ -10,7 +10,7 @@ from __future__ import annotations
 import hashlib
 import os
 import sys
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -95,8 +95,11 @@ class SystemFiles:
         self._systemctl("daemon-reload")
         return sorted(wanted)
 
-    def uninstall(self) -> list[str]:
-        """Stop the services, and remove the files. Configuration and databases stay. Returns their paths."""
+    def uninstall(self, prepare_host: Callable[[], None] = lambda: None) -> list[str]:
+        """Stop the services, and remove the files. Configuration and databases stay. Returns their paths.
+
+        prepare_host: is called after the checks, unless the root is that of an image.
+        """
         if not (listed := self._listed()):
             raise ClientError("cannot uninstall: 'ctdbctl system install' has installed nothing here")
         foreign = self._foreign((path for path, _ in listed), listed)
@@ -105,6 +108,8 @@ class SystemFiles:
                 f"cannot uninstall, nothing was changed: '{replaced[0]}' has been replaced or edited; "
                 "remove that file, or the package that it belongs to"
             )
+        if self.root == Path("/"):
+            prepare_host()
         paths = sorted({path for path, _ in listed} - foreign)
         if units := [
             Path(path).name for path in paths if path.startswith(_UNITS) and self._at(path).exists()

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable
 from pathlib import Path
 
@@ -10,7 +11,8 @@ import click
 
 from ctdbpy.admin.bootstrap.system_files import SystemFiles
 from ctdbpy.cli.ctdbctl.framework.commands import group, yes_option
-from ctdbpy.cli.ctdbctl.framework.session import Session
+from ctdbpy.cli.ctdbctl.framework.session import Session, print_note
+from ctdbpy.config.paths import Paths
 from ctdbpy.errors import ClientError
 
 system = group("After pip: install units, event scripts and links on this host.")
@@ -42,10 +44,21 @@ def install(session: Session, root: Path) -> None:
 @yes_option
 @click.pass_obj
 def uninstall(session: Session, root: Path) -> None:
-    """Stop the services of ctdbpy, and remove what 'install' has added. Configuration and databases stay."""
+    """Stop the services of ctdbpy, and remove what 'install' has added. Configuration and databases stay.
+
+    A single server first goes back to its own Samba, as with 'serve --undo'.
+    """
     session.confirm("ctdbpyd stops on this host, and its units, event scripts and links are removed")
-    files = _run(SystemFiles(root).uninstall)
+    files = _run(lambda: SystemFiles(root).uninstall(_give_samba_back))
     session.done(f"{len(files)} files are removed", files=files)
+
+
+def _give_samba_back() -> None:
+    # Imported here, because `install` also runs while a package is built.
+    from ctdbpy.admin.bootstrap import serve_undo
+
+    if note := serve_undo.before_removal(Paths.from_environment(os.environ)):
+        print_note(note)
 
 
 def _run(change: Callable[[], list[str]]) -> list[str]:

@@ -7,6 +7,8 @@ Their work is imported late, because it loads libtdb, which the other commands o
 from __future__ import annotations
 
 import os
+from collections.abc import Callable
+from functools import partial
 from typing import TYPE_CHECKING
 
 import click
@@ -54,13 +56,12 @@ def add(session: Session, host: str, site: str, arbiter: str | None, copies: boo
     from ctdbpy.cli.ctdbctl.cluster.questions import resolve_name
 
     new, paths = parse_node(host, resolve_name(host)), Paths.from_environment(os.environ)
-    with session.cluster() as cluster:
-        checked = enrolment.prepare_new(
-            cluster, paths, new, site, copies=copies, new_arbiter=parse_host(arbiter) if arbiter else ""
-        )
-        _enrol(
-            session, cluster, paths, checked, f"{new.address} becomes {checked.node.title}", dry_run=dry_run
-        )
+    new_arbiter = parse_host(arbiter) if arbiter else ""
+
+    def prepare(cluster: Cluster) -> Enrolment:
+        return enrolment.prepare_new(cluster, paths, new, site, copies=copies, new_arbiter=new_arbiter)
+
+    _enrol(session, paths, prepare, "{address} becomes {title}", dry_run=dry_run)
 
 
 @nodes.command("replace")
@@ -78,13 +79,11 @@ def replace(session: Session, node: int, copies: bool, dry_run: bool) -> None:
     from ctdbpy.admin.bootstrap import enrolment
 
     paths = Paths.from_environment(os.environ)
-    with session.cluster() as cluster:
-        checked = enrolment.prepare_successor(cluster, paths, node, copies=copies)
-        question = (
-            f"the host at {checked.node.address} becomes {checked.node.title}; "
-            "go on only if that node's old host is off, and stays off"
-        )
-        _enrol(session, cluster, paths, checked, question, dry_run=dry_run)
+    prepare = partial(enrolment.prepare_successor, paths=paths, pnn=node, copies=copies)
+    question = (
+        "the host at {address} becomes {title}; go on only if that node's old host is off, and stays off"
+    )
+    _enrol(session, paths, prepare, question, dry_run=dry_run)
 
 
 @nodes.command("remove")
@@ -102,19 +101,29 @@ def remove(session: Session, node: int, force: bool) -> None:
 
 
 def _enrol(
-    session: Session, cluster: Cluster, paths: Paths, checked: Enrolment, question: str, *, dry_run: bool
+    session: Session, paths: Paths, prepare: Callable[[Cluster], Enrolment], question: str, *, dry_run: bool
 ) -> None:
-    from ctdbpy.admin.bootstrap import enrolment
+    from ctdbpy.admin.bootstrap import enrolment, host_steps
 
+    with session.cluster() as cluster:
+        checked = prepare(cluster)
     node, files = checked.node, [each["path"] for each in checked.files]
     for warning in checked.warnings:
         print_note(f"warning: {warning}")
     if dry_run:
         text = f"all checks passed; {node.title} would get {', '.join(['cluster.yaml', 'the key', *files])}"
     else:
+        question = question.format(address=node.address, title=node.title)
         session.confirm(f"{question}; it gets {len(files)} files of this host")
         try:
-            enrolment.run(cluster, paths, checked)
+            if checked.own_address:
+                session.progress("this node has restarted")
+                host_steps.change_address(paths, checked.own_address)
+            with session.cluster() as cluster:
+                if checked.own_address:
+                    cluster.wait_healthy()
+                    checked.plan = prepare(cluster).plan
+                enrolment.run(cluster, paths, checked)
         except KeyboardInterrupt:
             raise ClientError(f"interrupted; {node.title} may be half set up: repeat this command") from None
         text = f"{node.title} is in service"

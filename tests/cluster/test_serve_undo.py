@@ -1,0 +1,156 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""`ctdbctl serve --undo` on a server that is broken in some way."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.cluster.single_server import (
+    CRASH,
+    OLD_SERVER,
+    add_user,
+    fresh_host,
+    is_standalone,
+    rights,
+    wait_until_served,
+)
+
+pytestmark = [pytest.mark.release(large=True), pytest.mark.timeout(2400)]
+
+SERVE, UNDO = "ctdbctl serve /srv/docs --yes", "ctdbctl serve --undo --yes"
+DATABASES, SCRIPTS = "/var/lib/ctdb/persistent", "/var/lib/ctdb/scripts"
+#: The steps of `serve`, each with the test that shows that it is done.
+STEPS = {
+    "folders": "test -e /etc/ctdbpy/local-folders",
+    "configuration": "test -e /etc/ctdbpy/cluster.yaml",
+    "daemon": "test -e /run/ctdb/ctdbd.socket",
+    "commit": f"grep -qs samba/setup {DATABASES}/ctdbpy_shares.tdb.0",
+    "smbd-stopped": "test ! -e /run/samba/smbd.pid",
+    "import": f"test -e {DATABASES}/passdb.tdb.0",
+    "smb.conf": "grep -q 'clustering = yes' /etc/samba/smb.conf",
+    "script": "test -e /etc/ctdb/events/legacy/50.samba.script",
+    "shares-committed": f"grep -qs share/old {DATABASES}/ctdbpy_shares.tdb.0",
+    "shares-adopted": "grep -q 'adopted by ctdbctl' /etc/samba/smb.conf",
+    "users": f"grep -qs user/olga {DATABASES}/ctdbpy_shares.tdb.0",
+    "folder": "test -d /srv/docs",
+}
+#: The same for `serve --undo`.
+UNDO_STEPS = (
+    "test ! -e /run/ctdb/ctdbd.pid",
+    "test -e /var/lib/samba/private/passdb.tdb.before-ctdbpy",
+    "! grep -q 'clustering = yes' /etc/samba/smb.conf",
+    "test ! -e /etc/ctdb/events/legacy/50.samba.script",
+    "test -e /etc/ctdbpy/cluster.undone",
+)
+ABSENT_DISK = "echo 'LABEL=stick /mnt/usb ext4 defaults,nofail 0 0' >>/etc/fstab"
+
+
+@pytest.fixture
+def lab():
+    with fresh_host() as lab:
+        lab.nodes[0].shell(OLD_SERVER)
+        assert rights(lab, "olga", "old") == "rw"
+        yield lab
+
+
+def kill_at(host, command, condition, then=""):
+    """Fails if the command ends before the condition holds."""
+    host.shell(f"{command} >&2 & until {condition}; do kill -0 $!; sleep 0.01; done; kill -9 $!\n{then}")
+
+
+@pytest.mark.parametrize("step", STEPS)
+@pytest.mark.parametrize("crash", ["", pytest.param(CRASH, marks=pytest.mark.long)], ids=["alone", "daemon"])
+def test_one_undo_follows_a_serve_that_was_killed(lab, step, crash):
+    (host,) = lab.nodes
+    kill_at(host, SERVE, STEPS[step], crash)
+    host.shell(UNDO)
+    assert rights(lab, "olga", "old") == "rw" and is_standalone(host)
+    if crash:
+        host.shell(f"{SERVE}; ctdbctl share grant docs olga")
+        assert rights(lab, "olga", "old") == rights(lab, "olga", "docs") == "rw"
+        host.wait_for("ctdbctl status --check")
+
+
+def test_an_absent_disk_never_costs_the_other_shares(lab):
+    (host,) = lab.nodes
+    host.shell(f"mkdir /mnt/usb; printf '[usb]\\npath = /mnt/usb\\n' >>/etc/samba/smb.conf; {ABSENT_DISK}")
+    for option in ("--dry-run", ""):
+        refusal = host.run(f"{SERVE} {option}").stderr
+        assert "nothing was changed" in refusal and "'/mnt/usb'" in refusal
+    assert rights(lab, "olga", "old") == "rw" and not host.path("/etc/ctdbpy/cluster.yaml").exists()
+
+    # The disk goes after the rehearsal, so the node has to roll back.
+    host.shell("mount -t tmpfs tmpfs /mnt/usb")
+    failed = host.run(f"{SERVE} & until {STEPS['daemon']}; do sleep 0.1; done; umount /mnt/usb; wait $!")
+    assert failed.returncode and "--undo" in failed.stderr
+    assert rights(lab, "olga", "old") == "rw"
+    host.shell(UNDO)
+    assert rights(lab, "olga", "old") == "rw" and is_standalone(host)
+
+    assert "if '/mnt/usb' is unmounted" in host.shell(f"mount -t tmpfs tmpfs /mnt/usb; {SERVE}")
+    lab.reset(host)
+    host.wait_for("ctdbctl status | grep /mnt/usb")
+    host.shell(UNDO)
+    assert rights(lab, "olga", "old") == "rw" and is_standalone(host)
+
+
+def test_committed_changes_count_although_the_node_hangs_and_undo_is_killed(lab):
+    (host,) = lab.nodes
+    host.shell(f"{SERVE}; ctdbctl share add gone /srv/gone")
+    for name in ("nina", "paul"):
+        add_user(host, name)
+    assert rights(lab, "paul", "gone") == rights(lab, "otto", "old") == rights(lab, "nina", "docs") == "rw"
+    hung_reconciler = host.spawn(f"exec flock {SCRIPTS}/nas/run.lock sh -c 'echo locked; exec sleep 900'")
+    assert hung_reconciler.stdout.readline() == "locked\n"
+    for command in (
+        "user remove otto",
+        "user remove paul",
+        "share remove gone",
+        "share set docs --read-only",
+    ):
+        before = host.shell("ctdb getdbseqnum ctdbpy_shares.tdb").strip()
+        confirmed = f"ctdbctl {command} --yes" if "remove" in command else f"ctdbctl {command}"
+        kill_at(host, confirmed, f"sleep 1; test $(ctdb getdbseqnum ctdbpy_shares.tdb) != {before}")
+    assert rights(lab, "paul", "gone") == "rw"
+
+    for condition in UNDO_STEPS:
+        kill_at(host, UNDO, condition)
+    for command in (UNDO, SERVE):
+        host.shell(command)
+        assert is_standalone(host) == (command == UNDO)
+        assert [rights(lab, name, "old") for name in ("olga", "nina", "otto", "paul")] == ["rw", "rw", "", ""]
+        assert (rights(lab, "nina", "docs"), rights(lab, "nina", "gone")) == ("r", "")
+    host.wait_for("ctdbctl status --check")
+
+
+@pytest.mark.parametrize(
+    "damage",
+    [
+        f"echo '[(' | tee /etc/ctdbpy/cluster.yaml /etc/ctdb/functions {DATABASES}/ctdbpy_shares.tdb.0",
+        "cp /etc/samba/smb.conf.before-ctdbpy /etc/samba/smb.conf",
+        f"rm {DATABASES}/registry.tdb.0",
+    ],
+    ids=["own-files", "old-smb.conf", "registry"],
+)
+def test_undo_needs_neither_the_daemon_nor_sound_files(lab, damage):
+    (host,) = lab.nodes
+    host.shell(f"{SERVE}; ctdbctl user remove otto --yes")
+    add_user(host, "nina")
+    host.shell(f"{CRASH}\n{damage}\n{UNDO}")
+    assert [rights(lab, name, "old") for name in ("olga", "nina", "otto")] == ["rw", "rw", ""]
+    assert rights(lab, "nina", "docs") == "rw" and is_standalone(host)
+
+    # A second one must not bring back what the administrator has removed since.
+    host.shell(f"smbpasswd -x nina; {UNDO}")
+    assert [rights(lab, name, "old") for name in ("olga", "nina")] == ["rw", ""]
+
+
+def test_the_package_stays_and_serves_if_samba_cannot_get_its_databases(lab):
+    (host,) = lab.nodes
+    obstacle = "/var/lib/samba/registry.tdb.new"
+    host.shell(f"{SERVE}; ctdbctl share continuous old --yes; mkdir {obstacle}")
+    assert "the package stays" in host.run("dpkg --remove ctdbpy").stderr
+    wait_until_served(lab, "olga", "old")
+    host.shell(f"rmdir {obstacle}; dpkg --remove ctdbpy")
+    assert rights(lab, "olga", "old") == "rw" and is_standalone(host)
+    assert "Disk|old" in lab.client.shell(f"smbclient -NgL {host.public}")
