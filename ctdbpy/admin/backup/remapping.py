@@ -21,6 +21,7 @@ from ctdbpy.config.schema.cluster_file import ClusterAddress, ClusterNode
 from ctdbpy.config.schema.nodes import parse_nodes
 from ctdbpy.config.yaml.reader import read_cluster, read_cluster_leniently
 from ctdbpy.config.yaml.writer import format_cluster
+from ctdbpy.daemon.files import own_address
 from ctdbpy.errors import ClientError
 from ctdbpy.wire.names import why_not_interface
 
@@ -76,6 +77,8 @@ class Remapping:
     gone: frozenset[int]
     added: Mapping[int, str]
     words: Replacements
+    #: The new address of a single server that was on the loopback interface.
+    only_address: str = ""
 
 
 def plan_remapping(
@@ -101,6 +104,9 @@ def plan_remapping(
     added = dict(enumerate(addresses[len(old) :], start=first_new))
     kept = dict(zip(numbers, addresses, strict=False))
     private = {old[number]: address for number, address in kept.items() if old[number] != address}
+    if list(old.values()) == [own_address.LOOPBACK] and parts[0].node.nodes.endswith(_CLUSTER_FILE):
+        # Elsewhere in a single server's files, this address does not mean the node.
+        return Remapping({**kept, **added}, frozenset(), added, Replacements(words), addresses[0])
     gone = frozenset(numbers[len(addresses) :])
     return Remapping({**kept, **added}, gone, added, Replacements({**words, **private}))
 
@@ -139,6 +145,9 @@ def _remap_file(file: HostFile, node: NodeEntry, remapping: Remapping, paths: Pa
     if file.path == str(paths.own_node):
         return replace(file, content=f"{node.number}\n".encode())
     content = remapping.words.change(file.content)
+    if remapping.only_address and file.path == node.nodes:
+        cluster_file = read_cluster(decode_text(content, file.path), file.path)
+        content = own_address.with_address(cluster_file, remapping.only_address).text.encode()
     if remapping.gone or remapping.added:
         if file.path == node.nodes:
             text = decode_text(content, file.path)

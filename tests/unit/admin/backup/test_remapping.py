@@ -150,3 +150,14 @@ def test_a_node_on_another_host_keeps_only_a_second_address_that_was_replaced():
     )
     nodes = read_cluster(found[0]["/etc/ctdbpy/cluster.yaml"], "it").nodes
     assert [node.second_address for node in nodes] == ["192.0.2.1", "", "192.0.2.9"]
+
+
+def test_the_loopback_address_of_a_single_server_is_replaced_only_as_that_of_the_node():
+    cluster, samba = "/etc/ctdbpy/cluster.yaml", "/etc/samba/smb.conf"
+    files = (
+        HostFile(cluster, b"nodes:\n  - {number: 0, address: 127.0.0.1}\n"),
+        HostFile(samba, b"hosts allow = 127.0.0.1\n"),
+    )
+    found = texts([NodePart(NodeEntry(0, "127.0.0.1", "", "/var", cluster), files)], "10.0.0.5 10.0.0.6")[0]
+    assert [each.address for each in read_cluster(found[cluster], "it").nodes] == ["10.0.0.5", "10.0.0.6"]
+    assert found[samba] == "hosts allow = 127.0.0.1\n"
