@@ -82,7 +82,7 @@ def _pass_down(cluster: Cluster, share: Share, name: str, access: Access | None,
             )
             counts.update(batch["counts"])
             examples, after = batch["examples"] | examples, batch["after"]
-            for reason, paths in batch["kept"].items():
+            for reason, paths in batch.get("kept", {}).items():  # A daemon of 0.4 names none.
                 kept[reason] = [*kept.get(reason, ()), *paths][: grants.NAMED_MAX]
     except (ClientError, KeyboardInterrupt) as error:
         raise ClientError(f"{unfinished}; repeat this command: {str(error) or 'interrupted'}") from None
