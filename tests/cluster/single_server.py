@@ -39,6 +39,7 @@ def rights(lab, user, share, password=PASSWORD):
     output = lab.client.run(
         f"smbclient //{lab.nodes[0].public}/{share} -U {user}%{password} -c '{commands}' 2>&1"
     ).stdout
+    print(f"{user} at {share}: {output}")
     return "r" * ("getting file" in output) + "w" * ("putting file" in output)
 
 

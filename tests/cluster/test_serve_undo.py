@@ -5,6 +5,9 @@ from __future__ import annotations
 
 import pytest
 
+from ctdbpy.lab.services import USER
+from ctdbpy.lab.stack import booted, domain
+from tests.cluster.sambas import NEWEST
 from tests.cluster.single_server import (
     CRASH,
     OLD_SERVER,
@@ -38,9 +41,9 @@ STEPS = {
 UNDO_STEPS = (
     "test ! -e /run/ctdb/ctdbd.pid",
     "test -e /var/lib/samba/private/passdb.tdb.before-ctdbpy",
+    "test -e /etc/ctdbpy/cluster.undone",
     "! grep -q 'clustering = yes' /etc/samba/smb.conf",
     "test ! -e /etc/ctdb/events/legacy/50.samba.script",
-    "test -e /etc/ctdbpy/cluster.undone",
 )
 ABSENT_DISK = "echo 'LABEL=stick /mnt/usb ext4 defaults,nofail 0 0' >>/etc/fstab"
 
@@ -89,6 +92,7 @@ def test_an_absent_disk_never_costs_the_other_shares(lab):
 
     assert "if '/mnt/usb' is unmounted" in host.shell(f"mount -t tmpfs tmpfs /mnt/usb; {SERVE}")
     lab.reset(host)
+    lab.client.shell("ip neighbour flush all")  # The lab boots a host with a new MAC address.
     host.wait_for("ctdbctl status | grep /mnt/usb")
     host.shell(UNDO)
     assert rights(lab, "olga", "old") == "rw" and is_standalone(host)
@@ -148,9 +152,44 @@ def test_undo_needs_neither_the_daemon_nor_sound_files(lab, damage):
 def test_the_package_stays_and_serves_if_samba_cannot_get_its_databases(lab):
     (host,) = lab.nodes
     obstacle = "/var/lib/samba/registry.tdb.new"
-    host.shell(f"{SERVE}; ctdbctl share continuous old --yes; mkdir {obstacle}")
-    assert "the package stays" in host.run("dpkg --remove ctdbpy").stderr
-    wait_until_served(lab, "olga", "old")
-    host.shell(f"rmdir {obstacle}; dpkg --remove ctdbpy")
+    host.shell(f"{SERVE}; ctdbctl share continuous old --yes")
+    for damage, repair in (
+        (
+            "cp /etc/samba/smb.conf .; cp /etc/samba/smb.conf.before-ctdbpy /etc/samba/smb.conf",
+            "cp smb.conf /etc/samba",
+        ),
+        (f"mkdir {obstacle}", f"rmdir {obstacle}"),
+    ):
+        assert "the package stays" in host.run(f"{damage}; dpkg --remove ctdbpy").stderr
+        host.shell(repair)
+        wait_until_served(lab, "olga", "old")
+    host.shell("dpkg --remove ctdbpy")
     assert rights(lab, "olga", "old") == "rw" and is_standalone(host)
     assert "Disk|old" in lab.client.shell(f"smbclient -NgL {host.public}")
+
+
+def test_users_that_undo_setup_has_left_behind_are_given_back_and_later_removals_last():
+    with fresh_host() as lab:
+        (host,) = lab.nodes
+        host.shell(f"{SERVE}; ctdbctl group add sales")
+        for name in ("nina", "paul"):
+            add_user(host, name)
+        host.shell(f"ctdbctl user set nina --add-group sales; ctdbctl share undo-setup --yes; {UNDO}")
+        assert rights(lab, "nina", "docs") == rights(lab, "paul", "docs") == "rw"
+        host.shell(f"gpasswd --delete nina sales; userdel --force paul; {SERVE}")
+        assert (rights(lab, "nina", "docs"), rights(lab, "paul", "docs")) == ("rw", "")
+        assert "sales" not in host.shell("id nina")
+
+
+def test_a_server_that_ctdbctl_has_joined_to_a_domain_stays_its_member():
+    user = f"{domain.WORKGROUP}/{USER}"
+    with booted.BootedLab(booted.image(NEWEST), 1, domain=True, ssh=False) as lab:
+        (host,) = lab.nodes
+        host.shell(f"install -d -m 777 /srv/docs; {SERVE}")
+        host.shell(
+            f"ctdbctl domain join {domain.REALM} --name nas --user Administrator --password-file - --yes",
+            stdin=domain.ADMIN_PASSWORD,
+        )
+        for command in ("true", "dpkg --purge ctdbpy", f"dpkg --install ctdbpy.deb; {SERVE}"):
+            host.shell(f"{command}; wbinfo --check-secret")
+            assert rights(lab, user, "docs") == "rw"

@@ -21,12 +21,12 @@ from ctdbpy.admin.bootstrap.stored_node import NotSingle, StoredNode
 from ctdbpy.admin.commands.answers import Done
 from ctdbpy.config.paths import Paths
 from ctdbpy.errors import ClientError, ConfigError, CtdbpyError
-from ctdbpy.host.files.atomic import replace_file
 from ctdbpy.host.process.file_users import end_users
-from ctdbpy.services.accounts.model import User
 from ctdbpy.services.nas import continuous, entries, give_back, samba_daemons
 from ctdbpy.services.nas import node as reconciler
-from ctdbpy.services.nas.entries import Export, SambaSetup, Target
+from ctdbpy.services.nas.document import Document
+from ctdbpy.services.nas.entries import SambaSetup
+from ctdbpy.services.runtime import event_scripts
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.smb import dcerpcd, setup, smbd, standalone
 from ctdbpy.services.smb.smb_conf import SambaConfiguration
@@ -40,70 +40,69 @@ class Undo:
     """What has passed the checks.
 
     configuration: Samba's, without clustering. restores: the cluster's databases replace those of the host.
-    lost: the databases that the cluster should have, but lacks.
+    risks: how users or shares may be lost. Only an administrator can accept that, not a package's script.
     """
 
     node: StoredNode
     configuration: SambaConfiguration
     restores: bool
-    lost: list[str] = field(default_factory=list)
+    risks: list[str] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
 
 
-def check(paths: Paths, *, only_if_clustered: bool = False) -> Undo | None:
-    """Plan the way back, and change nothing. Returns None if `serve` has not changed this host.
-
-    only_if_clustered: a Samba whose smb.conf was made stand-alone by hand keeps the databases that it uses.
-    """
+def check(paths: Paths) -> Undo | None:
+    """Plan the way back, and change nothing. Returns None if this host is no node."""
     if not (paths.cluster.exists() or os.path.exists(paths.nodes) or setup.has_clustering_block()):
         return None
-    node = stored_node.require_single(paths)
+    node, event = stored_node.require_single(paths), single_node.samba_event()
     undo = Undo(node, setup.read_standalone_configuration(), restores=setup.has_clustering_block())
-    document = give_back.read_document(single_node.samba_event(), node.read_database)
-    was_clustered = document.is_on(SambaSetup()) and document.entries[entries.key_of(SambaSetup())].is_settled
-    if was_clustered and not (undo.restores or only_if_clustered or paths.undo_marker.exists()):
-        undo.restores = True
-        undo.warnings.append(
-            "smb.conf has lost ctdbctl's lines; ctdbctl's users and shares replace those that Samba has had "
-            "since, whose files are kept with the ending .before-ctdbpy"
-        )
-    if undo.restores and was_clustered:
-        expected = [standalone.REGISTRY]
-        if document.values(User) and undo.configuration.value("global", "passdb backend") == "tdbsam":
-            expected.append(standalone.PASSWORDS)
-        undo.lost = [name for name in expected if not node.database_file(name).exists()]
-    for name in undo.lost:
-        undo.warnings.append(f"'{node.database_file(name)}' is missing, so Samba gets its old {name} back")
-    if document.keys(Export) or document.keys(Target):
-        undo.warnings.append("ctdbctl's NFS exports and LUNs end, until you run 'ctdbctl serve' again")
+    document = give_back.read_document(event, node.read_database)
+    has_served = document.is_on(SambaSetup()) and document.entries[entries.key_of(SambaSetup())].is_settled
+    if not (undo.restores or paths.undo_marker.exists()):
+        undo.restores = has_served or _was_left_empty(document, undo.configuration)
+        if undo.restores:
+            undo.risks.append(
+                "smb.conf is not clustered any more, but Samba never got ctdbctl's users and shares; they "
+                f"replace those that it has now, unless you first create the file '{paths.undo_marker}'"
+            )
+    if undo.restores and has_served:
+        for name in standalone.expected_databases(undo.configuration):
+            if not (file := node.database_file(name)).exists():
+                undo.risks.append(f"'{file}' is missing, so Samba gets its old {name} back")
+    if event.is_enabled(entries.NFS) or event.is_enabled(entries.ISCSI):
+        undo.warnings.append("all NFS exports and LUNs end, and systemd does not start their servers")
     return undo
 
 
 def run(paths: Paths, undo: Undo) -> Done:
     """Stop the daemon, and start Samba. If Samba cannot get its databases, the daemon goes on."""
-    event = single_node.samba_event()
+    event, warnings = single_node.samba_event(), [*undo.risks, *undo.warnings]
+    scripts = samba_daemons.enabled_scripts(event)
     try:
         with ExitStack() as rollback:
             if paths.pidfile.exists():
                 rollback.callback(host_steps.start_daemon.function, event)
             _stop_all(paths, event)
             if undo.restores:
-                give_back.restore_samba(event, undo.node.read_database, undo.configuration)
+                warnings += give_back.restore_samba(event, paths, undo.node.read_database, undo.configuration)
             rollback.pop_all()
-        scripts = _leave_host(paths, event)
-        warnings = give_back.restore_accounts(event, undo.node.read_database) if undo.restores else []
-        warnings += samba_daemons.start(event, scripts)
+        try:
+            _leave_host(paths, event)
+        finally:
+            warnings += samba_daemons.start(event, scripts)
     except OSError as error:
         raise ClientError(f"cannot go back: {error}; after the repair, repeat this command") from None
+    whose = "the same" if undo.restores else "its own"
     return Done(
-        "ctdbpyd is stopped, and Samba serves the same users and shares by itself",
-        warning="; ".join([*undo.warnings, *warnings]) or None,
+        f"ctdbpyd is stopped, and Samba serves {whose} users and shares by itself",
+        warning="; ".join(warnings) or None,
     )
 
 
 def before_removal(paths: Paths) -> str:
     """Go back if this is a single server whose Samba needs ctdbpy. Returns what to tell its administrator."""
-    is_served = paths.local_folders.exists() and not paths.undo_marker.exists()
+    is_undone = paths.undo_marker.exists() and not event_scripts.is_enabled(entries.SAMBA)
+    is_served = paths.local_folders.exists() and not is_undone
     if not shutil.which("smbd"):
         hint = "Samba is not installed; to get its users back, install both, and run 'ctdbctl serve --undo'"
         return hint if is_served else ""
@@ -111,7 +110,7 @@ def before_removal(paths: Paths) -> str:
         return ""
     with single_node.locked(paths):
         try:
-            undo = check(paths, only_if_clustered=True)
+            undo = check(paths)
         except NotSingle:
             return ""
         except ConfigError:
@@ -120,10 +119,16 @@ def before_removal(paths: Paths) -> str:
             return ""  # This was a node of a cluster that has been taken apart.
         if undo is None:
             return ""
-        if undo.lost:
-            raise ClientError(f"cannot go back: {undo.lost[0]} is missing; see 'ctdbctl serve --undo'")
+        if undo.risks:
+            raise ClientError(f"cannot go back unasked, run 'ctdbctl serve --undo' first: {undo.risks[0]}")
         result = run(paths, undo)
     return f"{result.done}; {result.warning}" if result.warning else result.done
+
+
+def _was_left_empty(document: Document, configuration: SambaConfiguration) -> bool:
+    """`share undo-setup`, and the `serve --undo` of 0.4, give nothing to a Samba that had nothing before."""
+    found = document.find(SambaSetup())
+    return found is not None and not (found.is_on or found.imports or setup.own_state(configuration))
 
 
 def _stop_all(paths: Paths, event: ScriptEvent) -> None:
@@ -133,18 +138,14 @@ def _stop_all(paths: Paths, event: ScriptEvent) -> None:
     samba_daemons.stop(event)
 
 
-def _leave_host(paths: Paths, event: ScriptEvent) -> set[str]:
-    """Have the next boot start Samba, and not the daemon. Returns the scripts whose daemons have to run."""
+def _leave_host(paths: Paths, event: ScriptEvent) -> None:
+    """Have the next boot start Samba, and not the daemon."""
+    give_back.write_marker(paths)
     if event.is_enabled(dcerpcd.SCRIPT):
         continuous.start_rpc_on_demand()
-    scripts = samba_daemons.return_to_systemd(event)
-    if setup.is_in_domain(setup.read_configuration()):
-        scripts.add(entries.WINBIND)
+    samba_daemons.return_to_systemd(event)
     smbd.forget_storage(event)
     host_steps.disable_at_boot()
-    paths.undo_marker.parent.mkdir(mode=0o755, exist_ok=True)
-    replace_file(paths.undo_marker, give_back.MARKER_TEXT, 0o644)
-    return scripts
 
 
 def main() -> int:

@@ -17,9 +17,9 @@ from ctdbpy.conditions import codes
 from ctdbpy.errors import CtdbpyError, ServiceError
 from ctdbpy.services.domain import health, host_files, membership, settings
 from ctdbpy.services.domain.membership import Membership
-from ctdbpy.services.runtime import checks, commands, event_scripts, script_setup, state
+from ctdbpy.services.runtime import checks, commands, configured, event_scripts, script_setup, state
 from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.smb import setup
+from ctdbpy.services.smb import setup, standalone
 
 WINBIND: Final = "49.winbind"
 SCRIPTS: Final = (WINBIND, setup.SCRIPT)
@@ -63,6 +63,8 @@ def follow(event: ScriptEvent, record: Membership | None) -> bool:
             _remove(event)
         elif _is_applied(event, record):
             host_files.set_dns_servers(record["realm"], record["dns_servers"])
+        elif _is_given_back(event):
+            return False
         else:
             new_scripts = [script for script in SCRIPTS if not event.is_enabled(script)]
             apply(event, record, enable=new_scripts)
@@ -125,6 +127,14 @@ def _remove(event: ScriptEvent) -> None:
         # Before the restart: if that fails, retries would disconnect clients again and again.
         state.delete(_local_state(event))
         restart(event, _RESTARTED)
+
+
+def _is_given_back(event: ScriptEvent) -> bool:
+    """After `serve --undo`, the host's own Samba is the member, until `serve` takes it over again."""
+    if not (configured.paths(event).undo_marker.exists() or standalone.was_imported(event)):
+        return False
+    configuration = setup.read_configuration()
+    return configuration.value("global", "clustering") != "yes" and setup.is_in_domain(configuration)
 
 
 def _is_applied(event: ScriptEvent, record: Membership) -> bool:

@@ -9,11 +9,14 @@ All functions raise CtdbpyError and OSError.
 
 from __future__ import annotations
 
+import grp
 from dataclasses import replace
 from typing import Final
 
+from ctdbpy.config.paths import Paths
 from ctdbpy.errors import CheckError, CtdbpyError, StoreError
-from ctdbpy.services.accounts import passwords
+from ctdbpy.host.files.atomic import replace_file
+from ctdbpy.services.accounts import host, passwords
 from ctdbpy.services.accounts.model import User
 from ctdbpy.services.nas import accounts, entries, store
 from ctdbpy.services.nas.document import Document
@@ -28,7 +31,7 @@ from ctdbpy.services.smb.smb_conf import SambaConfiguration, main_file
 from ctdbpy.services.smb.standalone import DatabaseReader
 from ctdbpy.services.storage import share_database
 
-MARKER_TEXT: Final = (
+_MARKER_TEXT: Final = (
     b"'ctdbctl serve --undo' has given Samba its databases back. ctdbpyd removes this file.\n"
 )
 
@@ -43,33 +46,34 @@ def read_document(event: ScriptEvent, read: DatabaseReader) -> Document:
     return document if document.entries else store.last_applied(event)
 
 
-def restore_samba(event: ScriptEvent, read: DatabaseReader, configuration: SambaConfiguration) -> None:
+def restore_samba(
+    event: ScriptEvent, paths: Paths, read: DatabaseReader, configuration: SambaConfiguration
+) -> list[str]:
     """Make Samba stand-alone, with all committed changes, also those that the node has not applied yet.
 
-    Samba's daemons have to be stopped. smb.conf changes last: until then the node can start again.
+    Samba's daemons have to be stopped. Until smb.conf has changed, a failure is an error, and the node can
+    start again. A later one is returned as a warning.
     """
     document = read_document(event, read)
     standalone.export_databases(event, read, configuration)
     _delete_passwords(Run(event, document))
-    if not read(standalone.REGISTRY):
-        document.adopt({entries.key_of(each): each for each in document.values(Share)})
-    _apply_shares(document)
+    _apply_shares(document, is_registry_lost=not read(standalone.REGISTRY))
+    write_marker(paths)
     setup.make_standalone()
-    # Only now, because the cluster's registry may lack a share whose adoption was interrupted.
-    SectionFiles(main_file()).comment_out(_being_adopted(document))
-
-
-def restore_accounts(event: ScriptEvent, read: DatabaseReader) -> list[str]:
-    """Apply the committed changes of users and groups to the host. Returns a failure as a warning.
-
-    This comes after the marker. Until then `restore_samba` may run again, and Samba deletes a password only
-    while the host has its account.
-    """
     try:
-        accounts.follow(Run(event, read_document(event, read)), has_daemon=False)
+        # Not earlier: a node that starts again needs an account to delete its password, and may need a
+        # section of smb.conf.
+        accounts.follow(Run(event, document), has_daemon=False)
+        SectionFiles(main_file()).comment_out(_being_adopted(document))
     except (CtdbpyError, OSError) as error:
-        return [f"the last change of users and groups is not applied: {error}"]
+        return [f"the last change is not complete: {error}"]
     return []
+
+
+def write_marker(paths: Paths) -> None:
+    """Record that the host's databases are the newer ones, as long as smb.conf is not clustered."""
+    paths.undo_marker.parent.mkdir(mode=0o755, exist_ok=True)
+    replace_file(paths.undo_marker, _MARKER_TEXT, 0o644)
 
 
 def update_document(event: ScriptEvent) -> None:
@@ -77,14 +81,32 @@ def update_document(event: ScriptEvent) -> None:
     marker = configured.paths(event).undo_marker
     if not marker.exists():
         return
-    # An older release ignores the marker, and may have taken Samba over again.
-    if store.read(event).is_on(SambaSetup()) and not setup.has_clustering_block():
-        standalone.mark_imported(event)
+    # smb.conf is clustered if the way back was interrupted, or if an older release has run `serve` since.
+    if store.read(event).find(SambaSetup()) and not setup.has_clustering_block():
         with store.transaction(event) as document:
-            turned_off = replace(document.find(SambaSetup()) or SambaSetup(), is_on=False, imports=True)
-            services = {entries.key_of(Service(script)): None for script in (SAMBA, WINBIND)}
-            document.adopt({entries.key_of(turned_off): turned_off, **services})
+            _turn_samba_off(event, document)
+            _keep_removals(document)
     marker.unlink(missing_ok=True)
+
+
+def _turn_samba_off(event: ScriptEvent, document: Document) -> None:
+    found = document.find(SambaSetup())
+    if found and found.is_on:
+        standalone.mark_imported(event)
+        services = {entries.key_of(Service(script)): None for script in (SAMBA, WINBIND)}
+        document.adopt({entries.key_of(found): replace(found, is_on=False, imports=True), **services})
+
+
+def _keep_removals(document: Document) -> None:
+    """Do not bring back the accounts and memberships that the administrator has removed meanwhile."""
+    tables = host.read()
+    members = {each.gr_name: each.gr_mem for each in grp.getgrall()}
+    for user in document.values(User):
+        groups = [name for name in user.groups if user.name in members.get(name, ())]
+        if not tables.has(user):
+            del document.entries[entries.key_of(user)]
+        elif groups != user.groups:
+            document.amend({entries.key_of(user): replace(user, groups=groups)})
 
 
 def _delete_passwords(run: Run) -> None:
@@ -93,7 +115,10 @@ def _delete_passwords(run: Run) -> None:
             passwords.delete(user.name, is_clustered=False)
 
 
-def _apply_shares(document: Document) -> None:
+def _apply_shares(document: Document, *, is_registry_lost: bool) -> None:
+    # As final entries, shares that were closed for a change of their file ids open again.
+    due = [key for key in document.keys(Share) if is_registry_lost or not document.entries[key].is_settled]
+    document.adopt({key: document.value(key) for key in due})
     defaults = setup.read_standalone_configuration().sections["global"]
     plan = RegistryShares(document, registry.read(is_clustered=False), defaults).plan(is_leader=True)
     for name in plan.deletions:

@@ -36,16 +36,20 @@ def stop(event: ScriptEvent) -> None:
     dcerpcd.run(replace(event, name="shutdown"))
 
 
-def return_to_systemd(event: ScriptEvent) -> set[str]:
-    """Have units start at boot what event scripts have started. Returns the names of these scripts."""
-    scripts = set(filter(event.is_enabled, _DAEMONS))
+def enabled_scripts(event: ScriptEvent) -> list[str]:
+    """The event scripts that start one of them on this node."""
+    return list(filter(event.is_enabled, _DAEMONS))
+
+
+def return_to_systemd(event: ScriptEvent) -> None:
+    """Have units start at boot what event scripts have started."""
+    scripts = enabled_scripts(event)
     if scripts and service_control.is_systemd(event):
-        script_setup.enable_units([service_control.unit_of(_daemon(event, each)) for each in sorted(scripts)])
+        script_setup.enable_units([service_control.unit_of(_daemon(event, each)) for each in scripts])
     for script in (dcerpcd.SCRIPT, *_DAEMONS):
         script_setup.restore_units(event, script)
         if event.is_enabled(script):
             event_scripts.disable(script)
-    return scripts
 
 
 def start(event: ScriptEvent, scripts: Collection[str] = ()) -> list[str]:

@@ -42,7 +42,7 @@ _STATE: Final = {
     "LDAP password": ("secrets.tdb", b"SECRETS/LDAP_BIND_PW/"),
 }
 _MARKER: Final = "samba-imported"
-PASSWORDS, REGISTRY = "passdb.tdb", "registry.tdb"
+REGISTRY: Final = "registry.tdb"
 
 #: Returns the records of the cluster's database with this name; none if there is no such database.
 DatabaseReader = Callable[[str], dict[bytes, bytes]]
@@ -56,6 +56,14 @@ def own_state(configuration: SambaConfiguration) -> list[str]:
         for what, (name, start) in _STATE.items()
         if any(key.startswith(start) for key in _read(files[name]))
     ]
+
+
+def expected_databases(configuration: SambaConfiguration) -> list[str]:
+    """Those that a cluster has as soon as smbd has started once."""
+    names = [REGISTRY, "secrets.tdb", "share_info.tdb"]
+    if configuration.value("global", "passdb backend").startswith("tdbsam"):
+        names.append("passdb.tdb")
+    return names
 
 
 def import_databases(event: ScriptEvent, connection: Connection, configuration: SambaConfiguration) -> None:
