@@ -44,7 +44,7 @@ def assert_private(lab, password):
     listed = lab.client.shell(f"smbclient -gL {lab.nodes[0].public} -U outsider%{PASSWORD}")
     assert re.findall(r"(?m)^Disk\|(\w+)\|", listed) == ["docs"], "a user has a home that does not exist"
     assert rights(lab, "outsider", "docs") == rights(lab, "guest", "docs", "") == ""
-    assert "Permission denied" in lab.nodes[0].run("runuser -u outsider cat /srv/docs/plan").stderr
+    assert "Permission denied" in lab.nodes[0].run("cd /srv/docs; runuser -u outsider cat plan").stderr
 
 
 @pytest.mark.parametrize("samba", [NEWEST, pytest.param(OLDEST, marks=pytest.mark.long)])

@@ -36,7 +36,7 @@ SERVICES = f"""
 def lab():
     with booted.BootedLab(booted.image("4.25", packages=PACKAGES), 1, ssh=False, shared=False) as lab:
         (host,) = lab.nodes
-        host.shell(f"ctdbctl serve /srv/docs --address {host.private} --yes", timeout_s=600)
+        host.shell("ctdbctl serve /srv/docs --yes", timeout_s=600)
         host.shell("ctdbctl user add nina --password-file -; ctdbctl share grant docs nina", stdin=PASSWORD)
         yield lab
         print(lab.logs())
