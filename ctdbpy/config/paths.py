@@ -171,6 +171,11 @@ class Paths:
         return self.run / "eventd.socket"
 
     @property
+    def log_socket(self) -> Path:
+        """Socket at which the daemon takes the log records of the node's other processes."""
+        return self.run / "log.socket"
+
+    @property
     def databases(self) -> tuple[Path, Path, Path]:
         """The directories that must exist before a database is opened."""
         return self.volatile, self.persistent, self.state

@@ -38,7 +38,7 @@ from ctdbpy.daemon.guard import Guard
 from ctdbpy.daemon.host_probes import HostProbes
 from ctdbpy.daemon.loop.tasks import Spawn
 from ctdbpy.errors import ConfigError, StoreError
-from ctdbpy.host.logging.logs import python_level
+from ctdbpy.host.logging.lines import python_level
 from ctdbpy.host.process.sd_notify import Notifier
 from ctdbpy.net.links.node_links import NodeLinks
 from ctdbpy.store.databases import HealthDatabase

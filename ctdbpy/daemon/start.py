@@ -36,6 +36,7 @@ from ctdbpy.core import effects, inputs
 from ctdbpy.core.node import Node
 from ctdbpy.core.quorum import Quorum, QuorumConfig
 from ctdbpy.core.state import FoundDatabase, NodeConfig
+from ctdbpy.daemon import log_socket
 from ctdbpy.daemon.addresses import AddressBackend, AddressHelper, FakeAddresses
 from ctdbpy.daemon.arbiter_socket import ArbiterSocket
 from ctdbpy.daemon.cluster_lock import ClusterLocks
@@ -82,7 +83,8 @@ from ctdbpy.daemon.second_path import SecondPath
 from ctdbpy.errors import ConfigError, HostError, StoreError
 from ctdbpy.host.files.directories import RUN_MODE, ensure_directories
 from ctdbpy.host.interface_script import skipped_code_warnings
-from ctdbpy.host.logging.logs import NOTICE, Logs, python_level
+from ctdbpy.host.logging.lines import NOTICE, python_level
+from ctdbpy.host.logging.logs import Logs
 from ctdbpy.host.process.children import Children
 from ctdbpy.host.process.container_init import fork_if_pid_1
 from ctdbpy.host.process.pidfile import PidFile
@@ -209,6 +211,8 @@ def _run(
             log.info("%s", problem)
         event_listening = ListeningSocket.listen(paths.event_socket)
         stack.callback(event_listening.close)
+        log_listening = ListeningSocket.listen(paths.log_socket)
+        stack.callback(log_listening.close)
         code = EXIT_CANNOT_START
         for note in (pidfile.note, listening.note, event_listening.note):
             if note:
@@ -231,7 +235,7 @@ def _run(
     if on_started is not None:
         on_started()
     daemon = _Daemon(base, configuration, logs, pnn, is_interactive)
-    sockets = _Sockets(listening, event_listening, node_listener)
+    sockets = _Sockets(listening, event_listening, log_listening, node_listener)
     layout = FileLayout(
         volatile=paths.volatile,
         persistent=paths.persistent,
@@ -263,10 +267,11 @@ def _run(
 
 @dataclass(frozen=True, slots=True)
 class _Sockets:
-    """The listening sockets for clients, for the event protocol, and for other nodes."""
+    """The listening sockets for clients, for the event protocol, for log records, and for other nodes."""
 
     clients: ListeningSocket
     events: ListeningSocket
+    log: ListeningSocket
     nodes: socket.socket
 
 
@@ -494,6 +499,7 @@ class _Daemon:
         for number in (signal.SIGTERM, signal.SIGINT):
             loop.add_signal_handler(number, pump.step, inputs.ShutdownRequested(f"signal {number.name}"))
         loop.add_signal_handler(signal.SIGHUP, lambda: log.info("%s", self.logs.reopen()))
+        log_server = await log_socket.serve(sockets.log.socket)
         await keys.load()
         fences.set_levels(dict(configuration.fences))
         pump.start(selector.upcalls_fd)
@@ -532,6 +538,7 @@ class _Daemon:
             await second_path.remove_routes()
         for error in await children.terminate_all(grace_s=0.5):
             log.warning("%s", error)
+        log_server.close()
         records.checkpoint_journals()
         udp_socket.close()
         health.close()

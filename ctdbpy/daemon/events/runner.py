@@ -26,7 +26,7 @@ from ctdbpy.daemon.events import storage_lost
 from ctdbpy.daemon.events.script_starts import STARTUP, StartupTracker, merge_result
 from ctdbpy.errors import HostError
 from ctdbpy.host import interface_script
-from ctdbpy.host.logging.logs import NOTICE
+from ctdbpy.host.logging.lines import NOTICE
 from ctdbpy.host.process.children import Child, Children
 from ctdbpy.host.scripts import Script, ScriptResult, ScriptsRun, enable_script, list_scripts, output_tail
 from ctdbpy.wire.script_reports import CONDITIONS_VARIABLE

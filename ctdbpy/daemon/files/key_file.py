@@ -21,7 +21,7 @@ from ctdbpy.daemon.loop.tasks import Spawn
 from ctdbpy.errors import ConfigError
 from ctdbpy.host.files.atomic import replace_file
 from ctdbpy.host.files.inotify import Inotify
-from ctdbpy.host.logging.logs import NOTICE
+from ctdbpy.host.logging.lines import NOTICE
 from ctdbpy.wire.cluster_keys import ClusterKey, keys_text, order, parse_keys
 
 log = logging.getLogger("ctdbpy.daemon")

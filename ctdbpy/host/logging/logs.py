@@ -8,49 +8,30 @@ them: 0 ERROR, 1 WARNING, 3 NOTICE, 5 INFO, 10 DEBUG.
 
 from __future__ import annotations
 
-import copy
-import json
 import logging
 import logging.handlers
 import os
 import queue
-import socket
 import sys
 import threading
 import time
-import traceback
 from collections.abc import Callable, Mapping
-from datetime import datetime
 from pathlib import Path
 from typing import TextIO
 
 from ctdbpy.errors import HostError
+from ctdbpy.host.logging.forwarding import FORWARDED
+from ctdbpy.host.logging.lines import JsonFormatter, LineFormatter, printable_record, python_level
 from ctdbpy.host.logging.rate_limit import LogRateLimiter
 from ctdbpy.host.logging.syslog import SYSLOG_METHODS, SyslogHandler
-from ctdbpy.wire.text import printable, with_node_names
-
-NOTICE = 25
-"""Python's number for a level that logging does not have: between INFO and WARNING."""
+from ctdbpy.wire.text import with_node_names
 
 QUEUE_LINES_MAX = 10_000
 # The writer thread's stack size. mlockall makes the whole stack resident, and the default is 8 MiB.
 _STACK_BYTES = 512 << 10
 
-_LEVELS = ((0, logging.ERROR), (2, logging.WARNING), (4, NOTICE), (9, logging.INFO), (10, logging.DEBUG))
-"""(highest CTDB level, Python's level) in order."""
-
 _Queue = queue.Queue[logging.LogRecord | None]
 """The writer thread's queue. None tells the thread to exit."""
-
-logging.addLevelName(NOTICE, "NOTICE")
-
-
-def python_level(level: int) -> int:
-    """Return Python's level for CTDB's 0-10. Raises ValueError outside."""
-    for highest, name in _LEVELS:
-        if 0 <= level <= highest:
-            return name
-    raise ValueError(f"log level {level} is not from 0 to 10")
 
 
 class Logs:
@@ -93,7 +74,7 @@ class Logs:
         kind, _colon, rest = location.partition(":")
         note: str | None = None
         handler: logging.Handler
-        lines = _JsonFormatter(program) if form == "json" else _LineFormatter(program)
+        lines = JsonFormatter(program) if form == "json" else LineFormatter(program)
         if is_interactive or (kind == "file" and rest in ("", "-")):
             handler = logging.StreamHandler(sys.stderr)
             handler.setFormatter(lines)
@@ -166,15 +147,12 @@ class _QueueHandler(logging.handlers.QueueHandler):
 
     def prepare(self, record: logging.LogRecord) -> logging.LogRecord:
         """Format a line. Its incident is read now: another may begin before the line is written."""
-        prepared = copy.copy(record)
+        text = record.getMessage()
+        # Lines of other processes quote what programs and users have written, so they stay as they are.
+        if record.name != FORWARDED:
+            text = with_node_names(text, self.node_names())
+        prepared = printable_record(record, text)
         prepared.incident = self.incident()
-        text, trace = with_node_names(record.getMessage(), self.node_names()), _traceback_lines(record)
-        # The text becomes one line, even if it quotes names with line breaks. Lines of a traceback are
-        # indented, so that they cannot look like log lines.
-        prepared.msg = prepared.message = "\n".join((printable(text), *trace))
-        # JSON can keep the line breaks of the text.
-        prepared.lines = [*map(printable, text.split("\n")), *trace]
-        prepared.args = prepared.exc_info = prepared.exc_text = None
         return prepared
 
     def enqueue(self, record: logging.LogRecord) -> None:
@@ -207,13 +185,6 @@ def _warning(text: str) -> logging.LogRecord:
     return logging.makeLogRecord({"msg": text, "levelno": logging.WARNING, "created": time.time()})
 
 
-def _traceback_lines(record: logging.LogRecord) -> list[str]:
-    if not record.exc_info or record.exc_info[1] is None:
-        return []
-    lines = "".join(traceback.format_exception(record.exc_info[1])).splitlines()
-    return [f"  {printable(line)}" for line in lines]
-
-
 class _LogFile(logging.StreamHandler[TextIO]):
     """A log file that can be opened again under the same name."""
 
@@ -242,36 +213,3 @@ class _LogFile(logging.StreamHandler[TextIO]):
     def close(self) -> None:
         super().close()
         self.stream.close()
-
-
-class _LineFormatter(logging.Formatter):
-    """`2026-01-31T12:00:00.123456+0100 HOST ctdbpyd[123]: NOTICE: text`: time and host as upstream."""
-
-    def __init__(self, program: str) -> None:
-        super().__init__()
-        self._prefix = f"{socket.gethostname()} {program}[{os.getpid()}]"
-
-    def format(self, record: logging.LogRecord) -> str:
-        """Return the whole line, several when a traceback follows."""
-        zone = self.formatTime(record, "%z")
-        microseconds = int((record.created - int(record.created)) * 1e6)
-        when = f"{self.formatTime(record, '%Y-%m-%dT%H:%M:%S')}.{microseconds:06d}{zone}"
-        return f"{when} {self._prefix}: {logging.getLevelName(record.levelno)}: {record.getMessage()}"
-
-
-class _JsonFormatter(logging.Formatter):
-    """Writes each line as a JSON object, for programs that collect logs."""
-
-    def __init__(self, program: str) -> None:
-        super().__init__()
-        self._origin = {"host": socket.gethostname(), "program": program, "pid": os.getpid()}
-
-    def format(self, record: logging.LogRecord) -> str:
-        """Return one line, even if the message has several."""
-        when = datetime.fromtimestamp(record.created).astimezone().isoformat(timespec="microseconds")
-        lines = getattr(record, "lines", [record.getMessage()])
-        content = {"level": logging.getLevelName(record.levelno), "text": "\n".join(lines)}
-        number = getattr(record, "incident", None)
-        # The number as well, because tools show generations as numbers.
-        context = {"incident": None if number is None else f"{number:08x}", "generation": number}
-        return json.dumps({"time": when, **self._origin, **content, **context}, ensure_ascii=False)

@@ -56,10 +56,14 @@ class SyslogHandler(logging.Handler):
         return None
 
     def emit(self, record: logging.LogRecord) -> None:
-        """Send one line. If the syslog daemon was restarted, the second attempt reaches the new one."""
-        line = self._line(record)
-        if not (self._try_send(line) or self._try_send(line)):
+        if not self.send(record):
             sys.stderr.write(record.getMessage() + "\n")
+
+    def send(self, record: logging.LogRecord) -> bool:
+        """Send one line, and return whether that has worked."""
+        line = self._line(record)
+        # If the syslog daemon was restarted, the second attempt reaches the new one.
+        return self._try_send(line) or self._try_send(line)
 
     def close(self) -> None:
         self._disconnect()

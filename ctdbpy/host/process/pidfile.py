@@ -72,6 +72,15 @@ class PidFile:
             self._fd = -1
 
 
+def find_holder(path: Path) -> int | None:
+    """Return the pid of the daemon that holds a pid file, or None. That daemon itself must not call this."""
+    try:
+        with path.open("rb") as file:
+            return _locking_pid(file.fileno())
+    except OSError:
+        return None
+
+
 def _open(path: Path) -> int:
     try:
         return os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC | os.O_NOFOLLOW | os.O_NONBLOCK, 0o644)
@@ -96,9 +105,13 @@ def _lock(fd: int, path: Path) -> None:
 
 def _holder_of(fd: int) -> str:
     """Describe the process that holds the lock, by the kernel's pid or else by the one in the file."""
+    return describe_process(_locking_pid(fd) or _written_pid(fd) or 0)
+
+
+def _locking_pid(fd: int) -> int | None:
     answer = fcntl.fcntl(fd, fcntl.F_GETLK, _FLOCK.pack(fcntl.F_WRLCK, os.SEEK_SET, 0, 0, 0))
-    pid = _FLOCK.unpack(answer)[4]
-    return describe_process(pid if pid > 0 else _written_pid(fd) or 0)
+    pid: int = _FLOCK.unpack(answer)[4]
+    return pid if pid > 0 else None
 
 
 def _written_pid(fd: int) -> int | None:

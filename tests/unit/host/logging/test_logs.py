@@ -19,7 +19,8 @@ import pytest
 
 from ctdbpy.errors import HostError
 from ctdbpy.host.logging import logs as logs_module
-from ctdbpy.host.logging.logs import NOTICE, Logs, python_level
+from ctdbpy.host.logging.lines import NOTICE, python_level
+from ctdbpy.host.logging.logs import Logs
 from ctdbpy.host.logging.rate_limit import BURST
 from ctdbpy.host.logging.syslog import LINE_BYTES_MAX, SyslogHandler
 
