@@ -25,8 +25,7 @@ from ctdbpy.services.nas import needs
 from ctdbpy.services.runtime import checks, state
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.node_actions import run_on_nodes
-from ctdbpy.services.smb import agreement
-from ctdbpy.services.smb.smb_conf import ConfigurationCache
+from ctdbpy.services.smb import agreement, configuration_cache
 from ctdbpy.services.storage import location_agreement
 from ctdbpy.services.system import risks
 from ctdbpy.services.system.api_database import read_local_copy
@@ -93,7 +92,7 @@ def _find(event: ScriptEvent, connection: Connection) -> list[Condition]:
 
 
 def _served_directories(event: ScriptEvent) -> set[str]:
-    samba = ConfigurationCache(event.state_dir("samba")).load() if event.is_enabled("50.samba") else None
+    samba = configuration_cache.load(event) if event.is_enabled("50.samba") else None
     managed = state.read_dict(state.persistent_path(event, needs.FILE)).get("directories", [])
     serves = any(map(event.is_enabled, ("50.samba", "60.nfs", "70.iscsi")))
     return {*(managed if serves else ()), *(each.directory for each in (samba.shares() if samba else ()))}

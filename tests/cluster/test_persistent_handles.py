@@ -11,7 +11,7 @@ import pytest
 from ctdbpy.lab.clients import smb
 from ctdbpy.lab.logins import allow_logins
 from ctdbpy.lab.stack import Stack, StackSpec
-from ctdbpy.services.smb import defaults
+from ctdbpy.services.smb.conf_files import DEFAULTS_FILE
 from tests.cluster.sambas import NEWEST, OLDEST
 from tests.cluster.transparent import (
     Bystander,
@@ -106,7 +106,7 @@ def survive(stack, host, fault, count):
 
 @pytest.mark.release
 def test_after_one_command_open_files_survive_a_power_loss_and_closed_ones_stay_closed():
-    with nas(continuous=False, smb_options={"include": str(defaults.FILE)}) as stack:
+    with nas(continuous=False, smb_options={"include": str(DEFAULTS_FILE)}) as stack:
         for host in stack.lab.nodes:
             stack.lab.shell(host, "ctdbctl share continuous SHARE --this-node --yes")
         stack.wait_serving()

@@ -21,7 +21,8 @@ from ctdbpy.services.nas.document import Document
 from ctdbpy.services.nas.entries import SAMBA, WINBIND, Fields
 from ctdbpy.services.runtime import event_scripts
 from ctdbpy.services.smb import accounts, file_ids, setup
-from ctdbpy.services.smb.smb_conf import MODULES, SambaConfiguration, build_option, split_list
+from ctdbpy.services.smb.installation import build_option
+from ctdbpy.services.smb.smb_conf import MODULES, SambaConfiguration, split_list
 from ctdbpy.services.storage import shared_directory
 
 _LISTED_MAX: Final = 10

@@ -35,8 +35,9 @@ from ctdbpy.services.runtime.actions import script_options
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.smb import password_sync, smbd
 from ctdbpy.services.smb import setup as samba
-from ctdbpy.services.smb.section_files import SectionFiles
-from ctdbpy.services.smb.smb_conf import SambaConfiguration, main_file
+from ctdbpy.services.smb.conf_files import SectionFiles
+from ctdbpy.services.smb.installation import main_file
+from ctdbpy.services.smb.smb_conf import SambaConfiguration
 from ctdbpy.services.storage import shared_directory
 
 

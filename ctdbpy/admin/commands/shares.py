@@ -19,6 +19,7 @@ from ctdbpy.admin.nas.usage import Usage, measure
 from ctdbpy.client.nodes import Cluster, absent, active
 from ctdbpy.errors import ClientError, InvalidArgument, NotFound
 from ctdbpy.services.domain import steps as domain_steps
+from ctdbpy.services.facts.locations import direct_module
 from ctdbpy.services.nas import adoption, inspection, previous_versions
 from ctdbpy.services.nas.document import Document
 from ctdbpy.services.nas.entries import (
@@ -38,7 +39,7 @@ from ctdbpy.services.runtime.node_actions import require_all, run_on_node, run_o
 from ctdbpy.services.smb import setup as samba
 from ctdbpy.services.smb import share_list
 from ctdbpy.services.smb.file_ids import ALGORITHMS, PARAMETER
-from ctdbpy.services.storage import locations, snapshot_schedule
+from ctdbpy.services.storage import snapshot_schedule
 from ctdbpy.services.storage import snapshots as snapshot_files
 from ctdbpy.services.storage.acls import Access
 from ctdbpy.services.storage.shared_directory import normalize
@@ -226,7 +227,7 @@ def add(
         guest: Clients without a password may read, and write unless it is read-only.
         hosts_allow: An address or a network, as 192.0.2.0/24. Other clients may not connect.
     """
-    client, options = locations.direct_module(module), _parse_options(option, hosts_allow)
+    client, options = direct_module(module), _parse_options(option, hosts_allow)
     for name, text in (("user_id", ceph_user.removeprefix("client.")), ("filesystem", ceph_fs)):
         if text and not client:
             raise InvalidArgument(f"cannot add {share!r}: --ceph-user and --ceph-fs need --module ceph")

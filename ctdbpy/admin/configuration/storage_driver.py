@@ -17,13 +17,13 @@ from ctdbpy.config.schema.mounts import cluster_mounts, mount_of
 from ctdbpy.config.schema.storage import CEPHFS, FILE_SYSTEMS, detect_driver, driver_of
 from ctdbpy.errors import CtdbpyError, ProgramError, ProgramTimeout
 from ctdbpy.programs import run_program
-from ctdbpy.services.smb.smb_conf import SambaConfiguration, build_option
+from ctdbpy.services.smb import testparm
+from ctdbpy.services.smb.installation import build_option
 
 #: Longer than Ceph's timeouts for two users.
 _PROBE_TIMEOUT_S: Final = 60.0
 _DETECTION: Final = "ctdbpy.daemon.helpers.storage_drivers.detection"
 _CEPH_CONF: Final = Path("/etc/ceph/ceph.conf")
-_TESTPARM_TIMEOUT_S: Final = 20.0
 NO_QUORUM: Final = "it needs a quorum, such as a cluster lock"
 
 
@@ -80,8 +80,7 @@ def _find_direct_cephfs() -> set[str] | None:
         return None  # An eviction would count as a fence, but not keep the host from that file system.
     with suppress(CtdbpyError):
         # Without a daemon, testparm may fail to read the registry, and print nothing.
-        text = run_program(["testparm", "-s"], timeout_s=_TESTPARM_TIMEOUT_S).output
-        configuration = SambaConfiguration.parse(text)
+        configuration = testparm.read_leniently()
         if used := configuration.direct_storage():
             return {name for kind, name in used if kind == CEPHFS} or None
         if any((mount := mount_of(e.directory)) and not mount.is_disk for e in configuration.shares()):

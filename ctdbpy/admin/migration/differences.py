@@ -12,10 +12,11 @@ from ctdbpy.admin.checks.findings import Level, finding
 from ctdbpy.admin.checks.host import check_host
 from ctdbpy.admin.checks.mount_options import find_risks
 from ctdbpy.admin.configuration.storage_driver import NO_QUORUM, probe_driver
-from ctdbpy.admin.migration.programs import ctdb_table, run
+from ctdbpy.admin.migration.programs import TIMEOUT_S, ctdb_table, run
 from ctdbpy.config.configuration import Configuration, load
 from ctdbpy.config.parsing.values import QuorumSetting
 from ctdbpy.config.paths import Paths
+from ctdbpy.services.smb import testparm
 from ctdbpy.wire.timeouts import extended
 from ctdbpy.wire.tunables import TUNABLES
 
@@ -63,8 +64,8 @@ def _errors(configuration: Configuration, removed: set[str]) -> Iterator[str]:
     if configured != {int(row["Node"]): row["IP"] for row in ctdb_table("status")}:
         yield "the configuration has other nodes than 'ctdb status' shows; correct it"
     commands = configuration.settings.lock or ""
-    if Path("/usr/bin/testparm").exists():
-        commands += " " + run("testparm", "--suppress-prompt")
+    if testparm.is_installed():
+        commands += " " + testparm.dump(with_defaults=False, timeout_s=TIMEOUT_S).text
     for program in sorted(removed.intersection(re.findall(r"/[\w./-]+", commands))):
         yield f"the cluster lock or smb.conf uses '{program}', which ctdbpy lacks; use a copy in /usr/local"
 

@@ -13,14 +13,14 @@ from ctdbpy.errors import ClientError, ProgramError
 from ctdbpy.programs import run_program
 
 #: Longer than systemd waits for a daemon to start or stop.
-_TIMEOUT_S: Final = 200.0
+TIMEOUT_S: Final = 200.0
 _ERROR_LINES_MAX: Final = 12
 _PORTS: Final = {"SMB": 445, "NFS": 2049, "iSCSI": 3260}
 _CONNECT_TIMEOUT_S: Final = 2.0
 _ADDRESSES_PROBED: Final = 8
 
 
-def run(*argv: str, timeout_s: float = _TIMEOUT_S) -> str:
+def run(*argv: str, timeout_s: float = TIMEOUT_S) -> str:
     """Return the output of a command. Raises ClientError with the end of it if the command fails."""
     name = " ".join(argv[:8])[:120]
     try:

@@ -22,6 +22,7 @@ from ctdbpy.config.configuration import load
 from ctdbpy.config.paths import Paths
 from ctdbpy.errors import ClientError, ConfigError, ProgramError
 from ctdbpy.programs import run_forked, run_program
+from ctdbpy.services.smb import testparm
 from ctdbpy.wire.text import format_json
 
 #: Longer logs and files are truncated to their tail.
@@ -79,7 +80,7 @@ _SYSTEM_COMMANDS: Final = (
     "systemctl --no-pager status ctdbpyd smbd winbind nmbd",
     "journalctl --no-pager -k -n 2000",
     "dpkg-query -l ctdb* samba* libtdb* nfs-ganesha* tgt",
-    "testparm -s",
+    testparm.COMMAND_LINE,
 )
 
 

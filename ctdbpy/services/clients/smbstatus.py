@@ -24,7 +24,7 @@ from typing import Any, Final
 from ctdbpy.errors import ServiceError
 from ctdbpy.programs import ProgramResult
 from ctdbpy.services.runtime import commands
-from ctdbpy.services.smb.smb_conf import SambaConfiguration
+from ctdbpy.services.smb import testparm
 
 #: For all programs of one action together.
 _TIMEOUT_S: Final = 40.0
@@ -175,9 +175,9 @@ class SmbStatus:
 
     @cached_property
     def _share_paths(self) -> dict[str, str]:
-        sections = SambaConfiguration.parse(self._run("testparm", "-s").output).sections
+        sections = testparm.read(timeout_s=self._remaining_s()).sections
         return {
-            name.casefold(): each["path"].rstrip("/") for name, each in sections.items() if "path" in each
+            name.casefold(): each["path"].rstrip("/") for name, each in sections.items() if each.get("path")
         }
 
     def _parse_opens(self, output: str) -> Iterator[SmbOpen]:
@@ -218,8 +218,10 @@ class SmbStatus:
             raise ServiceError(f"cannot read the JSON of smbstatus: {result.last_line[:200]}") from None
 
     def _run(self, *argv: str) -> ProgramResult:
-        timeout_s = max(1, round(self._deadline_s - time.monotonic()))
-        return commands.run(argv, timeout_s=timeout_s, environ={"TZ": "UTC", "LC_ALL": "C.UTF-8"})
+        return commands.run(argv, timeout_s=self._remaining_s(), environ={"TZ": "UTC", "LC_ALL": "C.UTF-8"})
+
+    def _remaining_s(self) -> int:
+        return max(1, round(self._deadline_s - time.monotonic()))
 
 
 def join_path(share_path: str, name: str) -> str:

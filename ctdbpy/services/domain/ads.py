@@ -14,7 +14,7 @@ from typing import Final, TypedDict
 from ctdbpy.errors import ServiceError
 from ctdbpy.programs import ProgramResult
 from ctdbpy.services.runtime import commands
-from ctdbpy.services.smb.smb_conf import SambaConfiguration
+from ctdbpy.services.smb import testparm
 
 TIMEOUT_S: Final = 12.0
 #: Kerberos refuses clocks that differ by more.
@@ -52,8 +52,7 @@ class Controller:
 
 def global_parameters() -> Mapping[str, str]:
     """The [global] section that Samba uses on this node, with defaults."""
-    output = commands.run(["testparm", "-v", "-s"], timeout_s=TIMEOUT_S).output
-    return SambaConfiguration.parse(output).sections["global"]
+    return testparm.read(timeout_s=TIMEOUT_S).sections["global"]
 
 
 def configured_realm(parameters: Mapping[str, str]) -> str:

@@ -4,13 +4,13 @@
 from __future__ import annotations
 
 import re
-import shutil
 from dataclasses import dataclass, field
 from typing import Final
 
 from ctdbpy.errors import ServiceError
 from ctdbpy.services.domain import ads
 from ctdbpy.services.runtime import commands
+from ctdbpy.services.smb import testparm
 
 #: An encryption type, the length of its key, and the key as a hex dump.
 _KEY: Final = re.compile(r"keytype +: \w+ \((\d+)\)\n.*\n.*DATA_BLOB length=(\d+)\n((?:\[\w+\] .*\n)+)")
@@ -50,12 +50,12 @@ class MachineAccount:
 
 
 def is_member() -> bool:
-    return bool(shutil.which("testparm") and ads.configured_realm(ads.global_parameters()))
+    return bool(testparm.is_installed() and ads.configured_realm(ads.global_parameters()))
 
 
 def read() -> MachineAccount | None:
     """From secrets.tdb, so this needs no domain controller. None outside of a domain."""
-    parameters = ads.global_parameters() if shutil.which("testparm") else {}
+    parameters = ads.global_parameters() if testparm.is_installed() else {}
     if not (realm := ads.configured_realm(parameters)):
         return None
     argv = ["net", "primarytrust", "dumpinfo", "--force"]

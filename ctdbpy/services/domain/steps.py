@@ -4,7 +4,6 @@
 from __future__ import annotations
 
 import re
-import shutil
 import socket
 from typing import Final, TypedDict
 
@@ -18,7 +17,7 @@ from ctdbpy.services.domain.node import WINBIND
 from ctdbpy.services.runtime import commands
 from ctdbpy.services.runtime.actions import action
 from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.smb import setup
+from ctdbpy.services.smb import setup, testparm
 from ctdbpy.wire.extensions import ACTION_TIMEOUT_S
 
 #: The account's password belongs into the cluster's secrets.tdb, even before smb.conf is clustered.
@@ -50,7 +49,7 @@ class Discovery(TypedDict):
 @action("domain.inspect", script=WINBIND, needs_trust=False)
 def inspect(event: ScriptEvent) -> NodeState:
     """Describe this node, without waiting for a domain controller."""
-    parameters = ads.global_parameters() if shutil.which("testparm") else {}
+    parameters = ads.global_parameters() if testparm.is_installed() else {}
     record = membership.read(event)
     return NodeState(
         is_changing=bool(record and not record["is_complete"]),

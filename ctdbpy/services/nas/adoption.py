@@ -20,8 +20,9 @@ from ctdbpy.services.runtime.actions import action
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.node_actions import require_all, run_on_nodes
 from ctdbpy.services.smb import setup
-from ctdbpy.services.smb.section_files import SectionFiles
-from ctdbpy.services.smb.smb_conf import MANAGED, SambaConfiguration, main_file
+from ctdbpy.services.smb.conf_files import SectionFiles
+from ctdbpy.services.smb.installation import main_file
+from ctdbpy.services.smb.smb_conf import MANAGED, SambaConfiguration
 
 
 class Adopted(TypedDict):

@@ -12,40 +12,45 @@ Source: docs/how-to/transparent-failover.md.
 
 from __future__ import annotations
 
-import os
 import re
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack
-from pathlib import Path
 from typing import Final
 
 from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition
 from ctdbpy.config.schema.storage import CEPHFS
 from ctdbpy.errors import CheckError, ServiceError
-from ctdbpy.host.files.atomic import rewrite_file
+from ctdbpy.services.facts.locations import DirectLocation
 from ctdbpy.services.nfs import overlap
 from ctdbpy.services.nfs.servers.selection import configured_server
 from ctdbpy.services.runtime import checks, commands, configured
 from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.smb import dcerpcd, defaults, direct_shares, open_ids, registry, share_risks, smbd
+from ctdbpy.services.smb import (
+    conf_files,
+    configuration_cache,
+    dcerpcd,
+    defaults,
+    direct_shares,
+    open_ids,
+    registry,
+    share_risks,
+    smbd,
+    testparm,
+)
+from ctdbpy.services.smb.installation import main_file
 from ctdbpy.services.smb.smb_conf import (
     CONTINUOUS,
     CONTINUOUS_SHARE,
     DURABLE_SHARE,
     PERSISTENT,
     SYNCED_WRITES,
-    ConfigurationCache,
     SambaConfiguration,
-    main_file,
 )
-from ctdbpy.services.storage.locations import DirectLocation
 
 _ON_DEMAND: Final = "rpc start on demand helpers"
 GLOBAL_SETTINGS: Final = {PERSISTENT: "yes", _ON_DEMAND: "no"}
 PERSISTENT_KIND: Final = "persistent"
-#: smb.conf includes this file last, so its settings win.
-_INCLUDE_FILE: Final = "ctdbpy-continuous.conf"
 #: In the registry, this prefix and a name of SYNCED_WRITES keep the section's own earlier value, or _UNSET.
 _PREVIOUS: Final = "ctdbpy:previous "
 _UNSET: Final = "unset"
@@ -123,7 +128,7 @@ def _plan(
 
 
 def _read(event: ScriptEvent) -> SambaConfiguration:
-    return ConfigurationCache(event.state_dir("samba")).run_testparm()
+    return configuration_cache.read_now(event)
 
 
 def _find_share(configuration: SambaConfiguration, name: str) -> str:
@@ -158,7 +163,7 @@ def _check_configuration(event: ScriptEvent) -> None:
 
 def _configuration_warnings(event: ScriptEvent, configuration: SambaConfiguration) -> Iterator[Condition]:
     if PERSISTENT not in configuration.sections["global"]:
-        output = commands.run(["testparm", "-s"], timeout_s=_TIMEOUT_S).errors
+        output = testparm.dump(with_defaults=False).messages
         if re.search("continuous *availability|persistent *handles", output, re.IGNORECASE):
             text = "this Samba ignores the settings for persistent handles: they need Samba 4.25"
             yield codes.SETTING_DOUBTFUL(problem=text)
@@ -224,7 +229,7 @@ def _apply(event: ScriptEvent, before: SambaConfiguration, required: _Sections) 
         if missing := _missing_settings(after, required):
             raise ServiceError(f"another part of Samba's configuration overrides {', '.join(missing)}")
         if set(before.shares()) != set(after.shares()):
-            raise ServiceError(f"with {_INCLUDE_FILE}, Samba would have other shares than now")
+            raise ServiceError(f"with {conf_files.OVERRIDES_FILE}, Samba would have other shares than now")
         undo.pop_all()
 
 
@@ -245,29 +250,4 @@ def _set_in_registry(section: str, options: Mapping[str, str], undo: ExitStack) 
 
 
 def _set_in_file(section: str, options: Mapping[str, str], undo: ExitStack) -> None:
-    # If smb.conf is a link to the cluster file system, all nodes share both files.
-    main = main_file()
-    include_file = main.with_name(_INCLUDE_FILE)
-    old = include_file.read_text(encoding="utf-8-sig") if include_file.exists() else ""
-    sections = dict(SambaConfiguration.parse(old).sections)
-    kept = {name: value for name, value in sections.get(section, {}).items() if name not in SYNCED_WRITES}
-    sections[section] = {**kept, **options}
-    lines = ["# Written by ctdbctl. When you remove a share, remove it here, too."]
-    for title, values in sections.items():
-        lines += [f"[{title}]", *(f"\t{name} = {value}" for name, value in values.items())]
-    # Lines after the include would otherwise belong to the last share.
-    _replace_with_undo(include_file, "\n".join([*lines, "[global]", ""]).encode(), undo)
-    # The include has to come last: Samba turns a share off if it first sees it without a path.
-    text, include = main.read_bytes(), b"include = " + os.fsencode(include_file)
-    if not text.rstrip().endswith(b"\t" + include):
-        others = b"".join(line for line in text.splitlines(keepends=True) if line.strip() != include)
-        _replace_with_undo(main, others + b"\n\n[global]\n\t" + include + b"\n", undo)
-
-
-def _replace_with_undo(path: Path, content: bytes, undo: ExitStack) -> None:
-    if not path.exists():
-        path.touch()
-        undo.callback(path.unlink)
-        path.chmod(0o644)
-    undo.callback(rewrite_file, path, path.read_bytes())
-    rewrite_file(path, content)
+    conf_files.override(main_file(), section, options, undo, dropped=SYNCED_WRITES)

@@ -14,11 +14,18 @@ from typing import Any, ClassVar, Final, NoReturn, TypeVar, get_args
 
 from ctdbpy.errors import InvalidArgument
 from ctdbpy.services.accounts.model import Group, NextId, User
+from ctdbpy.services.facts.locations import (
+    CEPH,
+    CEPH_NEW,
+    DIRECT_MODULES,
+    DirectLocation,
+    direct_module,
+    from_parameters,
+)
 from ctdbpy.services.nfs import client_rules
 from ctdbpy.services.nfs.client_rules import Rule, normalize_clients, normalize_sec
 from ctdbpy.services.nfs.export_table import IDS, check_fsal, check_options
-from ctdbpy.services.storage import locations, snapshot_schedule
-from ctdbpy.services.storage.locations import CEPH, CEPH_NEW, DIRECT_MODULES, DirectLocation
+from ctdbpy.services.storage import snapshot_schedule
 from ctdbpy.services.storage.shared_directory import normalize, reject_control_characters
 
 #: For entries that need no server.
@@ -115,7 +122,7 @@ class Share:
     @property
     def client(self) -> str:
         """The VFS module with which smbd reaches its file system; "" if smbd uses the node's mount."""
-        return locations.direct_module(self.modules)
+        return direct_module(self.modules)
 
     @property
     def directory(self) -> str:
@@ -130,7 +137,7 @@ class Share:
             return None
         own = {name: text for name, text in (self.options or {}).items() if text != DEFAULT}
         values = {name.lower(): text for name, text in defaults.items()} | own
-        return locations.from_parameters(self.client, self.name, self.path, lambda name: values.get(name, ""))
+        return from_parameters(self.client, self.name, self.path, lambda name: values.get(name, ""))
 
     @property
     def samba_path(self) -> str:

@@ -26,8 +26,9 @@ from ctdbpy.services.nas.run import Run
 from ctdbpy.services.runtime import configured
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.smb import registry, setup, standalone
-from ctdbpy.services.smb.section_files import SectionFiles
-from ctdbpy.services.smb.smb_conf import SambaConfiguration, main_file
+from ctdbpy.services.smb.conf_files import SectionFiles
+from ctdbpy.services.smb.installation import main_file
+from ctdbpy.services.smb.smb_conf import SambaConfiguration
 from ctdbpy.services.smb.standalone import DatabaseReader
 from ctdbpy.services.storage import share_database
 

@@ -16,6 +16,7 @@ from typing import Any, Final, NotRequired, TypedDict
 
 from ctdbpy.config.schema import mounts
 from ctdbpy.errors import CtdbpyError, InvalidArgument, ServiceError
+from ctdbpy.services.facts.locations import DirectLocation
 from ctdbpy.services.iscsi import events as iscsi
 from ctdbpy.services.iscsi import portal_addresses
 from ctdbpy.services.nas import continuous, services, shares, store, targets
@@ -44,7 +45,6 @@ from ctdbpy.services.smb import accounts, file_ids, open_ids, setup, share_optio
 from ctdbpy.services.smb.setup import SambaState
 from ctdbpy.services.storage import direct_directory, shared_directory
 from ctdbpy.services.storage.cephfs_sessions import Sessions
-from ctdbpy.services.storage.locations import DirectLocation
 from ctdbpy.services.storage.shared_directory import DirectoryView
 
 _CHOICES_MAX: Final = 200

@@ -22,7 +22,7 @@ from ctdbpy.services.alerts import node as alerts_node
 from ctdbpy.services.nas import account_notices, previous_versions, reconciler
 from ctdbpy.services.runtime import checks, commands, configured, state, supervisor
 from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.smb.smb_conf import ConfigurationCache
+from ctdbpy.services.smb import configuration_cache
 from ctdbpy.services.system import risks
 from ctdbpy.wire.constants import RunState
 from ctdbpy.wire.controls import Control
@@ -70,11 +70,8 @@ def _monitor(event: ScriptEvent) -> None:
     alerts_node.run(event)
     risks.run(event)  # 00.ctdb starts only one process.
     with suppress(CtdbpyError), _connect(event) as connection:
-        if (
-            not event.is_enabled("50.samba")
-            and (cache := ConfigurationCache(event.state_dir("samba"))).text()
-        ):
-            cache.refresh(event)
+        if not event.is_enabled("50.samba") and configuration_cache.text(event):
+            configuration_cache.refresh(event)
         is_current = last.get("inputs") == [_cluster_inputs(connection), _node_inputs(event)]
         if not is_current and not checks.is_locked(lock_file(event)):
             commands.spawn_event("nas", "reconcile")
@@ -110,7 +107,7 @@ def _cluster_inputs(connection: Connection) -> list[int | None]:
 
 
 def _node_inputs(event: ScriptEvent) -> list[object]:
-    samba = zlib.crc32(ConfigurationCache(event.state_dir("samba")).text().encode())
+    samba = zlib.crc32(configuration_cache.text(event).encode())
     accounts = [Path("/etc", name).stat().st_ctime_ns for name in ("passwd", "group")]
     return [samba, reconciler.enabled_scripts(event), event.option("CTDB_SKIP_SERVICES"), accounts]
 

@@ -90,9 +90,9 @@ def add_space(event: ScriptEvent, rows: list[Row]) -> None:
 
 
 def _describe_smb(event: ScriptEvent) -> tuple[list[Row], list[int]]:
-    from ctdbpy.services.smb.smb_conf import ConfigurationCache
+    from ctdbpy.services.smb import configuration_cache
 
-    configuration = ConfigurationCache(event.state_dir("samba")).load()
+    configuration = configuration_cache.load(event)
     if configuration is None:
         return [], []
     rows = []

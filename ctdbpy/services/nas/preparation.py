@@ -8,6 +8,7 @@ from contextlib import contextmanager
 
 from ctdbpy.client.nodes import Cluster, active
 from ctdbpy.errors import CtdbpyError, ServiceError
+from ctdbpy.services.facts.locations import DirectLocation
 from ctdbpy.services.nas import accounts, lun_files, share_storage, store
 from ctdbpy.services.nas.entries import Share, Target, Value
 from ctdbpy.services.nas.run import Run
@@ -16,7 +17,6 @@ from ctdbpy.services.nfs.servers import ganesha_acls
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.storage import direct_directory, shared_directory
 from ctdbpy.services.storage.cephfs_sessions import Sessions
-from ctdbpy.services.storage.locations import DirectLocation
 from ctdbpy.services.storage.shared_directory import MountedDirectory, OpenDirectory
 
 

@@ -13,6 +13,7 @@ from pathlib import PurePosixPath
 from typing import Final
 
 from ctdbpy.errors import InvalidArgument
+from ctdbpy.services.facts.locations import CEPH_NEW
 from ctdbpy.services.nas import entries
 from ctdbpy.services.nas.document import Document
 from ctdbpy.services.nas.entries import DEFAULT, FIELD_PARAMETERS, HOMES, Continuous, Export, Share, Value
@@ -28,7 +29,6 @@ from ctdbpy.services.smb.smb_conf import (
     split_list,
 )
 from ctdbpy.services.storage import snapshots
-from ctdbpy.services.storage.locations import CEPH_NEW
 from ctdbpy.services.storage.snapshot_schedule import NAME_FORMAT
 
 #: The value that was last computed for MODULES. Any other one was set by hand.

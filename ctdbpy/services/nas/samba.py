@@ -14,8 +14,7 @@ from ctdbpy.services.nas.document import Phase
 from ctdbpy.services.nas.entries import SAMBA, WINBIND, Continuous, LocalOpenIds, SambaSetup
 from ctdbpy.services.nas.run import Run
 from ctdbpy.services.runtime import script_setup
-from ctdbpy.services.smb import dcerpcd, password_sync, registry, setup, smbd, standalone
-from ctdbpy.services.smb.smb_conf import ConfigurationCache
+from ctdbpy.services.smb import configuration_cache, dcerpcd, password_sync, registry, setup, smbd, standalone
 
 #: What `_set_up` has changed.
 _FILE, _FILE_AND_SERVER = "smb.conf", "smb.conf and smbd"
@@ -135,7 +134,7 @@ def _allow_password_changes(run: Run) -> None:
     """See `password_sync`. A value that the administrator has put into the registry stays."""
     if run.due(SambaSetup) or not run.document.is_on(SambaSetup()) or not setup.has_clustering_block():
         return
-    cached = ConfigurationCache(run.event.state_dir("samba")).load()
+    cached = configuration_cache.load(run.event)
     if not password_sync.blocks_changes(cached or shares.last_configuration(run.event)):
         return
     with shares.locked(run.event):

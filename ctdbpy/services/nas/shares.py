@@ -20,15 +20,8 @@ from ctdbpy.services.nas.registry_shares import DERIVED, RegistryShares, describ
 from ctdbpy.services.nas.run import Run
 from ctdbpy.services.runtime import state
 from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.smb import registry, setup, smbd
-from ctdbpy.services.smb.smb_conf import (
-    MANAGED,
-    MODULES,
-    ConfigurationCache,
-    SambaConfiguration,
-    programs_of,
-    split_list,
-)
+from ctdbpy.services.smb import configuration_cache, registry, setup, smbd
+from ctdbpy.services.smb.smb_conf import MANAGED, MODULES, SambaConfiguration, programs_of, split_list
 from ctdbpy.services.storage import direct_directory, quotas
 from ctdbpy.services.storage.cephfs_sessions import Sessions
 from ctdbpy.wire.controls import Control
@@ -84,7 +77,7 @@ def reload(run: Run) -> None:
     due, gone = run.due(Share), run.gone(Share)
     if not (run.document.keys(Share) or gone or run.document.is_on(SambaSetup())):
         return
-    configuration = ConfigurationCache(run.event.state_dir("samba")).run_testparm()
+    configuration = configuration_cache.read_now(run.event)
     if (
         run.document.is_on(SambaSetup())
         and not run.due(SambaSetup)
@@ -132,11 +125,10 @@ def reload(run: Run) -> None:
 
 def last_configuration(event: ScriptEvent) -> SambaConfiguration:
     """Samba's configuration, or its last one that loaded: a share that breaks it has to be removable."""
-    cache = ConfigurationCache(event.state_dir("samba"))
     try:
-        return cache.run_testparm()
+        return configuration_cache.read_now(event)
     except CheckError:
-        return cache.load() or setup.read_configuration()
+        return configuration_cache.load(event) or setup.read_configuration()
 
 
 def read_registry(document: Document, configuration: SambaConfiguration) -> RegistryShares:

@@ -23,6 +23,7 @@ from ctdbpy.client.connection import Connection
 from ctdbpy.client.nodes import Cluster, absent, active
 from ctdbpy.errors import CtdbpyError, ServiceError
 from ctdbpy.services.accounts.model import Account
+from ctdbpy.services.facts.locations import CEPH_NEW, Location
 from ctdbpy.services.nas import entries, inspection, lun_files, new_accounts, share_storage, store
 from ctdbpy.services.nas.commit import Refusal, decode_changes, to_refusal
 from ctdbpy.services.nas.document import Document
@@ -52,7 +53,6 @@ from ctdbpy.services.runtime.node_actions import require_all, run_on_nodes
 from ctdbpy.services.smb import accounts, direct_shares, file_ids, setup
 from ctdbpy.services.storage import cephfs_sessions, direct_directory, locations, shared_directory
 from ctdbpy.services.storage.cephfs_sessions import Sessions
-from ctdbpy.services.storage.locations import CEPH_NEW
 from ctdbpy.services.storage.shared_directory import MountedDirectory
 from ctdbpy.wire.constants import NodeFlag
 
@@ -367,7 +367,7 @@ def _inspect_neighbours(facts: Facts, share: Share, values: Iterable[Value | Non
         facts.ceph_version = cephfs_sessions.library_version()
 
 
-def _export_by_hand(place: str | locations.Location) -> str:
+def _export_by_hand(place: str | Location) -> str:
     """The path of an export by hand that has files of a directory, or ""."""
     return next((each["path"] for each in _exports_by_hand() if overlap.common_directory(each, place)), "")
 

@@ -6,9 +6,9 @@ from __future__ import annotations
 import os
 from pathlib import PurePosixPath
 
+from ctdbpy.services.facts.locations import Location
 from ctdbpy.services.nfs.servers.base import ConfiguredExport
 from ctdbpy.services.storage import locations
-from ctdbpy.services.storage.locations import Location
 
 
 def common_directory(export: ConfiguredExport, directory: str | Location) -> tuple[str, str] | None:

@@ -19,11 +19,11 @@ from ctdbpy.client.nodes import Cluster, active
 from ctdbpy.conditions import codes, encoding
 from ctdbpy.conditions.condition import Condition
 from ctdbpy.errors import CheckError, ClientError, ServiceError, StoreError
-from ctdbpy.services.runtime import addresses, checks, commands, configured, state
+from ctdbpy.services.runtime import addresses, checks, configured, state
 from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.smb import accounts
+from ctdbpy.services.smb import accounts, configuration_cache, testparm
 from ctdbpy.services.smb.accounts import NO_ACCOUNT
-from ctdbpy.services.smb.smb_conf import MANAGED, MODULES, ConfigurationCache, SambaConfiguration
+from ctdbpy.services.smb.smb_conf import MANAGED, MODULES, SambaConfiguration
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.records import db_id_of
 
@@ -124,7 +124,7 @@ def _refresh(event: ScriptEvent, connection: Connection, known: dict[str, Any]) 
     nodes = Cluster(connection).nodes()
     if shared is None or connection.pnn not in active(nodes):
         return
-    text = ConfigurationCache(event.state_dir("samba")).text()
+    text = configuration_cache.text(event)
     files = [os.stat(each).st_ctime_ns for each in _ACCOUNT_FILES if os.path.exists(each)]
     is_member = event.is_enabled("49.winbind")
     inputs = {
@@ -161,8 +161,7 @@ def _refresh(event: ScriptEvent, connection: Connection, known: dict[str, Any]) 
 
 
 def _shares() -> dict[str, dict[str, str]]:
-    argv = ["testparm", "-s", "--option=registry shares=no"]
-    files = SambaConfiguration.parse(commands.run(argv, timeout_s=_PROGRAM_TIMEOUT_S).output)
+    files = testparm.read_without_registry_shares(timeout_s=_PROGRAM_TIMEOUT_S)
     return {
         name.lower(): {each: text for each in _COMPARED if (text := section.get(each))}
         for name, section in files.sections.items()

@@ -13,44 +13,23 @@ Source: Samba's source3/smbd/smb2_ioctl_network_fs.c and source3/lib/interface.c
 
 from __future__ import annotations
 
-import re
-from codecs import BOM_UTF8
 from collections.abc import Iterator
 from contextlib import suppress
-from pathlib import Path
 from typing import Final
 
 from ctdbpy.host.files.atomic import replace_file
 from ctdbpy.services.runtime import addresses, configured
 from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.services.smb.conf_files import DEFAULTS_FILE
 from ctdbpy.services.smb.smb_conf import SambaConfiguration, split_list
 
-#: On the node's own disk, because smb.conf may be shared. Samba ignores an include that is missing.
-FILE: Final = Path("/run/ctdb/smb-defaults.conf")
-_HEAD: Final = (
-    f"# Added by ctdbctl: defaults, which the lines below override.\n[global]\n\tinclude = {FILE}\n\n"
-)
-_HEAD_PATTERN: Final = re.compile(re.escape(_HEAD.encode()).replace(b"\\\n", rb"\r?\n"))
 #: A Mac would otherwise change a file's mode, which makes smbd drop its Windows ACL. It is a global setting.
 _MACOS: Final = "fruit:nfs_aces = no"
 
 
-def with_include(text: bytes) -> bytes:
-    """smb.conf with the lines that include the defaults."""
-    if _HEAD_PATTERN.search(text):
-        return text
-    mark = BOM_UTF8 if text.startswith(BOM_UTF8) else b""
-    return mark + _HEAD.encode() + text.removeprefix(mark)
-
-
-def without_include(text: bytes) -> bytes:
-    """The reverse."""
-    return _HEAD_PATTERN.sub(b"", text, count=1)
-
-
 def write(event: ScriptEvent, configuration: SambaConfiguration) -> None:
     """Bring the file up to date. smbd reads it for each new connection. Raises ServiceError."""
-    if configured.daemon_socket(event).parent.resolve() != FILE.parent:
+    if configured.daemon_socket(event).parent.resolve() != DEFAULTS_FILE.parent:
         return  # This daemon has a directory of its own.
     lines = [_MACOS]
     # In these two cases `interfaces` says more than what to offer.
@@ -62,8 +41,8 @@ def write(event: ScriptEvent, configuration: SambaConfiguration) -> None:
         lines.append(f"interfaces = {' '.join(public)} {public[0]}/{64 if ':' in public[0] else 24}")
     text = "".join(f"\t{line}\n" for line in lines).encode()
     with suppress(OSError):
-        if not FILE.exists() or FILE.read_bytes() != text:
-            replace_file(FILE, text, 0o644)
+        if not DEFAULTS_FILE.exists() or DEFAULTS_FILE.read_bytes() != text:
+            replace_file(DEFAULTS_FILE, text, 0o644)
 
 
 def warnings(event: ScriptEvent, configuration: SambaConfiguration) -> Iterator[str]:

@@ -22,11 +22,11 @@ from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition
 from ctdbpy.config.schema.storage import CEPHFS
 from ctdbpy.errors import CheckError, ServiceError
+from ctdbpy.services.facts.locations import CEPH_NEW, DirectLocation, Location
 from ctdbpy.services.runtime import checks, commands, directories, state
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.smb.smb_conf import SambaConfiguration
 from ctdbpy.services.storage import locations
-from ctdbpy.services.storage.locations import CEPH_NEW, DirectLocation, Location
 
 #: From this release on, vfs_ceph_new looks up the name "/". That ends the MDS of Ceph 18.2.7.
 CRASHING_SAMBA: Final = (4, 25)

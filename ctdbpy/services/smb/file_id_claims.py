@@ -21,8 +21,8 @@ from ctdbpy.config.schema import mounts
 from ctdbpy.errors import CheckError, ClientError, StoreError
 from ctdbpy.services.runtime import configured, directories, state
 from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.smb import file_ids
-from ctdbpy.services.smb.smb_conf import ConfigurationCache, SambaConfiguration
+from ctdbpy.services.smb import configuration_cache, file_ids
+from ctdbpy.services.smb.smb_conf import SambaConfiguration
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.records import db_id_of
@@ -107,7 +107,7 @@ def with_claim(record: list[Claim], own: Claim, members: Collection[int]) -> lis
 
 def _observe(event: ScriptEvent, known: dict[str, Any]) -> None:
     """Update `ids`. If a file system hangs, its last value stays."""
-    if not (text := ConfigurationCache(event.state_dir("samba")).text()):
+    if not (text := configuration_cache.text(event)):
         return
     table = mounts.read_mounts()
     inputs = zlib.crc32(ascii(table).encode(), zlib.crc32(text.encode()))

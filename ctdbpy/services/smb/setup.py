@@ -7,7 +7,6 @@ administrator's later edits.
 
 from __future__ import annotations
 
-import re
 import shutil
 import tempfile
 from contextlib import ExitStack
@@ -16,30 +15,15 @@ from pathlib import Path
 from typing import Final, NotRequired, TypedDict
 
 from ctdbpy.errors import ServiceError
-from ctdbpy.host.files.atomic import rewrite_file, sync
-from ctdbpy.services.runtime import checks, commands
+from ctdbpy.services.runtime import checks
 from ctdbpy.services.runtime.actions import action
 from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.smb import accounts, defaults, registry, smbd, standalone
-from ctdbpy.services.smb.smb_conf import FILEID, SambaConfiguration, build_option, main_file
+from ctdbpy.services.smb import accounts, conf_files, registry, smbd, standalone, testparm
+from ctdbpy.services.smb.conf_files import CLUSTERING
+from ctdbpy.services.smb.installation import build_option, main_file
+from ctdbpy.services.smb.smb_conf import FILEID, SambaConfiguration
 
 SCRIPT: Final = "50.samba"
-_BEGIN: Final = "# Added by ctdbctl. 'net conf list' shows the settings and shares in the registry."
-_END: Final = "# End of ctdbctl's lines."
-_BLOCK: Final = re.compile(
-    rf"(?s)(?:\r?\n){{0,2}}{re.escape(_BEGIN)}(.*?){re.escape(_END)}(?:\r?\n\Z)?".encode()
-)
-_OWN_LINE: Final = re.compile(
-    rb"(?m)^[ \t]*(?:clustering = yes|include = registry|registry shares = yes)[ \t\r]*\n"
-)
-#: A [global] without parameters.
-_EMPTY_SECTION: Final = re.compile(rb"\s*\[global\](?:\s|[#;].*+)*+(?:\[|\Z)")
-_USES_REGISTRY: Final = re.compile(rb"(?im)^\s*(?:include|config *backend)\s*=\s*registry\s*$")
-#: Above `clustering`, this line would make Samba open the host's own registry.
-_EARLY_INCLUDE: Final = re.compile(rb"(?im)^(?=[ \t]*include\s*=\s*registry\s*$)")
-_MOVED: Final = b"#moved to the end by ctdbctl#"
-_CLUSTERING: Final = "clustering = yes"
-_TIMEOUT_S: Final = 20
 
 
 class SambaState(TypedDict):
@@ -82,9 +66,9 @@ def inspect(event: ScriptEvent) -> SambaState:
     domain_users = f"{options['workgroup']}{options['winbind separator']}domain users"
     return SambaState(
         is_clustered=is_clustered,
-        was_standalone=_has_clustering_block(text),
+        was_standalone=conf_files.has_clustering_block(text),
         has_registry_shares=configuration.value("global", "registry shares") == "yes",
-        has_registry_globals=bool(_USES_REGISTRY.search(text)),
+        has_registry_globals=conf_files.has_registry_globals(text),
         has_local_users="passwords" in (found := own_state(configuration)),
         own_state=found,
         runs_winbind=bool(found) and accounts.has_winbind(),
@@ -96,7 +80,7 @@ def inspect(event: ScriptEvent) -> SambaState:
         netbios_name=options["netbios name"],
         default_group=domain_users if is_in_domain(configuration) else "users",
         sections=list(configuration.sections),
-        has_block=bool(_BLOCK.search(text)),
+        has_block=conf_files.has_block(text),
         modules=modules,
     )
 
@@ -135,31 +119,22 @@ def configure_node(
         if not is_imported and (is_in_domain(before) or _uses_registry(before)):
             raise ServiceError(
                 "cannot make Samba clustered: it would lose this host's domain membership or registry "
-                f"configuration; if that is intended, set '{_CLUSTERING}' in '{path}'"
+                f"configuration; if that is intended, set '{CLUSTERING}' in '{path}'"
             )
-        lines = [_CLUSTERING, "include = registry"]
-    elif registry_globals and not _USES_REGISTRY.search(text):
+        lines = [CLUSTERING, "include = registry"]
+    elif registry_globals and not conf_files.has_registry_globals(text):
         lines = ["include = registry"]
     elif before.value("global", "registry shares") != "yes":
         lines = ["registry shares = yes"]
     else:
         return False
-    if not _BLOCK.search(text):
-        shutil.copy2(path, f"{path}.before-ctdbpy")
-        sync(Path(f"{path}.before-ctdbpy"))
-    block = "\n".join(["\n", _BEGIN, "[global]", *(f"\t{line}" for line in lines), _END, ""])
     with ExitStack() as undo:
-        rewrite_file(
-            path,
-            (defaults.with_include(_EARLY_INCLUDE.sub(_MOVED, text)) if _CLUSTERING in lines else text)
-            + block.encode(),
-        )
-        undo.callback(rewrite_file, path, text)
+        conf_files.add_block(path, lines, undo)
         after = read_configuration()
         for name in ("clustering", "registry shares"):
             if after.value("global", name) != "yes":
                 raise ServiceError(f"cannot set '{name} = yes' in '{path}': another setting overrides it")
-        if _CLUSTERING in lines and netbios_name and "netbios name" not in registry.read()["global"]:
+        if CLUSTERING in lines and netbios_name and "netbios name" not in registry.read()["global"]:
             registry.set_parameter("global", "netbios name", netbios_name)
         undo.pop_all()
     return True
@@ -169,22 +144,21 @@ def own_state(configuration: SambaConfiguration) -> list[str]:
     """What this host's Samba has, and clustering would hide, in words. Raises CtdbpyError."""
     if configuration.value("global", "clustering") == "yes":
         return []
-    return standalone.own_state(configuration) + ["registry configuration"] * _uses_registry(configuration)
+    found = standalone.own_state(configuration)
+    if _uses_registry(configuration):
+        found.append("registry configuration")
+    return found
 
 
 def has_clustering_block() -> bool:
     """Whether `configure_node` has made smb.conf clustered. This needs no daemon."""
     path = main_file()
-    return path.exists() and _has_clustering_block(path.read_bytes())
+    return path.exists() and conf_files.has_clustering_block(path.read_bytes())
 
 
 def make_standalone() -> None:
     """In one step, remove our lines from smb.conf, and have it use the host's own registry."""
-    path = main_file()
-    text = _without_blocks(path.read_bytes())
-    if not _USES_REGISTRY.search(text):
-        text += b"\n\n# 'net conf list' shows these shares and settings.\n[global]\n\tinclude = registry\n"
-    rewrite_file(path, text)
+    conf_files.make_standalone(main_file())
 
 
 def read_standalone_configuration() -> SambaConfiguration:
@@ -192,62 +166,26 @@ def read_standalone_configuration() -> SambaConfiguration:
     path = main_file()
     try:
         with tempfile.NamedTemporaryFile() as copy:
-            copy.write(_without_blocks(path.read_bytes()))
+            copy.write(conf_files.without_blocks(path.read_bytes()))
             copy.flush()
             configuration = read_configuration(copy.name)
     except OSError as error:
         raise ServiceError(f"cannot copy '{path}': {error.strerror}") from None
     if configuration.value("global", "clustering") == "yes":
-        raise ServiceError(f"cannot go back: '{path}' has a line '{_CLUSTERING}' of its own; remove it")
+        raise ServiceError(f"cannot go back: '{path}' has a line '{CLUSTERING}' of its own; remove it")
     return configuration
 
 
 def revert_node() -> bool:
     """Undo the last change of `configure_node`. Returns False if there is none."""
-    path = main_file()
-    text = path.read_bytes()
-    if (reverted := remove_block(text)) != text:
-        rewrite_file(path, reverted)
-    return reverted != text
-
-
-def remove_block(text: bytes) -> bytes:
-    """smb.conf without its last block. What an administrator has added in or below it stays in [global]."""
-    if not (blocks := list(_BLOCK.finditer(text))):
-        return text
-    block = blocks[-1]
-    kept, below = _OWN_LINE.sub(b"", block[1]), text[block.end() :]
-    if kept.strip() == b"[global]" and _EMPTY_SECTION.match(kept + below):
-        kept = b""
-    above = text[: block.start()]
-    return (
-        (defaults.without_include(above).replace(_MOVED, b"") if len(blocks) == 1 else above) + kept + below
-    )
+    return conf_files.remove_last_block(main_file())
 
 
 def read_configuration(file: str = "") -> SambaConfiguration:
     """The configuration as it is now, or with this file in place of smb.conf. Raises ServiceError."""
     if not shutil.which("smbd"):
         raise ServiceError("cannot find smbd: install the package samba")
-    argv = ["testparm", "-v", "-s"]
-    if file:
-        argv.append(file)
-    result = commands.run(argv, timeout_s=_TIMEOUT_S, check=False)
-    if result.status:
-        # Its last line is only a summary.
-        lines = result.errors.strip().splitlines()[-5:] if main_file().exists() else ["it does not exist"]
-        raise ServiceError(f"cannot load '{main_file()}': {'; '.join(filter(None, lines))}")
-    return SambaConfiguration.parse(result.output)
-
-
-def _has_clustering_block(text: bytes) -> bool:
-    return any(_CLUSTERING.encode() in block for block in _BLOCK.findall(text))
-
-
-def _without_blocks(text: bytes) -> bytes:
-    while (shorter := remove_block(text)) != text:
-        text = shorter
-    return text
+    return testparm.read_for_command(file)
 
 
 def _find_obstacle(configuration: SambaConfiguration) -> str:
@@ -260,12 +198,7 @@ def _find_obstacle(configuration: SambaConfiguration) -> str:
     stored = registry.read(is_clustered=False)["global"] if _uses_registry(configuration) else {}
     # The registry will come last, and so override smb.conf.
     for name in stored.keys() - {"include"}:
-        argv = ["testparm", "-s", f"--parameter-name={name}"]
-        now, then = (
-            commands.run(each, timeout_s=_TIMEOUT_S, check=False).output
-            for each in (argv, [*argv, f"--option={name}={stored[name]}"])
-        )
-        if now != then:
+        if testparm.would_change(name, stored[name]):
             return f"the registry's {name!r} has no effect now, but would have; delete it with 'net conf'"
     return ""
 

@@ -12,9 +12,9 @@ from ctdbpy.errors import ServiceError
 from ctdbpy.services.runtime import addresses, state
 from ctdbpy.services.runtime.actions import action
 from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.smb import direct_shares, smbd
+from ctdbpy.services.smb import configuration_cache, direct_shares, smbd
 from ctdbpy.services.smb.setup import SCRIPT, read_configuration
-from ctdbpy.services.smb.smb_conf import MANAGED, MODULES, ConfigurationCache, SambaConfiguration, split_list
+from ctdbpy.services.smb.smb_conf import MANAGED, MODULES, SambaConfiguration, split_list
 
 
 class ShareEntry(TypedDict):
@@ -53,7 +53,7 @@ def list_(event: ScriptEvent, *, cached: bool = False) -> list[ShareEntry]:
     """The file shares of this node, from smb.conf and the registry. cached: as of the last check."""
     if not shutil.which("smbd"):
         return []
-    known = ConfigurationCache(event.state_dir("samba")).load() if cached else None
+    known = configuration_cache.load(event) if cached else None
     configuration = known or read_configuration()
     problem = "" if smbd.is_running(event) else "smbd does not run"
     findings = direct_shares.last_findings(event)
@@ -69,7 +69,7 @@ def list_(event: ScriptEvent, *, cached: bool = False) -> list[ShareEntry]:
 @action("shares.reload", script=SCRIPT, needs_trust=False)
 def reload(event: ScriptEvent, *, removed: str = "") -> None:
     """For the commands of older releases, which change the registry themselves."""
-    sections = ConfigurationCache(event.state_dir("samba")).run_testparm().sections
+    sections = configuration_cache.read_now(event).sections
     if removed.lower() in map(str.lower, sections) or "*" in removed:
         raise ServiceError(f"cannot close {removed!r}: it is not a share that was removed")
     smbd.reload_shares(event, removed=[removed] if removed else [])

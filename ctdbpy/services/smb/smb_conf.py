@@ -1,30 +1,18 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Samba's configuration as `testparm` prints it.
-
-The output is cached between events, as the registry may be slow.
-"""
+"""Samba's configuration as `testparm` prints it. This module only interprets that text."""
 
 from __future__ import annotations
 
-import os
+import posixpath
 import re
-import time
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
-from pathlib import Path
 from typing import Final, Self
 
 from ctdbpy.config.schema.storage import CEPHFS
-from ctdbpy.errors import CheckError, ClientError, ServiceError
-from ctdbpy.services.runtime import commands, configured
-from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.storage import locations
-from ctdbpy.services.storage.locations import DirectLocation
-from ctdbpy.services.storage.shares import Share
+from ctdbpy.services.facts import locations
+from ctdbpy.services.facts.locations import DirectLocation, Share
 
-_TESTPARM: Final = ("testparm", "-v", "-s")
-_TESTPARM_TIMEOUT_S: Final = 20
-_DAEMON_TIMEOUT_S: Final = 2
 #: Samba keeps other spaces, such as the ideographic one.
 _BLANKS: Final = " \t\r"
 _TRANSPORT_PORTS: Final = {"tcp": 445, "nbt": 139}
@@ -48,34 +36,6 @@ DURABLE_SHARE: Final = {
     "posix locking": "no",
 }
 CONTINUOUS_SHARE: Final = {**DURABLE_SHARE, **SYNCED_WRITES, CONTINUOUS: "yes"}
-
-# $1: the cache file. $2: the registry's sequence number. If another refresh runs, this one exits at once.
-# testparm takes seconds for thousands of shares, so it runs only if a file or the registry has changed, and
-# once an hour for an include that was missed. The shell writes the file, because testparm does not notice a
-# full disk.
-_REFRESH_SCRIPT: Final = rf"""
-exec 9>"$1.lock"
-flock -n 9 || exit 0
-includes() {{
-    tr -d '\r' <"$1" | sed -nE 's,^\s*(include|config *file)\s*=\s*(/.*\S)\s*$,\2,Ip' | sort -u |
-        while read -r file; do echo "$file"; [ -z "$2" ] || includes "$file" "${{2#.}}"; done
-}}
-stamp() {{
-    main=$(sed -n 's/^Load smb config files from //p' "$1.said")
-    {{ echo "$main"; includes "$main" ...; includes "$1" ...; }} | sort -u |
-        xargs -d '\n' stat -Lc '%n %i %s %z'
-    echo "$2 $(date +%H)"
-}}
-now=$(stamp "$@" 2>&1)
-if [ -s "$1" ] && [ -s "$1.said" ] && [ "$now" = "$(cat "$1.stamp")" ]; then exit 0; fi
-if output=$(timeout -k 1 {_TESTPARM_TIMEOUT_S} testparm -v -s 2>"$1.said"); then
-    printf '%s\n' "$output" >"$1.new" && mv "$1.new" "$1" && rm -f "$1.trouble" &&
-        printf %s "$now" >"$1.stamp"
-else
-    echo "exit status $?" >>"$1.said"
-    mv "$1.said" "$1.trouble"
-fi
-"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -127,7 +87,7 @@ class SambaConfiguration:
             if name == "global" or not directory.startswith("/") or is_remote or is_off:
                 continue
             if "%" in directory:
-                found.append(Share(os.path.dirname(directory.partition("%")[0]), is_parent=True))
+                found.append(Share(posixpath.dirname(directory.partition("%")[0]), is_parent=True))
             else:
                 is_writable = self._option(options, "read only").lower() == "no"
                 found.append(Share(directory, is_writable or bool(self._option(options, "write list"))))
@@ -231,63 +191,6 @@ class SambaConfiguration:
         return share.get(name, self.sections["global"].get(name, ""))
 
 
-class ConfigurationCache:
-    """The cached output of testparm, in the service's state directory."""
-
-    def __init__(self, state: Path) -> None:
-        self._cache_file = state / "smb.conf"
-        self._error_file = state / "smb.conf.trouble"
-
-    def load(self) -> SambaConfiguration | None:
-        """The cached configuration; None if there is none yet."""
-        return SambaConfiguration.parse(text) if (text := self.text()) else None
-
-    def text(self) -> str:
-        """The cached output; "" if there is none yet."""
-        try:
-            return self._cache_file.read_text(encoding="utf-8", errors="replace").strip()
-        except FileNotFoundError:
-            return ""
-
-    def run_testparm(self) -> SambaConfiguration:
-        """Run testparm now, and cache its output. Raises CheckError."""
-        try:
-            result = commands.run(_TESTPARM, timeout_s=_TESTPARM_TIMEOUT_S)
-        except ServiceError as error:
-            raise CheckError(str(error)) from None
-        temporary = self._cache_file.with_suffix(f".{os.getpid()}")
-        temporary.write_text(result.output, encoding="utf-8")
-        temporary.rename(self._cache_file)
-        self._error_file.unlink(missing_ok=True)
-        return SambaConfiguration.parse(result.output)
-
-    def refresh(self, event: ScriptEvent) -> None:
-        """In the background, run testparm for the next event if the configuration may have changed."""
-        # Imported here, because no other event of 50.samba needs them.
-        from ctdbpy.client.connection import Connection
-        from ctdbpy.wire.controls import Control
-        from ctdbpy.wire.records import db_id_of
-
-        try:
-            with Connection(configured.daemon_socket(event), timeout_s=_DAEMON_TIMEOUT_S) as connection:
-                number = connection.try_ask(Control.GET_DB_SEQNUM, db_id_of("registry.tdb"))
-        except ClientError:
-            number = time.time()
-        commands.spawn_detached(["sh", "-c", _REFRESH_SCRIPT, "sh", str(self._cache_file), str(number)])
-
-    def refresh_error(self) -> str | None:
-        """Why the last refresh failed; None if it succeeded."""
-        try:
-            output = self._error_file.read_text(encoding="utf-8", errors="replace")
-        except FileNotFoundError:
-            return None
-        return "; ".join(output.split("\n")[-3:-1])
-
-    def invalidate(self) -> None:
-        """Delete the cache file, so that the next event runs testparm."""
-        self._cache_file.unlink(missing_ok=True)
-
-
 def split_list(text: str) -> list[str]:
     """The items of a parameter such as `valid users`."""
     return [each.replace('"', "") for each in re.findall(r'(?:"[^"]*"|[^ \t,"])+', text)]
@@ -316,14 +219,3 @@ def is_remote_module(module: str) -> bool:
 def clustering_option(is_clustered: bool) -> str:
     """Makes one of Samba's tools use the cluster's databases or the host's own, whatever smb.conf says."""
     return f"--option=clustering={'yes' if is_clustered else 'no'}"
-
-
-def main_file() -> Path:
-    """The real path of smb.conf. Raises ServiceError."""
-    return Path(build_option("CONFIGFILE") or "/etc/samba/smb.conf").resolve()
-
-
-def build_option(name: str) -> str:
-    """A path that is compiled into smbd, or "". Raises ServiceError."""
-    found = re.search(rf"{name}: (.+)", commands.run(["smbd", "-b"], timeout_s=_TESTPARM_TIMEOUT_S).output)
-    return found[1] if found else ""

@@ -32,8 +32,16 @@ from ctdbpy.services.runtime.actions import action
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.service_control import Daemon
 from ctdbpy.services.runtime.supervisor import SupervisedService
-from ctdbpy.services.smb import agreement, defaults, direct_shares, file_id_claims, file_ids, probe
-from ctdbpy.services.smb.smb_conf import PERSISTENT, ConfigurationCache, SambaConfiguration
+from ctdbpy.services.smb import (
+    agreement,
+    configuration_cache,
+    defaults,
+    direct_shares,
+    file_id_claims,
+    file_ids,
+    probe,
+)
+from ctdbpy.services.smb.smb_conf import PERSISTENT, SambaConfiguration
 from ctdbpy.services.storage import shares
 from ctdbpy.services.storage.shares import FileServer
 from ctdbpy.wire.constants import NodeFlag
@@ -54,21 +62,21 @@ def run(event: ScriptEvent) -> None:
     smbd = _smbd(event)
     match event.name:
         case "startup":
-            _cache(event).invalidate()
+            configuration_cache.invalidate(event)
             _write_interfaces(event)
             with checks.tolerate_check_errors(event):
-                defaults.write(event, _cache(event).run_testparm())
+                defaults.write(event, configuration_cache.read_now(event))
             shares.before_start(event, _file_server(event, smbd))
             # Restart: an smbd that runs already has lost its cluster daemon, and its locks with it.
             service_control.restart(event, smbd)
             with suppress(CheckError):
-                used = _cache(event).load() or SambaConfiguration.parse("")
+                used = configuration_cache.load(event) or SambaConfiguration.parse("")
                 state.write(_persistent_handles_file(event), used.value("global", PERSISTENT) == "yes")
                 state.write(_local_open_ids_file(event), used.has_local_open_ids)
         case "shutdown":
             service_control.stop(event, smbd)
         case "reload":
-            _cache(event).invalidate()
+            configuration_cache.invalidate(event)
             service_control.reload(event, smbd)
         case "monitor":
             supervisor.monitor(event, _supervised(event, smbd), lambda: _monitor(event, smbd))
@@ -186,8 +194,7 @@ def _write_interfaces(event: ScriptEvent) -> None:
 
 
 def _monitor(event: ScriptEvent, smbd: Daemon) -> None:
-    cache = _cache(event)
-    configuration = cache.load()
+    configuration = configuration_cache.load(event)
     try:
         _check(event, smbd, configuration or _read_configuration(event))
     except ServiceError:
@@ -197,20 +204,16 @@ def _monitor(event: ScriptEvent, smbd: Daemon) -> None:
             raise
         _check(event, smbd, fresh)
     if configuration is not None:
-        if refresh_error := cache.refresh_error():
+        if refresh_error := configuration_cache.refresh_error(event):
             event.conditions.append(codes.SAMBA_CONFIGURATION_STALE(error=refresh_error))
-        cache.refresh(event)
-
-
-def _cache(event: ScriptEvent) -> ConfigurationCache:
-    return ConfigurationCache(event.state_dir("samba"))
+        configuration_cache.refresh(event)
 
 
 def _read_configuration(event: ScriptEvent) -> SambaConfiguration | None:
     """The configuration as it is now. If it cannot be read, that is a status warning."""
     configuration = None
     with checks.tolerate_check_errors(event):
-        configuration = _cache(event).run_testparm()
+        configuration = configuration_cache.read_now(event)
     return configuration
 
 
@@ -221,12 +224,14 @@ def _file_server(event: ScriptEvent, smbd: Daemon) -> FileServer:
         "smbd",
         "the share directory",
         direct_shares.SKIP_OPTION,
-        shares=lambda: (_cache(event).load() or _cache(event).run_testparm()).shares(),
+        shares=lambda: (configuration_cache.load(event) or configuration_cache.read_now(event)).shares(),
         stop=lambda: service_control.stop(event, smbd),
         restart=lambda: service_control.restart(event, smbd),
         kill=lambda: service_control.kill(event, smbd),
         refuses_missing=True,
-        direct_storage=lambda: (_cache(event).load() or _cache(event).run_testparm()).direct_storage(),
+        direct_storage=lambda: (
+            configuration_cache.load(event) or configuration_cache.read_now(event)
+        ).direct_storage(),
         find_conflict=lambda: file_id_claims.find_conflict(
             event, is_stopped=event.name == "startup" or shares.is_stopped(event, "samba")
         ),

@@ -23,7 +23,7 @@ from pathlib import PurePosixPath
 from typing import Final
 
 from ctdbpy.errors import ServiceError
-from ctdbpy.services.storage.locations import DirectLocation
+from ctdbpy.services.facts.locations import DirectLocation
 from ctdbpy.services.storage.shared_directory import MARKER_PREFIX, Status
 
 #: How long a command waits for Ceph's monitors.

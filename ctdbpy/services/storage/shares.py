@@ -27,6 +27,7 @@ from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition
 from ctdbpy.config.schema import mounts
 from ctdbpy.errors import CheckError, CtdbpyError, ServiceError
+from ctdbpy.services.facts.locations import Share
 from ctdbpy.services.runtime import checks, commands, configured, directories, state, supervisor
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.storage import space
@@ -43,15 +44,6 @@ _NEARLY_FULL_PERCENT: Final = 90
 _PROBES_MAX: Final = 50
 #: Users can cause these errors by renaming or changing a directory.
 _MISSING_ERRNOS: Final = (errno.ENOENT, errno.ENOTDIR, errno.EACCES, errno.ELOOP)
-
-
-@dataclass(frozen=True, slots=True)
-class Share:
-    """A directory that a server serves. is_parent: the shares are per-user subdirectories of it."""
-
-    directory: str
-    is_writable: bool = False
-    is_parent: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,11 +7,11 @@ from typing import Final
 
 from ctdbpy.conditions import codes
 from ctdbpy.errors import ServiceError
+from ctdbpy.services.facts.locations import CEPH, CEPH_NEW, DirectLocation
 from ctdbpy.services.nas import entries
 from ctdbpy.services.nas.entries import Share
 from ctdbpy.services.nas.planning.plan import Plan, blaming
 from ctdbpy.services.smb import direct_shares
-from ctdbpy.services.storage.locations import CEPH, CEPH_NEW, DirectLocation
 from ctdbpy.wire.script_reports import format_advice
 
 #: The newest release of Ceph whose MDS is known to crash.

@@ -11,6 +11,7 @@ from typing import Final
 from ctdbpy.conditions import codes
 from ctdbpy.config.schema.storage import CEPHFS, GLUSTERFS
 from ctdbpy.errors import InvalidArgument, ServiceError
+from ctdbpy.services.facts.locations import DirectLocation
 from ctdbpy.services.nas import entries
 from ctdbpy.services.nas.entries import LOCK_FORWARDING, NFS, Export, Service, Share
 from ctdbpy.services.nas.planning import directories
@@ -22,7 +23,6 @@ from ctdbpy.services.nfs.servers import ganesha_acls
 from ctdbpy.services.nfs.servers.ganesha_acls import AclFault
 from ctdbpy.services.nfs.servers.ganesha_risks import GLUSTER_CRASHES
 from ctdbpy.services.storage import shared_directory
-from ctdbpy.services.storage.locations import DirectLocation
 from ctdbpy.wire.script_reports import format_advice
 
 _FSALS: Final = {CEPHFS: "CEPH", GLUSTERFS: "GLUSTER"}

@@ -8,13 +8,13 @@ from contextlib import contextmanager
 from dataclasses import asdict, dataclass, field
 
 from ctdbpy.errors import CtdbpyError
+from ctdbpy.services.facts.locations import DirectLocation
 from ctdbpy.services.nas import entries
 from ctdbpy.services.nas.commit import Refusal, to_refusal
 from ctdbpy.services.nas.document import Document
 from ctdbpy.services.nas.entries import Export, Share, V, Value
 from ctdbpy.services.nas.planning.facts import Facts
 from ctdbpy.services.nas.steps import Operation, Step
-from ctdbpy.services.storage.locations import DirectLocation
 
 
 class Refused(Exception):

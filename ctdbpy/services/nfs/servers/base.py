@@ -15,13 +15,13 @@ from ctdbpy.conditions.condition import Condition
 from ctdbpy.errors import ServiceError
 from ctdbpy.host.files.atomic import replace_file, rewrite_file
 from ctdbpy.net.rpc import oncrpc
+from ctdbpy.services.facts.locations import Share
 from ctdbpy.services.nfs import agent_client
 from ctdbpy.services.nfs.export_table import Export
 from ctdbpy.services.runtime import commands, service_control
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.service_control import Daemon
 from ctdbpy.services.storage import shares
-from ctdbpy.services.storage.shares import Share
 
 if TYPE_CHECKING:
     from ctdbpy.services.nfs.sentinel_locks import Sentinel

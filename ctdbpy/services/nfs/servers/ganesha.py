@@ -21,6 +21,7 @@ from ctdbpy.host.files.atomic import rewrite_file
 from ctdbpy.net.rpc import oncrpc
 from ctdbpy.net.rpc.oncrpc import RpcService
 from ctdbpy.programs import ProgramResult
+from ctdbpy.services.facts.locations import Share
 from ctdbpy.services.nfs.client_names import host_of, owner_of
 from ctdbpy.services.nfs.export_table import Export, format_for_ganesha, rules_of
 from ctdbpy.services.nfs.local_state import is_forwarding
@@ -38,7 +39,6 @@ from ctdbpy.services.nfs.servers.ganesha_configuration import GaneshaConfigurati
 from ctdbpy.services.runtime import commands, service_control
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.service_control import Daemon
-from ctdbpy.services.storage.shares import Share
 from ctdbpy.wire.xdr import opaque, uint
 
 if TYPE_CHECKING:

@@ -17,8 +17,8 @@ from ctdbpy.conditions.condition import Condition
 from ctdbpy.config.schema.storage import CEPHFS, GLUSTERFS
 from ctdbpy.errors import CheckError
 from ctdbpy.host.files.atomic import rewrite_file
+from ctdbpy.services.facts.locations import Share
 from ctdbpy.services.nfs.servers.base import ConfiguredExport
-from ctdbpy.services.storage.shares import Share
 
 #: A `%dir` often has a file for each export, and a server can have 65535 exports.
 _INCLUDES_MAX: Final = 100_000

@@ -15,6 +15,7 @@ from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition
 from ctdbpy.config.schema import mounts
 from ctdbpy.errors import InvalidArgument, ServiceError
+from ctdbpy.services.facts.locations import Share
 from ctdbpy.services.nfs.export_table import Export, format_for_kernel, from_rules
 from ctdbpy.services.nfs.servers import exports_file, read_back
 from ctdbpy.services.nfs.servers.base import (
@@ -31,7 +32,7 @@ from ctdbpy.services.nfs.servers.base import (
 from ctdbpy.services.runtime import checks, commands, service_control, state
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.service_control import Daemon
-from ctdbpy.services.storage.shares import Share, is_stopped
+from ctdbpy.services.storage.shares import is_stopped
 
 _LOCKD: Final = Daemon((), (), "lockd")
 

@@ -11,7 +11,7 @@ from ctdbpy.admin.nas.file import format_file, parse
 from ctdbpy.services.nas import entries, share_lists
 from ctdbpy.services.nas.document import Document
 from ctdbpy.services.nas.registry_shares import RegistryShares
-from ctdbpy.services.smb.section_files import SectionFiles
+from ctdbpy.services.smb.conf_files import SectionFiles
 from ctdbpy.services.smb.smb_conf import SambaConfiguration
 
 GLOBALS = ("", "vfs objects = fileid acl_xattr\nguest ok = yes\nvalid users = @staff\ncomment = ours\n")

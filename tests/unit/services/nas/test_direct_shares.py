@@ -9,6 +9,7 @@ import pytest
 
 from ctdbpy.admin.nas import file
 from ctdbpy.errors import InvalidArgument, ServiceError
+from ctdbpy.services.facts.locations import DirectLocation, Location
 from ctdbpy.services.nas import declarations, entries
 from ctdbpy.services.nas.document import Document
 from ctdbpy.services.nas.entries import Continuous, Export, Share, key_of
@@ -19,7 +20,6 @@ from ctdbpy.services.nas.registry_shares import RegistryShares
 from ctdbpy.services.smb import direct_shares
 from ctdbpy.services.smb.smb_conf import SambaConfiguration
 from ctdbpy.services.storage import direct_directory
-from ctdbpy.services.storage.locations import DirectLocation, Location
 from tests.unit.services.nas.test_document import put
 from tests.unit.services.nas.test_planning import NODE, VIEW
 from tests.unit.services.nas.test_registry_shares import reconcile, served

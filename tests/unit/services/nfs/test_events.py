@@ -15,12 +15,12 @@ from ctdbpy.config.services.nfs_checks import NfsCheck
 from ctdbpy.errors import ServiceError
 from ctdbpy.net.rpc import oncrpc
 from ctdbpy.net.rpc.oncrpc import RpcService
+from ctdbpy.services.facts.locations import Share
 from ctdbpy.services.nfs import agent_client, events, rpc_checks
 from ctdbpy.services.nfs.servers.ganesha import Ganesha
 from ctdbpy.services.nfs.servers.kernel import KernelServer
 from ctdbpy.services.runtime import commands, configured
 from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.storage.shares import Share
 from tests.unit.services.stand import Ended, Stand
 
 ADDRESS = "192.0.2.1"

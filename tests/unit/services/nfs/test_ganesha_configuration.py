@@ -8,11 +8,11 @@ from pathlib import Path
 import pytest
 
 from ctdbpy.errors import ServiceError
+from ctdbpy.services.facts.locations import Share
 from ctdbpy.services.nfs.client_names import host_of, owner_of
 from ctdbpy.services.nfs.servers.ganesha_clients import ClientList
 from ctdbpy.services.nfs.servers.ganesha_configuration import GaneshaConfiguration
 from ctdbpy.services.nfs.servers.ganesha_risks import of_settings
-from ctdbpy.services.storage.shares import Share
 
 NEW = "::ffff:192.0.2.9-(20:Linux NFSv4.2 clerk)"
 #: A name with a slash, which cannot be the name of a directory.

@@ -6,9 +6,9 @@ from __future__ import annotations
 import pytest
 
 from ctdbpy.config.schema.storage import CEPHFS, GLUSTERFS
+from ctdbpy.services.facts.locations import Location
 from ctdbpy.services.nfs.overlap import common_directory
 from ctdbpy.services.nfs.servers.ganesha_configuration import GaneshaConfiguration
-from ctdbpy.services.storage.locations import Location
 
 
 @pytest.mark.parametrize(

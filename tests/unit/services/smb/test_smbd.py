@@ -15,9 +15,9 @@ import pytest
 
 from ctdbpy.config.schema.mounts import mount_of
 from ctdbpy.lab import wait_until
-from ctdbpy.services.smb import smb_conf
-from ctdbpy.services.smb.smb_conf import ConfigurationCache, SambaConfiguration
-from ctdbpy.services.storage.shares import Share
+from ctdbpy.services.facts.locations import Share
+from ctdbpy.services.smb import configuration_cache
+from ctdbpy.services.smb.smb_conf import SambaConfiguration
 from tests.unit.services.stage import Stage
 
 SMB2 = b"\0\0\0\x40\xfeSMB" + bytes(60)
@@ -280,11 +280,12 @@ def test_an_unreadable_configuration_is_reported(stage: Stage) -> None:
 
 
 def test_a_full_disk_leaves_the_older_copy_whole(stage: Stage) -> None:
-    cache = ConfigurationCache(stage.home)
     (stage.home / "smb.conf.new").symlink_to("/dev/full")
     before = (stage.home / "smb.conf").read_text()
-    subprocess.run(["sh", "-c", smb_conf._REFRESH_SCRIPT, "sh", stage.home / "smb.conf"], check=False)
-    assert (stage.home / "smb.conf.new").is_symlink() and cache.load() == SambaConfiguration.parse(before)
+    subprocess.run(
+        ["sh", "-c", configuration_cache._REFRESH_SCRIPT, "sh", stage.home / "smb.conf"], check=False
+    )
+    assert (stage.home / "smb.conf.new").is_symlink() and (stage.home / "smb.conf").read_text() == before
 
 
 @pytest.mark.release
@@ -389,7 +390,7 @@ def test_testparm_runs_again_only_after_a_change_of_a_file_or_the_registry(tmp_p
 
     def refresh(registry: int) -> int:
         runs.write_text("")
-        argv = ["sh", "-c", smb_conf._REFRESH_SCRIPT, "sh", tmp_path / "cache", str(registry)]
+        argv = ["sh", "-c", configuration_cache._REFRESH_SCRIPT, "sh", tmp_path / "cache", str(registry)]
         subprocess.run(argv, env={"PATH": f"{tmp_path}:{os.defpath}"}, check=True, timeout=60)
         return len(runs.read_text())
 

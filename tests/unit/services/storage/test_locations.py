@@ -5,7 +5,8 @@ from __future__ import annotations
 
 import pytest
 
-from ctdbpy.services.storage.locations import Location, from_command_line, from_kernel_mount
+from ctdbpy.services.facts.locations import Location
+from ctdbpy.services.storage.locations import from_command_line, from_kernel_mount
 
 
 @pytest.mark.parametrize(

@@ -12,7 +12,8 @@ from ctdbpy.services.nfs import export_table
 from ctdbpy.services.nfs.servers.ganesha import Ganesha
 from ctdbpy.services.nfs.servers.kernel import KernelServer
 from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.smb import setup
+from ctdbpy.services.smb import conf_files
+from ctdbpy.services.smb.conf_files import _BEGIN, _END
 from ctdbpy.services.smb.smb_conf import SambaConfiguration
 from ctdbpy.services.storage.shared_directory import normalize
 
@@ -88,8 +89,8 @@ def test_exports_made_by_hand_stay_apart_from_the_clusters(tmp_path, kind, text:
     ],
 )
 def test_undoing_the_setup_keeps_later_edits_in_their_section(newline, inside, below, is_global) -> None:
-    text = f"[a]\npath = /a\n\n{setup._BEGIN}\n[global]\n\tclustering = yes\n{inside}{setup._END}\n{below}"
-    reverted = setup.remove_block(text.replace("\n", newline).encode()).decode()
+    text = f"[a]\npath = /a\n\n{_BEGIN}\n[global]\n\tclustering = yes\n{inside}{_END}\n{below}"
+    reverted = conf_files.without_last_block(text.replace("\n", newline).encode()).decode()
     expected = {"global": {}, "a": {"path": "/a"}, "global" if is_global else "b": {"guest ok": "yes"}}
     assert SambaConfiguration.parse(reverted).sections == expected
     assert ("[global]" in reverted) == is_global

@@ -12,10 +12,11 @@ import pytest
 
 from ctdbpy.config.schema import mounts
 from ctdbpy.errors import ServiceError
+from ctdbpy.services.facts.locations import Share
 from ctdbpy.services.runtime import state
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.storage import shares
-from ctdbpy.services.storage.shares import FileServer, Share
+from ctdbpy.services.storage.shares import FileServer
 
 
 def event(home: Path, name: str = "monitor", **options: str) -> ScriptEvent:
