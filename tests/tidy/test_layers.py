@@ -41,6 +41,7 @@ THIRD_PARTIES = {
     "grpc": {"api", "admin"},
     "pyroute2": {"host"},
     "click": {"cli"},
+    "jeepney": {"services"},
     "apprise": {"services"},
     "impacket": {"admin", "lab"},
     "prometheus_client": {"api", "cache"},

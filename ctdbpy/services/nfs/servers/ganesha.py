@@ -6,12 +6,10 @@ from __future__ import annotations
 import random
 import re
 import socket
-from collections import Counter
 from collections.abc import Collection
 from contextlib import suppress
 from dataclasses import replace
 from functools import cached_property, partial
-from operator import add
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -20,7 +18,6 @@ from ctdbpy.errors import InvalidArgument, ServiceError
 from ctdbpy.host.files.atomic import rewrite_file
 from ctdbpy.net.rpc import oncrpc
 from ctdbpy.net.rpc.oncrpc import RpcService
-from ctdbpy.programs import ProgramResult
 from ctdbpy.services.facts.locations import Share
 from ctdbpy.services.nfs.client_names import host_of, owner_of
 from ctdbpy.services.nfs.export_table import Export, format_for_ganesha, rules_of
@@ -36,6 +33,8 @@ from ctdbpy.services.nfs.servers.base import (
 )
 from ctdbpy.services.nfs.servers.ganesha_clients import TAKEOVER_ADDRESS, ClientList
 from ctdbpy.services.nfs.servers.ganesha_configuration import GaneshaConfiguration, with_port_default
+from ctdbpy.services.nfs.servers.ganesha_dbus import CallRefused, GaneshaBus, StateCounts
+from ctdbpy.services.nfs.servers.ganesha_syntax import FALSE_WORDS
 from ctdbpy.services.runtime import commands, service_control
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.service_control import Daemon
@@ -44,18 +43,14 @@ from ctdbpy.wire.xdr import opaque, uint
 if TYPE_CHECKING:
     from ctdbpy.services.nfs.sentinel_locks import Sentinel
 
-_DBUS_TIMEOUT_S: Final = 3.0
 _RPC_TIMEOUT_S: Final = 2.0
 #: A release ends each lock in the file system, one after the other.
 _RELEASE_TIMEOUT_S: Final = 20.0
-_BUS_NAME: Final = "org.ganesha.nfsd"
 #: NFS-Ganesha's grace event codes. _RELEASE_IP takes a part of a client's name, or
 #: in new releases an address. _TAKE_IP takes an address.
 _JUST_GRACE: Final = 0
 _RELEASE_IP: Final = 2
 _TAKE_IP: Final = 5
-#: Words for "no" in NFS-Ganesha's configuration.
-_OFF: Final = ("false", "no", "off")
 #: The client's state number in the call. NFS-Ganesha keeps locks that were taken in this state; clients take
 #: locks only in states with odd numbers, so none are kept.
 _RESTARTED_STATE: Final = 2
@@ -164,28 +159,22 @@ class Ganesha(NfsServer):
             self._client_list.remove(clients)
 
     def stateless_hosts(self) -> frozenset[str]:
-        return frozenset(host for host, counts in self._state_counts().items() if not any(counts))
-
-    def _state_counts(self) -> dict[str, list[int]]:
-        """By host: its NFSv4 opens, locks and delegations. Release 4 does not have these counters."""
-        reply = " ".join(self._call("ClientMgr", "clientmgr.ShowClients").split())
-        _, *parts = re.split(r'string "(?:::ffff:)?([\da-f]*[.:][\da-f.:]+)"', reply)
-        pattern = r'string "Open" uint64 (\d+) string "Lock" uint64 (\d+) string "Delegation" uint64 (\d+) '
-        counts: dict[str, list[int]] = {}
-        for host, text in zip(parts[::2], parts[1::2], strict=True):
-            if found := re.search(pattern, text):
-                counts[host] = list(map(add, counts.get(host, [0, 0, 0]), map(int, found.groups())))
-        return counts
+        with GaneshaBus() as bus:
+            return frozenset(host for host, counts in bus.state_counts().items() if counts == StateCounts())
 
     def v4_holders(self) -> list[Holder]:
-        counts = self._state_counts()
+        with GaneshaBus() as bus:
+            counts = bus.state_counts()
         # The list has a host without state, too. Other backends of recovery have no list.
-        hosts = {*map(host_of, self.v4_clients() or ()), *(h for h in counts if any(counts[h]))} - {""}
-        return [
-            Holder(client=host, version=4, opens=known[0], locks=known[1], files=[])
-            for host in sorted(hosts)
-            for known in [counts.get(host, (None, None))]
-        ]
+        hosts = set(map(host_of, self.v4_clients() or ()))
+        hosts.update(host for host in counts if counts[host] != StateCounts())
+        holders = []
+        for host in sorted(hosts - {""}):
+            holder = Holder(client=host, version=4, opens=None, locks=None, files=[])
+            if host in counts:
+                holder["opens"], holder["locks"] = counts[host].opens, counts[host].locks
+            holders.append(holder)
+        return holders
 
     def free_v4_state(self, host: str) -> str:
         clients = self.v4_clients() or set()
@@ -215,26 +204,22 @@ class Ganesha(NfsServer):
         return Path(self.configuration().value("KeytabPath") or super().keytab)
 
     def forget_groups(self) -> None:
-        self._call("admin", "admin.purge_gids")
-        if self.major_version >= 7:
-            with suppress(ServiceError):  # It is not known from which release on it remembers unknown uids.
-                self._call("admin", "admin.purge_idmapper_negative_cache")
+        with GaneshaBus() as bus:
+            bus.purge("gids")
+            if self.major_version >= 7:
+                # It is not known from which release on it remembers unknown uids.
+                with suppress(ServiceError):
+                    bus.purge("idmapper_negative_cache")
 
     def count_reclaims(self) -> tuple[int, int]:
-        reply = self._call("ExportMgr", "exportstats.GetFULLV4Stats")
-        if "boolean true" not in reply:
-            configuration = self.configuration()
-            if (
-                configuration.is_on("Enable_Fast_Stats")
-                or configuration.value("Enable_NFS_Stats").lower() in _OFF
-            ):
-                raise ServiceError("cannot count reclaims: NFS-Ganesha's statistics are turned off")
-            self._call("ExportMgr", "exportstats.EnableStats", "string:v4_full")
-            return 0, 0
-        rows = re.findall(r'string "(\w+)"\s+uint64 (\d+)\s+uint64 (\d+)', reply)
-        if not rows:  # Before the first operation there is a row "None".
-            raise ServiceError("cannot count reclaims: NFS-Ganesha's statistics have an unknown format")
-        done = Counter({name: int(total) - int(errors) for name, total, errors in rows})
+        with GaneshaBus() as bus:
+            done = bus.v4_operations()
+            if done is None:
+                configuration = self.configuration()
+                if configuration.is_on("Enable_Fast_Stats") or configuration.is_off("Enable_NFS_Stats"):
+                    raise ServiceError("cannot count reclaims: NFS-Ganesha's statistics are turned off")
+                bus.count_v4_operations()
+                return 0, 0
         # In a grace period only reclaims succeed. A session of NFSv4.1 ends them with RECLAIM_COMPLETE.
         return done["OPEN"] + done["LOCK"], done["CREATE_SESSION"] - done["RECLAIM_COMPLETE"]
 
@@ -243,7 +228,8 @@ class Ganesha(NfsServer):
             if self._client_list:
                 self._client_list.offer(clients, with_marker=self._reads_marker)
         finally:
-            self._call_grace(f"{_TAKE_IP}:{TAKEOVER_ADDRESS}")
+            with GaneshaBus() as bus:
+                bus.grace(_TAKE_IP, TAKEOVER_ADDRESS)
 
     @cached_property
     def _reads_marker(self) -> bool:
@@ -259,12 +245,13 @@ class Ganesha(NfsServer):
         return False
 
     def release_v4_clients(self, address: str, owners: Collection[str]) -> None:
-        for argument in [address] if self.releases_by_address else owners:
-            self._call_grace(f"{_RELEASE_IP}:{argument}", _RELEASE_TIMEOUT_S)
-        if 7 <= self.major_version < 9:
-            with suppress(ServiceError):  # It is not known which of these releases still take names.
-                for owner in owners:
-                    self._call_grace(f"{_RELEASE_IP}:{owner}", _RELEASE_TIMEOUT_S)
+        with GaneshaBus(_RELEASE_TIMEOUT_S) as bus:
+            for argument in [address] if self.releases_by_address else owners:
+                bus.grace(_RELEASE_IP, argument)
+            if 7 <= self.major_version < 9:
+                with suppress(ServiceError):  # It is not known which of these releases still take names.
+                    for owner in owners:
+                        bus.grace(_RELEASE_IP, owner)
 
     @property
     def releases_by_address(self) -> bool:
@@ -284,7 +271,7 @@ class Ganesha(NfsServer):
 
     @property
     def serves_udp(self) -> bool:
-        return self.configuration().value("Enable_UDP").lower() not in (*_OFF, "mount")
+        return self.configuration().value("Enable_UDP").lower() not in (*FALSE_WORDS, "mount")
 
     @cached_property
     def major_version(self) -> int:
@@ -297,26 +284,15 @@ class Ganesha(NfsServer):
         return int(found[1]) if found else 0
 
     def renew_grace(self) -> None:
-        self._call_grace(f"{_JUST_GRACE}:")
-
-    def _call(self, path: str, method: str, *arguments: str, timeout_s: float = _DBUS_TIMEOUT_S) -> str:
-        argv = ["dbus-send", "--system", "--print-reply", f"--reply-timeout={timeout_s * 1000:.0f}"]
-        argv += [f"--dest={_BUS_NAME}", f"/org/ganesha/nfsd/{path}", f"{_BUS_NAME}.{method}", *arguments]
-        return commands.run(argv, timeout_s=timeout_s + 1, title=f"NFS-Ganesha's {method}").output
-
-    def _call_grace(self, argument: str, timeout_s: float = _DBUS_TIMEOUT_S) -> None:
-        reply = self._call("admin", "admin.grace", f"string:{argument}", timeout_s=timeout_s)
-        if "boolean true" not in reply:
-            raise ServiceError(f"cannot begin a grace period: NFS-Ganesha says '{' '.join(reply.split())}'")
+        with GaneshaBus() as bus:
+            bus.grace(_JUST_GRACE)
 
     def check_grace(self) -> None:
         if not service_control.is_running(self.event, self.daemon):
             return  # The checks of its RPC services report that, and count the failures.
-        argv = ["dbus-send", "--system", "--print-reply=literal", "--dest=org.freedesktop.DBus"]
-        argv += ["/org/freedesktop/DBus", "org.freedesktop.DBus.NameHasOwner", f"string:{_BUS_NAME}"]
-        reply = commands.run(argv, timeout_s=_DBUS_TIMEOUT_S + 1).output
-        if "true" not in reply:
-            raise ServiceError("cannot begin grace periods: NFS-Ganesha does not listen on D-Bus")
+        with GaneshaBus() as bus:
+            if not bus.has_server():
+                raise ServiceError("cannot begin grace periods: NFS-Ganesha does not listen on D-Bus")
 
     def drop_locks(self, clients: list[str]) -> None:
         """Tell NFS-Ganesha that these clients have restarted, as rpc.statd would: it frees their locks."""
@@ -355,7 +331,7 @@ class Ganesha(NfsServer):
         address = configuration.value("Bind_addr")
         return ServerProfile(
             configuration.versions,
-            configuration.value("Enable_NLM").lower() not in _OFF,
+            not configuration.is_off("Enable_NLM"),
             self.serves_udp,
             "" if address in ("0.0.0.0", "::") else address,
             int(configuration.value("NFS_Port", "2049")),
@@ -419,14 +395,15 @@ class Ganesha(NfsServer):
         """The server must have loaded the present rules of these exports; see `_unsafe_to_display`."""
         found = {}
         unsafe = self._unsafe_to_display(exports)
-        for each in exports:
-            if each["export_id"] not in unsafe:
-                result = self._call_export_manager("DisplayExport", f"uint16:{each['export_id']}")
-                if not result.status:
-                    found[each["export_id"]] = read_back.compare_ganesha(each, result.output)
-        if not_displayed := {each["export_id"] for each in exports} - found.keys():
-            for number in not_displayed - self._served_ids():
-                found[number] = f"the server does not have it; see '{self._log}'"
+        with GaneshaBus(base.COMMAND_TIMEOUT_S) as bus:
+            for export in exports:
+                number = export["export_id"]
+                if number not in unsafe:
+                    with suppress(CallRefused):
+                        found[number] = read_back.compare_ganesha(export, bus.display_export(number))
+            if not_displayed := {each["export_id"] for each in exports} - found.keys():
+                for number in not_displayed - bus.export_ids():
+                    found[number] = f"the server does not have it; see '{self._log}'"
         return {number: how for number, how in found.items() if how}
 
     def _unsafe_to_display(self, exports: list[Export]) -> set[int]:
@@ -443,42 +420,22 @@ class Ganesha(NfsServer):
 
     def update_exports(self, exports: list[Export], changed: dict[int, str]) -> dict[str, str]:
         # Not SIGHUP: that reports no errors, and drops the exports that others have added over D-Bus.
-        served, wanted = self._served_ids(), {each["export_id"]: each["path"] for each in exports}
+        wanted = {each["export_id"]: each["path"] for each in exports}
         refused = {}
-        # Removals come first, because a new export may have the path of an old one.
-        for number, path in sorted((changed | wanted).items(), key=lambda each: each[0] in wanted):
-            source = (f"string:{self._exports_file}", f"string:EXPORT(Export_Id={number})")
-            if number in wanted and number not in served:
-                result = self._call_export_manager("AddExport", *source)
-            elif number in wanted and number in changed:
-                result = self._call_export_manager("UpdateExport", *source)
-            elif number in served and number not in wanted:
-                result = self._call_export_manager("RemoveExport", f"uint16:{number}")
-            else:
-                continue
-            if result.status:
-                refused[path] = ganesha_errors.explain(result.errors, path, self._log)
+        with GaneshaBus(base.COMMAND_TIMEOUT_S) as bus:
+            served = bus.export_ids()
+            # Removals come first, because a new export may have the path of an old one.
+            for number, path in sorted((changed | wanted).items(), key=lambda each: each[0] in wanted):
+                try:
+                    if number in wanted and (number in changed or number not in served):
+                        bus.load_export(self._exports_file, number, is_new=number not in served)
+                    elif number in served and number not in wanted:
+                        bus.remove_export(number)
+                except CallRefused as error:
+                    refused[path] = ganesha_errors.explain(error.reason, path, self._log)
         return refused
 
     def check_ready(self) -> None:
         """Raise ServiceError unless it answers on D-Bus."""
-        self._served_ids()
-
-    def _served_ids(self) -> set[int]:
-        result = self._call_export_manager("ShowExports")
-        if result.status:
-            raise ServiceError(f"cannot list the exports of NFS-Ganesha: {result.last_line}")
-        return set(map(int, re.findall(r"(?m)^ *uint16 (\d+)$", result.output)))
-
-    def _call_export_manager(self, method: str, *arguments: str) -> ProgramResult:
-        argv = [
-            "dbus-send",
-            "--system",
-            "--print-reply",
-            f"--dest={_BUS_NAME}",
-            "/org/ganesha/nfsd/ExportMgr",
-        ]
-        argv += [f"org.ganesha.nfsd.exportmgr.{method}", *arguments]
-        return commands.run(
-            argv, timeout_s=base.COMMAND_TIMEOUT_S, check=False, title=f"NFS-Ganesha's {method}"
-        )
+        with GaneshaBus(base.COMMAND_TIMEOUT_S) as bus:
+            bus.export_ids()

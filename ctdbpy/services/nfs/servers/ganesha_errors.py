@@ -22,11 +22,11 @@ _MISSING_FSAL: Final = re.compile(r"Failed to load FSAL \((\w+)\)")
 
 
 def explain(error: str, path: str, log: Path) -> str:
-    """One cause, in plain words if it is a known one. error: as dbus-send prints it."""
+    """One cause, in plain words if it is a known one. error: the text of the server's answer."""
     if found := _MISSING_FSAL.search(error):
         return f"NFS-Ganesha cannot load its FSAL {found[1]}; install nfs-ganesha-{found[1].lower()}"
     detail = _DETAIL.search(error)
-    cause = detail[1] if detail else error.partition(": ")[2]
+    cause = detail[1] if detail else error
     if "validation errors in block FSAL" in cause:
         mount = mounts.mount_of(path)
         if mount and mount.kind in _NOT_EXPORTABLE:

@@ -10,17 +10,17 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Iterator, Mapping
-from dataclasses import dataclass, field
 from itertools import combinations
 from typing import Final
 
 from ctdbpy.errors import InvalidArgument
 from ctdbpy.services.nfs.client_rules import Rule
 from ctdbpy.services.nfs.export_table import FSAL_PARAMETERS, Export, from_rules
+from ctdbpy.services.nfs.servers import ganesha_syntax
+from ctdbpy.services.nfs.servers.ganesha_syntax import TRUE_WORDS, Block, parse
 
 _MARK: Final = "#adopted by ctdbctl# "
 _PORT_MARK: Final = " # for ctdbpy 0.3"
-_TOKEN: Final = re.compile(r""""(?:\\.|[^"\\])*"|'[^']*'|[#%].*|[{}=;,]|[^\s{}=;,#"']+""")
 _SQUASHES: Final = {
     **dict.fromkeys(("root", "root_squash", "rootsquash"), "root_squash"),
     **dict.fromkeys(("none", "no_root_squash", "noidsquash"), "no_root_squash"),
@@ -31,12 +31,11 @@ _OPTIONS: Final = {"anonymous_uid": "anonuid", "anonymous_gid": "anongid", "sect
 _RIGHTS: Final = {"access_type": "none", "squash": "root", "privilegedport": "no"} | dict.fromkeys(
     _OPTIONS, ""
 )
-_ON: Final = ("true", "yes", "on")
 
 
 def read_ganesha(text: str, export_id: int, path: str) -> Export:
     """text: the configuration with its includes. path: where the nodes have the export's files."""
-    top = _parse(text)
+    top = parse(text)
     inherited = {name: value for each in top.named("export_defaults") for name, value in each.values.items()}
     if any(each.blocks for each in top.named("export_defaults")):
         raise InvalidArgument("EXPORT_DEFAULTS has clients of its own")
@@ -62,14 +61,14 @@ def read_ganesha(text: str, export_id: int, path: str) -> Export:
     elif protocols:
         options["protocols"] = protocols
     if "manage_gids" in options:
-        found["manage_gids"] = options.pop("manage_gids").lower() in _ON
+        found["manage_gids"] = options.pop("manage_gids").lower() in TRUE_WORDS
     found["options"] = options
     return found
 
 
 def retire_ganesha(text: str, export_ids: Collection[int]) -> str:
-    for each in reversed([*_exports(_parse(text), export_ids)]):
-        start, end = each.span
+    for each in reversed([*_exports(parse(text), export_ids)]):
+        start, end = each.start, each.end
         text = f"{text[:start]}{commented(text[start:end])}\n{text[end:]}"
     return text
 
@@ -79,10 +78,11 @@ def require_ports(text: str, *, adds_defaults: bool) -> str:
 
     adds_defaults: no file has a block EXPORT_DEFAULTS, so this one gets it.
     """
-    for block in reversed(_parse(text).blocks):
-        is_default, own = block.name == "export_defaults", block.spans.get("privilegedport")
+    for block in reversed(parse(text).blocks):
+        is_default, own = block.name == "export_defaults", block.own("privilegedport")
         if is_default and own:
-            text = f"{text[: own[0]]}true{_PORT_MARK}, was {text[slice(*own)]}\n{text[own[1] :]}"
+            start, end = own.span
+            text = f"{text[:start]}true{_PORT_MARK}, was {text[start:end]}\n{text[end:]}"
         elif is_default or (block.name == "export" and not own):
             setting = f" PrivilegedPort = {str(is_default).lower()};{_PORT_MARK}\n"
             text = text[: block.body] + setting + text[block.body :]
@@ -97,8 +97,8 @@ def restore_ports(text: str) -> str:
 
 def default_port(text: str) -> bool | None:
     """Whether EXPORT_DEFAULTS demands a privileged port; None without such a block."""
-    blocks = _parse(text).named("export_defaults")
-    return blocks[0].values.get("privilegedport", "").lower() in _ON if blocks else None
+    blocks = parse(text).named("export_defaults")
+    return blocks[0].values.get("privilegedport", "").lower() in TRUE_WORDS if blocks else None
 
 
 def commented(text: str) -> str:
@@ -113,7 +113,9 @@ def _rule(host: str, values: Mapping[str, str]) -> Rule:
         values = {**values, "sectype": ""}
     options = [access.lower(), _SQUASHES[squash.lower()]]
     options += [f"{new}={values[old].replace(',', ':')}" for old, new in _OPTIONS.items() if values[old]]
-    return Rule(host, privileged_port=values["privilegedport"].lower() in _ON).with_options(",".join(options))
+    return Rule(host, privileged_port=values["privilegedport"].lower() in TRUE_WORDS).with_options(
+        ",".join(options)
+    )
 
 
 def _common_options(clients: list[tuple[str, dict[str, str]]]) -> dict[str, str]:
@@ -133,52 +135,13 @@ def _folded(options: Mapping[str, str]) -> set[tuple[str, str]]:
     return {(name, value.lower()) for name, value in options.items()}
 
 
-@dataclass(slots=True)
-class _Block:
-    """Names are in lower case. The items of a list have commas between them.
-
-    span, body, spans: where the text has the block, the start of its contents, and each value's last word.
-    """
-
-    name: str
-    span: tuple[int, int] = (0, 0)
-    body: int = 0
-    spans: dict[str, tuple[int, int]] = field(default_factory=dict)
-    values: dict[str, str] = field(default_factory=dict)
-    blocks: list[_Block] = field(default_factory=list)
-
-    def named(self, name: str) -> list[_Block]:
-        return [each for each in self.blocks if each.name == name]
-
-
-def _parse(text: str) -> _Block:
-    stack = [_Block("")]
-    words: list[re.Match[str]] = []
-    for token in (each for each in _TOKEN.finditer(text) if each[0][0] not in "#%"):
-        if token[0] not in "{};":
-            words.append(token)
-            continue
-        if token[0] == "{" and words:
-            stack[-1].blocks.append(block := _Block(words[-1][0].lower(), words[-1].span(), token.end()))
-            stack.append(block)
-        elif words:
-            name, value = words[0][0].lower(), "".join(each[0].strip("\"'") for each in words[2:])
-            stack[-1].values[name] = ",".join(filter(None, [stack[-1].values.get(name), value]))
-            stack[-1].spans[name] = words[-1].span()
-        if token[0] == "}" and len(stack) > 1:
-            block = stack.pop()
-            block.span = block.span[0], token.end()
-        words = []
-    return stack[0]
-
-
-def _exports(top: _Block, export_ids: Collection[int]) -> Iterator[_Block]:
+def _exports(top: Block, export_ids: Collection[int]) -> Iterator[Block]:
     for each in top.named("export"):
-        if (number := each.values.get("export_id", "")).isdecimal() and int(number) in export_ids:
+        if ganesha_syntax.export_id(each) in export_ids:
             yield each
 
 
-def _fsal(export: _Block, inner_path: str) -> dict[str, str]:
+def _fsal(export: Block, inner_path: str) -> dict[str, str]:
     """Empty for the FSAL VFS."""
     values = {name: value for each in export.named("fsal") for name, value in each.values.items()}
     kind, spelled = values.pop("name", "").upper(), {each.lower(): each for each in FSAL_PARAMETERS}

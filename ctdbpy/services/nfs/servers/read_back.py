@@ -11,6 +11,7 @@ import ipaddress
 import re
 from collections.abc import Callable, Mapping
 from contextlib import suppress
+from dataclasses import dataclass
 from functools import partial
 from typing import Final, TypeVar
 
@@ -22,20 +23,35 @@ _SQUASH_KINDS, _ROOT_SQUASH, _ALL_SQUASH, _READ, _WRITE = 0x7, 0x2, 0x4, 0x20, 0
 _PRIVILEGED_PORT, _MANAGE_GIDS = 0x200, 0x40000000
 _FLAVORS: Final = {"none": 0x1000, "sys": 0x2000, "krb5": 0x4000, "krb5i": 0x8000, "krb5p": 0x10000}
 _VERSIONS: Final = {3: 0x100000, 4: 0x200000}
-#: A client's name, its anonymous uid and gid, the time to cache, its options, and which of them are set.
-_CLIENT: Final = re.compile(r'struct \{\s+string "(.*)"\n[^}]*' + r"uint32 (\d+)\s+" * 5 + r"\}")
 
 _Rights = TypeVar("_Rights")
 
 
-def compare_ganesha(export: Export, reply: str) -> str:
-    """reply: that of DisplayExport, as dbus-send prints it."""
-    paths = re.findall(r'(?m)^ *string "(.*)"$', reply)
-    if paths and paths[0] != export.get("fsal", {}).get("Path", export["path"]):
-        return f"the server has {paths[0]!r} under its id"
-    clients = [(_plain(name), list(map(int, numbers))) for name, *numbers in _CLIENT.findall(reply)]
-    if "struct" in reply and not clients:
-        return ""  # A later release may have another format.
+@dataclass(frozen=True, slots=True)
+class ServedClient:
+    """A client of an export in NFS-Ganesha. options: the bits that are set for this client itself."""
+
+    name: str
+    anonymous_uid: int
+    anonymous_gid: int
+    options: int
+
+
+@dataclass(frozen=True, slots=True)
+class ServedExport:
+    """An export in NFS-Ganesha. clients: None if a later release sends them in another format."""
+
+    path: str
+    clients: tuple[ServedClient, ...] | None
+
+
+def compare_ganesha(export: Export, served: ServedExport) -> str:
+    """Compare an export with the one that NFS-Ganesha has under its id."""
+    if served.path != export.get("fsal", {}).get("Path", export["path"]):
+        return f"the server has {served.path!r} under its id"
+    if served.clients is None:
+        return ""
+    clients = [(_plain(each.name), each) for each in served.clients]
     if admits_own_node(export) and [name for name, _ in clients[:1]] == ["127.0.0.1"]:
         del clients[0]
     return _compare(export, clients, partial(_ganesha_follows, export), r"[\d.]+|[\da-f]*:[\da-f:.]+")
@@ -69,8 +85,7 @@ def _compare(
     return ""
 
 
-def _ganesha_follows(export: Export, rule: Rule, numbers: list[int]) -> bool:
-    uid, gid, _, options, known = numbers
+def _ganesha_follows(export: Export, rule: Rule, client: ServedClient) -> bool:
     wanted = {
         _READ | _WRITE: _READ | _WRITE * (not rule.read_only),
         _SQUASH_KINDS: _ALL_SQUASH if rule.all_squash else _ROOT_SQUASH * rule.root_squash,
@@ -82,8 +97,8 @@ def _ganesha_follows(export: Export, rule: Rule, numbers: list[int]) -> bool:
         wanted[sum(_FLAVORS.values())] = sum(_FLAVORS[each] for each in rule.sec.split(":"))
     if "versions" in export:
         wanted[sum(_VERSIONS.values())] = sum(_VERSIONS[each] for each in export["versions"])
-    has_ids = rule.anonuid in (None, uid) and rule.anongid in (None, gid)
-    return has_ids and all(options & known & mask == bits for mask, bits in wanted.items())
+    has_ids = rule.anonuid in (None, client.anonymous_uid) and rule.anongid in (None, client.anonymous_gid)
+    return has_ids and all(client.options & mask == bits for mask, bits in wanted.items())
 
 
 def _kernel_follows(rule: Rule, text: str) -> bool:

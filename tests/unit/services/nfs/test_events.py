@@ -23,6 +23,8 @@ from ctdbpy.services.runtime import commands, configured
 from ctdbpy.services.runtime.event import ScriptEvent
 from tests.unit.services.stand import Ended, Stand
 
+pytestmark = [pytest.mark.programs("dbus-daemon"), pytest.mark.usefixtures("bus")]
+
 ADDRESS = "192.0.2.1"
 
 
@@ -41,7 +43,6 @@ class Nfs(Stand):
         (self.base / "public_addresses").write_text(f"{ADDRESS}/24 eth9\n")
         for name in ("nft", "conntrack", "exportfs", "rpc.nfsd", "modprobe"):
             self.program(name, "")
-        self.program("dbus-send", "echo boolean true")
         self.program("ganesha.nfsd", "echo NFS-Ganesha Release = V4.3")
         # Records that nodes share need a daemon. tests/cluster has tests with one.
         self.forward = self.base / "events" / "legacy" / "61.nlm-forward.script"
@@ -63,6 +64,7 @@ class Nfs(Stand):
             **{
                 "CTDB_SERVICE_MANAGER": "systemd",
                 "CTDB_NFS_SERVER": "ganesha",
+                "DBUS_SYSTEM_BUS_ADDRESS": os.environ["DBUS_SYSTEM_BUS_ADDRESS"],
                 "CTDB_GANESHA_CONF": str(self.config),
                 "CTDB_GANESHA_LOG": str(self.directory / "log" / "ganesha.log"),
                 "CTDB_NFS_STATD_DIR": str(self.directory / "statd"),
@@ -272,21 +274,17 @@ def test_other_events_do_nothing(nfs: Nfs) -> None:
 # -- grace periods ------------------------------------------------------------------------------
 
 
-GRACE = "org.ganesha.nfsd.admin.grace string:"
-
-
 @pytest.fixture
 def ganesha(nfs, monkeypatch):
     monkeypatch.setenv("PATH", f"{nfs.directory}/bin:{os.environ['PATH']}")
     return Ganesha(ScriptEvent("handover", (), nfs.base, nfs.state, {"CTDB_GANESHA_CONF": str(nfs.config)}))
 
 
-def test_clients_of_nfsv4_may_reclaim_their_locks(nfs, ganesha):
+def test_clients_of_nfsv4_may_reclaim_their_locks(nfs, ganesha, bus):
     client = "::ffff:192.0.2.9-(21:Linux NFSv4.2 client)"
     nfs.version_4("Server_Scope = cluster;")
     ganesha.begin_grace([client])
-    (call,) = nfs.calls("dbus-send")
-    assert call.endswith(f"{GRACE}5:192.0.0.8")
+    assert bus.arguments("grace") == ["5:192.0.0.8"]
     assert (nfs.records / "192.0.0.8" / "v4recov" / client).is_dir()
 
 
@@ -320,22 +318,22 @@ def test_startup_reports_settings_with_which_nfsv4_clients_lose_their_locks(
 @pytest.mark.parametrize(
     ("release", "calls"), [("6.2", ["2:one"]), ("8.1", [f"2:{ADDRESS}", "2:one"]), ("9.13", [f"2:{ADDRESS}"])]
 )
-def test_nfsv4_clients_are_released_in_the_way_of_the_release(nfs, ganesha, release, calls):
+def test_nfsv4_clients_are_released_in_the_way_of_the_release(nfs, ganesha, bus, release, calls):
     nfs.program("ganesha.nfsd", f"echo NFS-Ganesha Release = V{release}")
-    nfs.program("dbus-send", f'case "$*" in *{calls[0]}) echo boolean true; esac')
+    bus.methods["grace"] = lambda argument: ("bs", (argument == calls[0], ""))
     ganesha.release_v4_clients(ADDRESS, ["one"])
-    assert [call.partition(GRACE)[2] for call in nfs.calls("dbus-send")] == calls
+    assert bus.arguments("grace") == calls
 
 
-def test_a_refused_grace_period_is_reported(nfs, ganesha):
-    nfs.program("dbus-send", "echo boolean false; echo string Malformed")
-    with pytest.raises(ServiceError, match="NFS-Ganesha says 'boolean false string Malformed'"):
+def test_a_refused_grace_period_is_reported(ganesha, bus):
+    bus.methods["grace"] = lambda _argument: ("bs", (False, "Malformed"))
+    with pytest.raises(ServiceError, match="NFS-Ganesha says 'Malformed'"):
         ganesha.renew_grace()
 
 
-def test_a_ganesha_that_is_not_on_the_bus_fails_monitor(nfs: Nfs) -> None:
+def test_a_ganesha_that_is_not_on_the_bus_fails_monitor(nfs: Nfs, bus) -> None:
     nfs.check("nfs", "service_check_cmd=true")
-    nfs.program("dbus-send", "echo boolean false")
+    bus.leave()
     ended = nfs.event("monitor")
     assert ended.status == 1
     assert ended.said == "cannot begin grace periods: NFS-Ganesha does not listen on D-Bus\n"

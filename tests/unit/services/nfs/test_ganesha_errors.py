@@ -25,6 +25,6 @@ FSAL = "1 validation errors in block FSAL"
 def test_the_errors_of_the_blocks_around_the_cause_are_left_out(monkeypatch, kind, first, words):
     monkeypatch.setattr(mounts, "mount_of", lambda _path: mounts.Mount("/srv", kind, "disk"))
     details = "".join(f"Config File (/etc/x.conf:3): {each}\n" for each in (first, FSAL))
-    error = f"Error org.freedesktop.DBus.Error.InvalidFileContent: 0 export entries. Details:\n{details}"
+    error = f"0 export entries. Details:\n{details}"
     text = ganesha_errors.explain(error, "/srv/data", Path("log"))
     assert words in text and "block" not in text

@@ -3,12 +3,12 @@
 
 from __future__ import annotations
 
-from types import SimpleNamespace
-
 import pytest
 
 from ctdbpy.services.nfs.servers.ganesha import Ganesha
 from ctdbpy.services.runtime.event import ScriptEvent
+
+pytestmark = pytest.mark.programs("dbus-daemon")
 
 BY_HAND = "EXPORT { Export_Id = %d; Path = /b; CLIENT { Clients = 10.0.0.1,\n 3d-pc; Access_Type = None; } }"
 
@@ -27,16 +27,12 @@ BY_HAND = "EXPORT { Export_Id = %d; Path = /b; CLIENT { Clients = 10.0.0.1,\n 3d
     ],
 )
 def test_a_server_that_would_crash_is_only_asked_whether_it_has_the_export(
-    tmp_path, release, clients, by_hand, is_displayed
+    tmp_path, bus, release, clients, by_hand, is_displayed
 ):
-    def call(method, *_arguments):
-        methods.append(method)
-        return SimpleNamespace(status=int(method == "DisplayExport"), output="")
-
-    methods, file = [], tmp_path / "ganesha.conf"
+    file = tmp_path / "ganesha.conf"
     file.write_text(by_hand)
     server = Ganesha(ScriptEvent("monitor", (), tmp_path, tmp_path, {"CTDB_GANESHA_CONF": str(file)}))
-    server.major_version, server._call_export_manager = release, call
+    server.major_version = release
     export = {
         "path": "/a",
         "export_id": 1000,
@@ -46,4 +42,4 @@ def test_a_server_that_would_crash_is_only_asked_whether_it_has_the_export(
     }
     server.write_exports([export])
     assert "does not have it" in server.read_back([export])[1000]
-    assert ("DisplayExport" in methods) == is_displayed
+    assert bool(bus.arguments("DisplayExport")) == is_displayed

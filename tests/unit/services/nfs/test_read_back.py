@@ -5,16 +5,14 @@ from __future__ import annotations
 
 import pytest
 
-from ctdbpy.services.nfs.servers.read_back import compare_ganesha, compare_kernel
+from ctdbpy.services.nfs.servers.read_back import ServedClient, ServedExport, compare_ganesha, compare_kernel
 
 EXPORT = {"path": "/a", "export_id": 1000, "read_only": True, "root_squash": True}
 READ_ONLY, WRITABLE = 0x33030A2, 0x33031E2
 
 
 def reply(clients, options=READ_ONLY, path="/a"):
-    numbers = "".join(f" uint32 {each}\n" for each in (7, 8, 0, options, 0x1F3E7))
-    rows = (f'struct {{\n string "{each}"\n{numbers} }}\n' for each in clients)
-    return f' uint16 1000\n string "{path}"\n string "/a"\n string ""\n array [\n{"".join(rows)}]'
+    return ServedExport(path, tuple(ServedClient(each, 7, 8, options & 0x1F3E7) for each in clients))
 
 
 @pytest.mark.parametrize(
