@@ -67,6 +67,7 @@ class Caller:
     name: str
     role: Role
     address: str
+    front_end: str = "the API"
 
     def __str__(self) -> str:
         return f"{self.name} ({self.role.name.lower()}) at {self.address}"

@@ -31,6 +31,7 @@ from ctdbpy.api.authorization import ROOT, Caller
 from ctdbpy.api.event_stream import EventLog
 from ctdbpy.api.idempotency import NotStarted
 from ctdbpy.api.qualification import QualificationCache
+from ctdbpy.client.authors import Author
 from ctdbpy.client.connection import DEFAULT_SOCKET, Connection, NoDaemon, TimeUp
 from ctdbpy.client.names import node_names
 from ctdbpy.client.nodes import Cluster, Progress, silent
@@ -247,6 +248,7 @@ class CommandRunner:
                 cluster.requester = caller.name
                 origin = "" if caller.address == ROOT.address else f" at {caller.address}"
                 connection.try_ask(Control.SET_REQUESTER, f"'{caller.name}'{origin} through the API")
+                connection.author = Author(caller.name, caller.front_end + origin)
             answer = command(cluster, *args, **arguments)
         if isinstance(answer, ClusterStatus):
             answer = cast(R, self._qualification.add_to(answer))

@@ -5,6 +5,8 @@ Each daemon numbers its own events. Every API server polls all daemons and logs 
 When a node leaves or joins, the API servers exchange its events. So all of them have the last events of a
 node that lost power.
 
+Changes of the NAS come from this node's copy of the audit trail. In a position, that counts as one more node.
+
 Source: docs/decisions/014-events-by-node-and-number.md.
 """
 
@@ -13,22 +15,28 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import AsyncIterator, Iterable, Mapping
+from contextlib import suppress
 from dataclasses import replace
 from typing import Final
 
 from ctdbpy.admin.commands.answers import with_names
-from ctdbpy.admin.commands.reasons import Event, event_of
+from ctdbpy.admin.commands.reasons import Event, event_of, event_of_change
 from ctdbpy.api.event_positions import format_position, parse_position
 from ctdbpy.client.aio import Connection
+from ctdbpy.client.connection import Connection as BlockingConnection
 from ctdbpy.client.connection import TimeUp
 from ctdbpy.client.tasks import until_one_ends
 from ctdbpy.errors import ClientError, ProtocolError
-from ctdbpy.wire.constants import BROADCAST_CONNECTED, NodeFlag
+from ctdbpy.services.audit import trail
+from ctdbpy.services.audit.model import Record
+from ctdbpy.services.storage import share_database
+from ctdbpy.wire.constants import BROADCAST_CONNECTED, UNKNOWN_PNN, NodeFlag
 from ctdbpy.wire.controls import Control, decode_reply
 from ctdbpy.wire.extensions import EventsWanted, NodeEvent, NodeEvents, Reason
 from ctdbpy.wire.nodes import NodeMap
 from ctdbpy.wire.packets import ReqMessage
 from ctdbpy.wire.profiles import Profiles
+from ctdbpy.wire.records import db_id_of
 from ctdbpy.wire.srvids import SRVID_EVENTS_ASKED, SRVID_EVENTS_TOLD
 
 log = logging.getLogger("ctdbpy.api")
@@ -47,6 +55,9 @@ _NODE_POLL_S: Final = 5.0
 _QUIET_S: Final = 0.2
 _SYNC_TIMEOUT_S: Final = 2.0
 _MESSAGE_EVENTS_MAX: Final = 200
+#: The audit trail's number in a position. No node has it.
+_TRAIL: Final = UNKNOWN_PNN
+_TRAIL_POLL_S: Final = 1.0
 
 
 class EventsLost(ClientError):
@@ -58,7 +69,7 @@ class EventLog:
 
     def __init__(self, socket: str) -> None:
         self._socket = socket
-        self._events: list[NodeEvent] = []
+        self._events: list[NodeEvent | Record] = []
         #: How many events were dropped from the front of the list.
         self._dropped = 0
         #: By node: the highest number that has arrived, and the highest one that was discarded.
@@ -82,7 +93,10 @@ class EventLog:
 
     def newest(self, count: int) -> list[Reason]:
         """The events that have arrived last, in the daemons' own words."""
-        return [each.event for each in self._events[-count:]]
+        return [each.event for each in self._node_events()[-count:]]
+
+    def _node_events(self) -> list[NodeEvent]:
+        return [each for each in self._events if isinstance(each, NodeEvent)]
 
     async def start_position(self, after: str = "", *, only_new: bool = False) -> str:
         """The position at which a new stream begins. Raises ClientError if `after` is invalid.
@@ -121,15 +135,13 @@ class EventLog:
                     raise self._lost_error()
                 entry = self._events[index - self._dropped]
                 index += 1
-                source = entry.event.source
+                source = _source_of(entry)
                 if entry.number > seen.get(source, 0):
                     if 0 < seen.get(source, 0) < self._lost.get(source, 0):
                         # This node was cut off from that one for so long that events are lost.
                         raise self._lost_error()
                     seen[source] = entry.number
-                    event = replace(
-                        event_of(entry.event), number=entry.number, position=format_position(seen)
-                    )
+                    event = replace(_answer_of(entry), number=entry.number, position=format_position(seen))
                     yield with_names(event, self._names)
             await appended.wait()
 
@@ -184,8 +196,39 @@ class EventLog:
     async def _poll_all(self, daemon: Connection, nodes: Iterable[int]) -> None:
         # First the older events, which only peers may still have.
         await self._sync_with_peers(daemon)
+        await self._read_trail()
         self._synced.set()
-        await until_one_ends(*(self._poll_node(daemon, pnn) for pnn in nodes))
+        await until_one_ends(self._poll_trail(daemon), *(self._poll_node(daemon, pnn) for pnn in nodes))
+
+    async def _poll_trail(self, daemon: Connection) -> None:
+        """Read the audit trail whenever its database has changed. The daemon sends no message about that."""
+        db_id, known_seqnum = db_id_of(share_database.DATABASE), b""
+        while not any(each.db_id == db_id for each in (await daemon.ask(Control.GET_DBMAP)).entries):  # noqa: ASYNC110
+            await asyncio.sleep(_TRAIL_POLL_S)
+        while True:
+            with suppress(TimeUp):
+                reply = await daemon.control(Control.GET_DB_SEQNUM, db_id)
+                if reply.status == 0 and reply.data != known_seqnum and await self._read_trail():
+                    known_seqnum = reply.data
+            await asyncio.sleep(_TRAIL_POLL_S)
+
+    async def _read_trail(self) -> bool:
+        """Add the new changes. Returns False if they cannot be read now."""
+
+        def read(after: int) -> list[Record]:
+            with BlockingConnection(self._socket, timeout_s=_REPLY_TIMEOUT_S) as connection:
+                return trail.read(connection, after=after)
+
+        try:
+            records = await asyncio.to_thread(read, self._seen.get(_TRAIL, 0))
+        except ClientError as error:
+            log.debug("no new changes: %s", error)
+            return False
+        if len(records) == trail.RECORDS_MAX:
+            # The ring may have dropped older ones that a client has not got.
+            self._lost[_TRAIL] = records[0].number - 1
+        self._append(records)
+        return True
 
     async def _poll_node(self, daemon: Connection, pnn: int) -> None:
         """Long-poll one node for new events."""
@@ -218,11 +261,11 @@ class EventLog:
                 await self._sync_after_restart(daemon, pnn)
             self._append(each for each in batch.entries if each.event.source == pnn)
 
-    def _append(self, events: Iterable[NodeEvent]) -> None:
+    def _append(self, events: Iterable[NodeEvent | Record]) -> None:
         """Add events that are new. Those of each node come in the order of their numbers."""
         before = len(self._events)
         for each in events:
-            source = each.event.source
+            source = _source_of(each)
             if each.number > self._seen.get(source, 0):
                 self._seen[source] = each.number
                 self._events.append(each)
@@ -230,7 +273,7 @@ class EventLog:
             return
         if len(self._events) > 2 * EVENTS_MAX:
             for each in self._events[:-EVENTS_MAX]:
-                self._lost[each.event.source] = each.number
+                self._lost[_source_of(each)] = each.number
             self._dropped += len(self._events) - EVENTS_MAX
             del self._events[:-EVENTS_MAX]
         self._appended.set()
@@ -280,7 +323,15 @@ class EventLog:
             if message.srcnode == daemon.pnn:
                 continue
             after = parse_position(message.data.decode("ascii", "replace"))
-            later = [each for each in self._events if each.number > after.get(each.event.source, 0)]
+            later = [each for each in self._node_events() if each.number > after.get(each.event.source, 0)]
             for first in range(0, len(later) or 1, _MESSAGE_EVENTS_MAX):
                 part = NodeEvents(0, tuple(later[first : first + _MESSAGE_EVENTS_MAX]))
                 await daemon.message(message.srcnode, SRVID_EVENTS_TOLD, part.pack())
+
+
+def _source_of(entry: NodeEvent | Record) -> int:
+    return _TRAIL if isinstance(entry, Record) else entry.event.source
+
+
+def _answer_of(entry: NodeEvent | Record) -> Event:
+    return event_of_change(entry) if isinstance(entry, Record) else event_of(entry.event)

@@ -14,6 +14,7 @@ from collections import deque
 from collections.abc import Iterable, Iterator
 from typing import Any, Final, Self
 
+from ctdbpy.client.authors import Author
 from ctdbpy.client.protocol import Protocol, Refused, answer_of, attach_control, encode, reply_to
 from ctdbpy.errors import ClientError
 from ctdbpy.wire import packets
@@ -46,6 +47,8 @@ class Connection:
     def __init__(self, path: str | os.PathLike[str] = DEFAULT_SOCKET, *, timeout_s: float = 30.0) -> None:
         self.timeout_s = timeout_s
         self.path = os.fspath(path)
+        #: Node actions carry this, for the audit trail.
+        self.author = Author()
         self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
         self._protocol = Protocol()
         self.messages: deque[packets.ReqMessage] = deque()

@@ -244,8 +244,8 @@ class Cluster:
                 self.connection.listen(srvid)
             self._is_subscribed_to_changes = True
 
-    def until(self, what: str, look: Callable[[], _T | None]) -> _T:
-        """Poll `look` until it returns a value: after each change notification, and every LOOK_S."""
+    def until(self, what: str, look: Callable[[], _T | None], interval_s: float = LOOK_S) -> _T:
+        """Poll `look` until it returns a value: after each change notification, and every `interval_s`."""
         self._subscribe_to_changes()
         deadline = time.monotonic() + self.limit_s
         self.progress(what)
@@ -254,7 +254,7 @@ class Cluster:
             if left <= 0:
                 raise TimeUp(f"cannot wait any longer until {what}: {self.limit_s:g} s are over")
             self.connection.message_to(
-                srvids.SRVID_SET_NODE_FLAGS, srvids.SRVID_RECONFIGURE, timeout_s=min(left, LOOK_S)
+                srvids.SRVID_SET_NODE_FLAGS, srvids.SRVID_RECONFIGURE, timeout_s=min(left, interval_s)
             )
         return found
 

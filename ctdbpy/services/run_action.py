@@ -13,8 +13,10 @@ import json
 import os
 import sys
 import traceback
+from dataclasses import replace
 from typing import Any, Final
 
+from ctdbpy.client.authors import Author
 from ctdbpy.errors import CtdbpyError, ServiceError
 from ctdbpy.services.runtime.actions import REGISTRY, script_options
 from ctdbpy.wire.text import valid_utf8
@@ -92,7 +94,8 @@ def _run(request: bytes, *, is_trusted: bool) -> Any:
     except TypeError as error:
         raise ServiceError(f"cannot run {name!r} with this node's release: {error}") from None
     with script_options(action.script, name) as event:
-        return action.function(event, **arguments)
+        author = Author.from_data(fields.get("author"))
+        return action.function(replace(event, author=author), **arguments)
 
 
 if __name__ == "__main__":

@@ -10,17 +10,19 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any
 
-from ctdbpy.admin.backup import remapping
+from ctdbpy.admin.backup import remapping, restore_audit
 from ctdbpy.admin.backup.creation import SAMBA_SECRET_DATABASES, DatabasePart, NodePart, write_part
 from ctdbpy.admin.backup.extraction import UnpackedBackup, unpack_cluster
 from ctdbpy.admin.backup.installation import scratch_directory
 from ctdbpy.admin.backup.manifest import DatabaseEntry
 from ctdbpy.admin.ssh import CHANGE_TIMEOUT_S, Host
 from ctdbpy.client import backups, databases
+from ctdbpy.client.authors import Author
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.config.parsing.addresses import is_local_address
 from ctdbpy.config.paths import Paths
 from ctdbpy.errors import ClientError
+from ctdbpy.services.audit import trail
 from ctdbpy.services.nas import declarations, store
 from ctdbpy.services.storage import share_database
 from ctdbpy.store.tdb import Tdb
@@ -55,15 +57,46 @@ def remap(
 
 
 def _remap_desired_state(file: Path, new: Mapping[str, str]) -> None:
-    backup = backups.read_backup(str(file))
-    stored = {each.key: each.data for buffer in backups.read_buffers(backup) for each in buffer.records}
-    document = store.decode(lambda key: stored.get(key, b"")[RecordHeader.SIZE :])
+    values = _BackupValues(file)
+    document = store.decode(values.fetch)
     if declarations.replace_addresses(document, new):
-        values = store.encode(document)
-        with Tdb.open(file.with_suffix(".remapped")) as tdb:
-            for key, data in stored.items():
-                tdb.store(key, data[: RecordHeader.SIZE] + values[key] if key in values else data)
-            backups.write_backup(str(file), backup.name, backup.flags, db_id_of(backup.name), tdb)
+        for key, value in store.encode(document).items():
+            values.store(key, value)
+        values.save()
+
+
+def record_restore(unpacked: UnpackedBackup, pnn: int, author: Author) -> None:
+    """Add this restore to the audit trail that the hosts will get. Raises ClientError."""
+    for entry, file in unpacked.databases:
+        if entry.name == share_database.DATABASE:
+            values = _BackupValues(file)
+            trail.append(values, [restore_audit.RESTORE], pnn, author)
+            values.save()
+
+
+class _BackupValues:
+    """The values in the unpacked backup of a database."""
+
+    def __init__(self, file: Path) -> None:
+        self._file = file
+        self._backup = backups.read_backup(str(file))
+        buffers = backups.read_buffers(self._backup)
+        self._records = {each.key: each.data for buffer in buffers for each in buffer.records}
+
+    def fetch(self, key: bytes) -> bytes:
+        return self._records.get(key, b"")[RecordHeader.SIZE :]
+
+    def store(self, key: bytes, value: bytes) -> None:
+        if value != self.fetch(key):
+            header = self._records.get(key, RecordHeader(1, 0).pack())[: RecordHeader.SIZE]
+            self._records[key] = header + value
+
+    def save(self) -> None:
+        name = self._backup.name
+        with Tdb.open(self._file.with_suffix(".edited")) as tdb:
+            for key, data in self._records.items():
+                tdb.store(key, data)
+            backups.write_backup(str(self._file), name, self._backup.flags, db_id_of(name), tdb)
 
 
 def select_nodes(parts: Sequence[NodePart], this_node: int | None) -> list[NodePart]:
@@ -181,6 +214,7 @@ def restore_database(cluster: Cluster, entry: DatabaseEntry, path: Path) -> None
     stored = backups.read_backup(str(path))
     backups.check_backup(stored)
     database = databases.attach(cluster.connection, entry.name, DbFlag(entry.flags))
-    databases.replace_records(
-        cluster, database, backups.read_buffers(stored), count=stored.records, renumber=True
-    )
+    with restore_audit.recorded(cluster.connection, entry.name):
+        databases.replace_records(
+            cluster, database, backups.read_buffers(stored), count=stored.records, renumber=True
+        )

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import heapq
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import ClassVar, Final
@@ -20,15 +21,21 @@ from ctdbpy.client.connection import Connection
 from ctdbpy.client.names import node_sites
 from ctdbpy.client.nodes import Cluster, active, connected
 from ctdbpy.client.quorum import profiles_of
+from ctdbpy.conditions import codes
 from ctdbpy.errors import ClientError, NotFound
+from ctdbpy.services.audit import trail
+from ctdbpy.services.audit.model import Record
 from ctdbpy.wire.addresses import PublicIp, PublicIpInfo, SockAddr
 from ctdbpy.wire.constants import UNKNOWN_PNN, NodeFlag, RecoveryMode, flag_names
 from ctdbpy.wire.controls import Control, decode_reply
 from ctdbpy.wire.extensions import SUSPENDED, TROUBLE, Placements, Reason, ReasonReport
 from ctdbpy.wire.nodes import NodeEntry
+from ctdbpy.wire.text import printable
 
 #: How many events `why` shows for one node.
 EVENTS_SHOWN: Final = 10
+#: How many changes `events` shows among the other events, unless the caller gives a number.
+CHANGES_SHOWN: Final = 500
 #: How many recent recoveries are reported.
 RECOVERIES_MAX: Final = 10
 #: How many known addresses an error lists if the given one is unknown.
@@ -59,16 +66,47 @@ class StateReason(Answer):
 
 
 @dataclass(frozen=True, slots=True)
+class ChangedField(Answer):
+    """A field with its values before and after a change. A secret is `(hidden)`."""
+
+    field: str
+    old: str | None
+    new: str | None
+
+
+@dataclass(frozen=True, slots=True)
+class RecordedChange(Answer):
+    """Who has changed an entry of the NAS, and how.
+
+    Attributes:
+        entry: Its kind and its name, such as `share/docs`. A LUN is a part of its `target`.
+        action: `added`, `changed`, `removed`, `adopted`, `rolled back` or `restored`.
+        user: Empty if the user is not known, or if `front_end` is `node`.
+        front_end: Such as `ctdbctl share add` or `the API at 192.0.2.7`; `node` for the node itself.
+        omitted: The number of further fields, which did not fit into the record.
+    """
+
+    entry: str
+    action: str
+    user: str
+    front_end: str
+    fields: tuple[ChangedField, ...]
+    omitted: int
+    reason: str
+
+
+@dataclass(frozen=True, slots=True)
 class Event(Answer):
-    """Something that happened to a node.
+    """Something that happened to a node, or a change of the NAS that was made on it.
 
     Attributes:
         told_by: The node that reported the event.
-        kind: Such as `flags`, `ban`, `recovery`, `leader`, `fence`.
-        state: The node's flags at that time.
-        number: In a stream: the event's sequence number on the reporting node.
+        kind: Such as `flags`, `ban`, `recovery`, `leader`, `fence`, `change`.
+        state: The node's flags at that time. Empty for a change.
+        number: In a stream: the event's sequence number on the reporting node, or among all changes.
         position: In a stream: the cursor for resuming after this event.
         code: The code of the condition that it reports; `note` if it is only a record.
+        change: For the kind `change`: the same as `text`, as data.
     """
 
     OLD: ClassVar[Mapping[str, str]] = {"at": "time", "node": "pnn"}
@@ -84,13 +122,15 @@ class Event(Answer):
     number: int | None = None
     position: str | None = None
     code: str = ""
+    change: RecordedChange | None = None
 
 
 @dataclass(frozen=True, slots=True)
 class EventList(Answer):
-    """Events, the newest last."""
+    """Events, the newest last. `warning` says why the changes are missing."""
 
     events: tuple[Event, ...]
+    warning: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -156,15 +196,52 @@ def why(cluster: Cluster, *, node: int | None = None) -> Explanation:
 
 
 @command("Events", Role.VIEW, method="List")
-def events(cluster: Cluster, *, node: int | None = None, last: int | None = None) -> EventList:
-    """Show the events of a node, or of all nodes, that this node's daemon knows.
+def events(
+    cluster: Cluster, *, node: int | None = None, last: int | None = None, only_changes: bool = False
+) -> EventList:
+    """Show the events of a node, or of all nodes, that this node's daemon knows, and the changes of the NAS.
 
     Args:
         last: Show only this many of the newest events.
+        only_changes: Show all recorded changes, and no other events.
     """
-    _select_nodes(cluster.connection, node)
-    found = _fetch_reasons(cluster.connection, node).events.entries
-    return EventList(tuple(event_of(each) for each in found[-(last or len(found)) :]))
+    connection = cluster.connection
+    _select_nodes(connection, node)
+    if only_changes:
+        return EventList(tuple(_read_changes(connection, node, last or trail.RECORDS_MAX)))
+    found = [event_of(each) for each in _fetch_reasons(connection, node).events.entries[-(last or 0) :]]
+    try:
+        changes = _read_changes(connection, node, last or CHANGES_SHOWN)
+    except ClientError as error:
+        return EventList(tuple(found), f"changes of the NAS are not shown: {error}")
+    # Each of the two keeps its own order, even if the nodes' clocks differ.
+    merged = tuple(heapq.merge(found, changes, key=lambda each: each.at))
+    return EventList(merged[-(last or 0) :])
+
+
+def _read_changes(connection: Connection, node: int | None, last: int) -> list[Event]:
+    if node is None:
+        records = trail.read(connection, last=last)
+    else:
+        records = [each for each in trail.read(connection) if each.node == node][-last:]
+    return [event_of_change(each) for each in records]
+
+
+def event_of_change(record: Record) -> Event:
+    """Convert a record of the audit trail to an answer."""
+    change = record.change
+    data = RecordedChange(
+        entry=change.key,
+        action=change.action,
+        user=record.user,
+        front_end=record.front_end,
+        fields=tuple(ChangedField(each.field, each.old, each.new) for each in change.differences),
+        omitted=change.omitted,
+        reason=change.reason,
+    )
+    at = format_timestamp(record.wall_us)
+    text = printable(record.text)
+    return Event(at, record.node, record.node, "change", "", text, code=codes.NOTE.name, change=data)
 
 
 def event_of(event: Reason) -> Event:

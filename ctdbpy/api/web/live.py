@@ -6,6 +6,7 @@ Each message has a kind and JSON data, in the form of server-sent events:
     status    the answer of `cluster.status`, when it has changed
     alive     the time of the last answer, or why there is none
     events    what has happened on the nodes; the first message has all that is known
+    changes   the newest changes of the NAS, as events
     timeline  the verdict over time
     shares, exports, clients
               the lists of these commands with their time, or an `error`
@@ -27,7 +28,7 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Any, Final
 
-from ctdbpy.admin.commands import cluster, databases, fences
+from ctdbpy.admin.commands import cluster, databases, fences, reasons
 from ctdbpy.admin.commands.answers import format_timestamp, to_json_data
 from ctdbpy.admin.commands.definition import Command
 from ctdbpy.admin.commands.reasons import Event
@@ -55,6 +56,7 @@ UNREAD_MAX: Final = 200
 #: Browsers get this many of the newest events and samples when they connect.
 EVENTS_MAX: Final = 3000
 SAMPLES_MAX: Final = 300
+CHANGES_MAX: Final = 200
 
 
 def encode_event(kind: str, data: object) -> bytes:
@@ -84,6 +86,7 @@ class LiveFeed:
         #: The last message of each kind that is a full snapshot.
         self._last: dict[str, bytes] = {}
         self._events: deque[dict[str, Any]] = deque(maxlen=EVENTS_MAX)
+        self._changes_stale = asyncio.Event()
         self._unsent: list[dict[str, Any]] = []
         self._samples: deque[dict[str, Any]] = deque(maxlen=SAMPLES_MAX)
         self._status: cluster.ClusterStatus | None = None
@@ -133,6 +136,7 @@ class LiveFeed:
                 self._has_no_viewers.wait(),
                 self._watch_status(),
                 self._watch_events(),
+                self._watch_changes(),
                 self._watch_load(),
                 self._watch_scripts(),
                 self._watch_storage(),
@@ -202,9 +206,23 @@ class LiveFeed:
         while True:
             try:
                 async for event in self._runner.history.events():
-                    self._add_event(event)
+                    if event.change:
+                        self._changes_stale.set()
+                    else:
+                        self._add_event(event)
             except EventsLost:
                 self._events.clear()
+
+    async def _watch_changes(self) -> None:
+        """Read the audit trail itself: other events may have pushed old changes out of the stream."""
+        while True:
+            self._changes_stale.clear()
+            found = await self._try_query(reasons.events, last=CHANGES_MAX, only_changes=True)
+            if found is None:
+                await asyncio.sleep(_STATUS_S)
+                continue
+            self.publish("changes", to_json_data(found))
+            await self._changes_stale.wait()
 
     def _add_event(self, event: Event) -> None:
         """Queue an event. Events of the same loop iteration are sent in one message."""

@@ -348,7 +348,7 @@ class WebServer:
 
 
 def _caller(user: WebUser) -> Caller:
-    return Caller(user.name, user.role, _ADDRESS.get())
+    return Caller(user.name, user.role, _ADDRESS.get(), "the web UI")
 
 
 def _files() -> Mapping[str, tuple[str, bytes, str]]:

@@ -34,7 +34,7 @@ _COMMANDS: Final = {
     "clients": ("clients", "Show who is connected to which node."),
     "files": ("clients", "Show the files that SMB clients have open or locked."),
     "close": ("clients", "Close an open file by force."),
-    "events": ("why", "Show what happened to nodes."),
+    "events": ("why", "Show what happened to nodes, and who changed the NAS."),
     "top": ("top.command", "Show live cluster activity."),
     "page": ("page", "Print a login link for the web UI."),
     "node": ("node.group", "Nodes: states, draining, roles, counters, running commands."),

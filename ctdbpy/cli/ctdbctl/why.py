@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from ipaddress import ip_address
 from typing import Final
@@ -20,7 +20,7 @@ from ctdbpy.cli.ctdbctl.db.records import parse_bytes
 from ctdbpy.cli.ctdbctl.framework.commands import NODE, Answer, CtlCommand
 from ctdbpy.cli.ctdbctl.framework.completers import complete_why
 from ctdbpy.cli.ctdbctl.framework.remote import supports_api
-from ctdbpy.cli.ctdbctl.framework.session import Session
+from ctdbpy.cli.ctdbctl.framework.session import Session, print_note
 from ctdbpy.cli.ctdbctl.framework.tables import format_findings, format_local_time
 from ctdbpy.cli.ctdbctl.framework.watch import follow
 from ctdbpy.cli.ctdbctl.log import tail_log
@@ -157,21 +157,37 @@ def _explain_nodes(session: Session, node: int | None) -> None:
 @click.argument("node", type=NODE, required=False)
 @click.option("--last", type=click.IntRange(1), metavar="NUMBER", help="Show only the newest NUMBER events.")
 @click.option("-n", "--number", type=click.IntRange(1), hidden=True)
-@click.option("-w", "--watch", is_flag=True, help="Keep running, and show new events.")
+@click.option("--changes", is_flag=True, help="Show all recorded changes of the NAS, and no other events.")
+@click.option("-w", "--watch", "--follow", is_flag=True, help="Keep running, and show new events.")
 @click.pass_obj
-def events(session: Session, node: int | None, last: int | None, number: int | None, watch: bool) -> None:
-    """Show the events of NODE (or of all nodes) that this node's daemon knows, the newest last."""
+def events(
+    session: Session, node: int | None, last: int | None, number: int | None, changes: bool, watch: bool
+) -> None:
+    """Show what happened to NODE (or to all nodes), and who has changed the NAS there, the newest last.
+
+    Changes of shares, exports, LUNs, users, groups and receivers of alerts are kept across restarts. The
+    other events are those that this node's daemon knows.
+    """
+    last = last or number
+    ask = partial(session.run, reasons.events, node=node, only_changes=changes)
+    # To tell new events from old ones, --watch needs those that it does not show, too.
+    first = ask(last=None if watch else last)
+    session.show(replace(first, events=first.events[-(last or 0) :]), _format_events)
+    if first.warning:
+        print_note(f"warning: {first.warning}")
+    if not watch:
+        return
+    known = first.events
 
     def poll() -> tuple[Event, ...]:
-        return session.run(reasons.events, node=node).events
+        nonlocal known
+        answer = ask()
+        # Changes that cannot be read for a moment must not count as new afterwards.
+        missing = tuple(each for each in known if each.change) if answer.warning else ()
+        known = missing + answer.events
+        return known
 
-    def show(new: Iterable[Event]) -> None:
-        session.show(reasons.EventList(tuple(new)), _format_events)
-
-    known = poll()
-    show(known[-(last or number or len(known)) :])
-    if watch:
-        follow(session, poll, show, known)
+    follow(session, poll, lambda new: session.show(reasons.EventList(tuple(new)), _format_events), known)
 
 
 # -- as text --------------------------------------------------------------------------------------

@@ -17,6 +17,8 @@ from ctdbpy.client.transactions import Transaction
 from ctdbpy.errors import ServiceError
 from ctdbpy.host.files.atomic import replace_file
 from ctdbpy.services.alerts import delivery, node
+from ctdbpy.services.audit import trail
+from ctdbpy.services.audit.model import CHANGED, HIDDEN, Change, Difference
 from ctdbpy.services.runtime import configured, state
 from ctdbpy.services.runtime.actions import action
 from ctdbpy.services.runtime.event import ScriptEvent
@@ -35,12 +37,17 @@ def store(event: ScriptEvent, *, urls: dict[str, str], is_dry_run: bool = False)
     """Store URLs by name; "" deletes one. Returns the names that had another one."""
     changed = [name for name, url in _fetch(event, urls).items() if url != urls[name]]
     if changed and not is_dry_run:
+        known = node.urls(event)
         with (
             _connect(event) as connection,
             Transaction(connection, attach(connection, node.DATABASE, DbFlag.PERSISTENT)) as transaction,
         ):
             for name in changed:
                 transaction.store(_key(name), urls[name].encode())
+        for name in changed:
+            # A receiver that comes or goes gets its record with its entry.
+            if urls[name] and name in known:
+                trail.record(event, Change(f"receiver/{name}", CHANGED, (Difference("url", None, HIDDEN),)))
     return changed
 
 

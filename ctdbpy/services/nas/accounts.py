@@ -14,6 +14,8 @@ from ctdbpy.errors import NotFound, ServiceError
 from ctdbpy.services.accounts import drift, host, passwords
 from ctdbpy.services.accounts.model import Group, NextId, User
 from ctdbpy.services.accounts.tables import AccountTables
+from ctdbpy.services.audit import trail
+from ctdbpy.services.audit.model import CHANGED, HIDDEN, Change, Difference
 from ctdbpy.services.clients.smbstatus import SmbStatus
 from ctdbpy.services.nas import account_notices, entries, shares, store
 from ctdbpy.services.nas.account_notices import Notice
@@ -162,3 +164,4 @@ def set_password(event: ScriptEvent, *, name: str, password: str) -> None:
         if not host.read().has(user):
             raise ServiceError(f"cannot set the password: this node lacks {user}; see 'ctdbctl status'")
         passwords.store(user.name, password)
+    trail.record(event, Change(entries.key_of(user), CHANGED, (Difference("password", None, HIDDEN),)))

@@ -21,6 +21,8 @@ from ctdbpy.wire.records import db_id_of
 
 #: After this time `wait` returns, and the command calls it again.
 _WAIT_S: Final = 10.0
+#: No message announces a commit, and the administrator waits.
+_POLL_S: Final = 0.03
 
 
 class Refusal(TypedDict):
@@ -91,7 +93,7 @@ def wait(event: ScriptEvent, *, revision: int) -> Convergence:
             return not _waits_for(document, revision, cluster) or None
 
         with suppress(TimeUp):
-            cluster.until("it has settled", is_settled)
+            cluster.until("it has settled", is_settled, _POLL_S)
         waits_for = _waits_for(document, revision, cluster)
         store.notify(connection, waits_for)
         if not waits_for and document.unsettled(revision):

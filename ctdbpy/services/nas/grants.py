@@ -11,8 +11,10 @@ from pathlib import PurePosixPath
 from typing import Final, TypedDict
 
 from ctdbpy.errors import NotFound, ServiceError
+from ctdbpy.services.audit import trail
+from ctdbpy.services.audit.model import CHANGED, Change, Difference
 from ctdbpy.services.nas import share_lists, store
-from ctdbpy.services.nas.entries import SAMBA, Share
+from ctdbpy.services.nas.entries import SAMBA, Share, key_of
 from ctdbpy.services.runtime.actions import action
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.smb import accounts, setup
@@ -79,6 +81,8 @@ def pass_down(
     change = TreeChange(account, Access(access) if access else None, aliases, spared, *_creation_masks(own))
     batch = Batch(counts={}, examples={}, kept={}, after=None)
     with _opened(own) as directory:
+        if after is None:
+            _record(event, own, name, access)
         deadline_s = time.monotonic() + _BATCH_S
         for place, result, reason in change.walk(directory, None if after is None else tuple(after)):
             batch["counts"][result] = batch["counts"].get(result, 0) + 1
@@ -90,6 +94,12 @@ def pass_down(
                 batch["after"] = list(place)
                 break
     return batch
+
+
+def _record(event: ScriptEvent, share: Share, name: str, access: int | None) -> None:
+    """Add a grant to the audit trail. The share's lists do not tell all: they may even stay the same."""
+    level = Access(access).name.lower() if access else "none"
+    trail.record(event, Change(key_of(share), CHANGED, (Difference(f"permissions.{name}", None, level),)))
 
 
 def _creation_masks(share: Share) -> tuple[int, int]:

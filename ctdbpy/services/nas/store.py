@@ -17,7 +17,9 @@ from typing import Final
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.nodes import Cluster, active
 from ctdbpy.errors import CheckError
-from ctdbpy.services.nas import entries
+from ctdbpy.services.audit import trail
+from ctdbpy.services.audit.model import RESTORED, Change
+from ctdbpy.services.nas import entries, history
 from ctdbpy.services.nas.document import SALVAGE, Document, Entry
 from ctdbpy.services.nas.entries import NFS, SAMBA, Export, SambaSetup, Service, Value
 from ctdbpy.services.nfs import export_table
@@ -86,6 +88,9 @@ def salvage(event: ScriptEvent) -> None:
         started.store(_KEY + b" unreadable", started.fetch(_KEY))
         for key, value in encode(document).items():
             started.store(key, value)
+        change = Change(f"database/{share_database.DATABASE}", RESTORED, reason="it was unreadable")
+        records = trail.append(started, [change], connection.pnn, event.author)
+    trail.log_records(records)
 
 
 def is_current(event: ScriptEvent) -> bool:
@@ -101,10 +106,14 @@ def transaction(event: ScriptEvent) -> Iterator[Document]:
         with share_database.transaction(connection) as started:
             document = decode(started.fetch)
             before = document.revision
+            earlier = history.snapshot(document)
             yield document
+            changes = history.changes_between(earlier, document)
+            records = trail.append(started, changes, connection.pnn, event.author)
             document.settle(active(Cluster(connection).nodes()))
             for key, value in encode(document).items():
                 started.store(key, value)
+        trail.log_records(records)
         if document.revision != before:
             notify(connection, active(Cluster(connection).nodes()))
 

@@ -7,10 +7,13 @@ import os
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from ctdbpy.conditions.condition import Condition
 from ctdbpy.errors import CheckError
+
+if TYPE_CHECKING:
+    from ctdbpy.client.authors import Author
 
 #: Name of a service -> its module, which has `run(event: Event) -> None` and raises ServiceError.
 #: Names and their events must not change: processes from before a package upgrade still use them.
@@ -55,6 +58,7 @@ class ScriptEvent:
     With one of level ERROR the verdict is ERROR, but the node stays healthy and keeps its addresses.
     output: lines for callers other than the daemon, such as the `ctdb` tool.
     report_wait: prints at once what the event waits for, because it may be killed before it finishes.
+    author: who has asked for a node action. None for what the node does by itself.
     """
 
     name: str
@@ -66,6 +70,7 @@ class ScriptEvent:
     conditions: list[Condition] = field(default_factory=list)
     output: list[str] = field(default_factory=list)
     report_wait: Callable[[Condition], None] = field(default=lambda _wait: None, repr=False)
+    author: Author | None = None
 
     @classmethod
     def from_environment(cls, name: str, arguments: Sequence[str], environ: Mapping[str, str]) -> ScriptEvent:

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterable, Mapping
+from dataclasses import asdict
 from typing import Any, Final, ParamSpec, TypeVar
 
 from ctdbpy.client.connection import Connection
@@ -33,7 +34,7 @@ def ask_nodes(
 ) -> tuple[dict[int, Any], dict[int, str]]:
     """`run_on_nodes` for a caller that cannot wait as long as an action may take."""
     pnns = list(nodes)
-    request = json.dumps({"action": name, "arguments": arguments})
+    request = json.dumps({"action": name, "arguments": arguments, "author": asdict(connection.author)})
     replies = connection.controls(Control.RUN_ACTION, request, nodes=pnns, timeout_s=timeout_s)
     results: dict[int, Any] = {}
     errors: dict[int, str] = {}

@@ -3,40 +3,23 @@
 
 from __future__ import annotations
 
-import fcntl
 import os
-from functools import partial
 from typing import Final
 
+from ctdbpy.client import local_copies
 from ctdbpy.client.connection import Connection
-from ctdbpy.client.nodes import Cluster
 from ctdbpy.config.paths import Paths
-from ctdbpy.errors import ClientError, StoreError
 from ctdbpy.services.runtime.actions import action
 from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.store.tdb import Tdb
-from ctdbpy.wire.controls import Control
-from ctdbpy.wire.records import SEQNUM_KEY, RecordHeader, db_id_of
+from ctdbpy.wire.records import SEQNUM_KEY
 
 DATABASE: Final = "ctdbpy_api.tdb"
 GRANT_PREFIX: Final = b"grant/"
-_LOCK_TIMEOUT_S: Final = 2.0
 
 
 def read_local_copy(connection: Connection) -> dict[bytes, bytes]:
     """All values by key; none if this node lacks the database. Raises ClientError."""
-    path = connection.try_ask(Control.GETDBPATH, db_id_of(DATABASE))
-    if path is None:
-        return {}
-    read = partial(_read_between_commits, path)
-    try:
-        content = read() or Cluster(connection, limit_s=_LOCK_TIMEOUT_S).until(f"'{path}' is unlocked", read)
-        with open(os.memfd_create(DATABASE), "wb", buffering=0) as copy:
-            copy.write(content)
-            with Tdb.open(f"/proc/self/fd/{copy.fileno()}", open_flags=os.O_RDWR) as tdb:
-                return {key: value for key, data in tdb.traverse() if (value := data[RecordHeader.SIZE :])}
-    except (OSError, StoreError) as error:
-        raise ClientError(f"cannot read '{path}': {error}") from error
+    return local_copies.read(connection, DATABASE)
 
 
 @action("api.grants", script="00.ctdb", needs_trust=False)
@@ -48,16 +31,3 @@ def export_grants(_event: ScriptEvent) -> dict[str, str]:
             for key, value in read_local_copy(connection).items()
             if key == SEQNUM_KEY or key.startswith(GRANT_PREFIX)
         }
-
-
-def _read_between_commits(path: str) -> bytes | None:
-    """None during a commit, which locks the file's first byte while it writes. A freeze does not.
-
-    Source: OPEN_LOCK in Samba's lib/tdb/common/transaction.c.
-    """
-    with open(path, "rb") as file:
-        try:
-            fcntl.lockf(file, fcntl.LOCK_SH | fcntl.LOCK_NB, 1)
-        except BlockingIOError:
-            return None
-        return file.read()

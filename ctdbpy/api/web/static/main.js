@@ -3,6 +3,7 @@
 
 import * as actions from "./actions.js";
 import * as alerts from "./alerts.js";
+import * as changes from "./changes.js";
 import * as clients from "./clients.js";
 import { showNodes, showTitle, showVerdict } from "./cluster.js";
 import { byId, formatClock, setNodeNames, nodeName, setClock, h, show } from "./dom.js";
@@ -40,6 +41,7 @@ function draw() {
     domain.showDomain(status);
     showNodes(status, graphs.newest());
     incidents.showIncidents(status.nodes);
+    changes.showChanges();
     graphs.showGraphs(status.nodes);
     graphs.showHot(hot);
     showScripts(runs, status.nodes);
@@ -79,6 +81,7 @@ const HANDLERS = {
   },
   verdict: showTitle,
   events: (data) => incidents.add(data.events),
+  changes: changes.setChanges,
   timeline: incidents.setTimeline,
   shares: (data) => shares.setList("shares", data),
   exports: (data) => shares.setList("exports", data),

@@ -13,7 +13,7 @@ from ctdbpy.admin.backup.creation import SECRET_DATABASES
 from ctdbpy.admin.ssh import LOCAL
 from ctdbpy.cli.ctdbctl.backup.group import backup, creation_time, secrets_option
 from ctdbpy.cli.ctdbctl.framework.commands import Answer, wait_option, yes_option
-from ctdbpy.cli.ctdbctl.framework.session import Session
+from ctdbpy.cli.ctdbctl.framework.session import Session, current_author
 from ctdbpy.config.paths import Paths
 from ctdbpy.errors import ClientError
 
@@ -68,6 +68,9 @@ def restore(
         cluster_restore.check_hosts(chosen, targets, overwrite)
         hosts = ", ".join(f"node {part.node.number} on {part.node.address}" for part in chosen)
         session.confirm(f"the cluster of {creation_time(unpacked.manifest)} is restored: {hosts}")
+        # Nodes that are restored one by one have to get the same database.
+        if this_node is None:
+            cluster_restore.record_restore(unpacked, chosen[-1].node.number, current_author())
         rows = []
         for part in chosen:
             session.progress(f"node {part.node.number} is restored")

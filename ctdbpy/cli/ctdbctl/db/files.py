@@ -63,13 +63,16 @@ def restore(session: Session, file: str, name: str | None) -> None:
 
 
 def _restore(session: Session, source: Backup, name: str | None) -> None:
+    # Imported here, because it loads the desired state's modules, which no other command of `db` needs.
+    from ctdbpy.admin.backup import restore_audit
+
     backups.check_backup(source)
     target = name or source.name
     timestamp = datetime.fromtimestamp(source.time_s, UTC).astimezone().isoformat(sep=" ", timespec="seconds")
     session.confirm(
         f"all records of '{target}' are replaced on every node by the {source.records} of {timestamp}"
     )
-    with session.cluster() as cluster:
+    with session.cluster() as cluster, restore_audit.recorded(cluster.connection, target):
         database = databases.attach(cluster.connection, target, source.flags)
         databases.replace_records(
             cluster, database, backups.read_buffers(source), count=source.records, renumber=True

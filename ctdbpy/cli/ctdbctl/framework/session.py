@@ -17,6 +17,7 @@ import click
 from ctdbpy.admin.commands.answers import Answer, names_in, to_json_data
 from ctdbpy.cli.ctdbctl.framework import fields, tables
 from ctdbpy.cli.ctdbctl.framework.remote import local_only_error
+from ctdbpy.client.authors import Author, local_user
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.names import find_node, no_such_node, node_names
 from ctdbpy.client.nodes import Cluster
@@ -69,6 +70,7 @@ class Session:
         if self.api:
             raise local_only_error()
         connection = Connection(self.socket, timeout_s=self.timeout_s)
+        connection.author = current_author()
         try:
             self.names = node_names(connection)
         except ClientError:
@@ -215,6 +217,12 @@ class Session:
             sys.stderr.write("\r\x1b[K")
             sys.stderr.flush()
             self.has_progress_line = False
+
+
+def current_author() -> Author:
+    """The user and the command that runs, without its arguments."""
+    context = click.get_current_context(silent=True)
+    return Author(local_user(), context.command_path if context else "ctdbctl")
 
 
 def print_note(text: str) -> None:

@@ -1,0 +1,25 @@
+// SPDX-License-Identifier: GPL-3.0-or-later
+// The audit trail: who has changed which share, export, LUN, account or receiver.
+
+import { byId, cardTable, h, note, show, timeElement } from "./dom.js";
+
+const UNFOLDED_MAX = 5;
+const COLUMNS = ["Time", "Node", "Change"];
+
+// The newest first.
+let events = [];
+
+export function setChanges(data) {
+  events = [...data.events].reverse();
+}
+
+export function showChanges() {
+  const rows = events.map((event) => ({
+    key: `change ${event.number}`,
+    cells: [timeElement(event.at), event.name ?? `node ${event.node}`, event.text],
+  }));
+  const older = rows.splice(UNFOLDED_MAX);
+  show(byId("change-list"),
+    rows.length ? cardTable(COLUMNS, rows) : note("No change of a share, an export, a LUN or a user is recorded yet."),
+    older.length > 0 && h("details", { "data-key": "older" }, h("summary", {}, `${older.length} earlier`), cardTable(COLUMNS, older)));
+}

@@ -1,0 +1,64 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""`ctdbctl events` says who has changed the NAS, on each node and after restarts."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from ctdbpy.lab.bed import Bed
+
+pytestmark = pytest.mark.release
+
+SECRET = "Sesame-word-1"
+
+
+def changes(bed, host="n0"):
+    return json.loads(bed.ctl("--json events --changes", host))["events"]
+
+
+def summary(bed):
+    return [(e["change"]["entry"], e["change"]["action"], e["change"]["user"]) for e in changes(bed)]
+
+
+def sudo(bed, user, line, secret=""):
+    bed.lab.shell("n0", f"echo {secret} | SUDO_USER={user} ctdbctl {line}", timeout_s=240)
+
+
+def test_changes_reach_a_node_that_was_away_and_outlast_a_restore_and_a_restart():
+    with Bed(2, []) as bed:
+        sudo(bed, "alice", "group add early")
+        bed.ctl("node stop 1 --yes")
+        # Its databases are frozen now.
+        assert "group 'early' added by 'alice' with ctdbctl group add" in bed.ctl("events", "n1")
+
+        sudo(bed, "alice", "share add payroll /cluster/payroll")
+        sudo(bed, "alice", "user add trainee --password-file -", SECRET)
+        sudo(bed, "bob", "share grant payroll trainee")
+        sudo(bed, "bob", "share set payroll --guest")
+        for port in (8080, 8081):
+            sudo(bed, "bob", "alert add hook --url-file -", f"json://127.0.0.1:{port}/{SECRET}")
+        bed.ctl("db backup ctdbpy_shares.tdb /tmp/shares")
+        sudo(bed, "bob", "group add late")
+        sudo(bed, "carol", "db restore /tmp/shares --yes")
+
+        assert summary(bed)[-3:] == [
+            ("group/late", "added", "bob"),
+            ("database/ctdbpy_shares.tdb", "restored", "carol"),
+            ("group/late", "removed", "carol"),
+        ]
+        for text in (bed.ctl("events"), bed.lab.shell("n0", "cat /var/log/ctdb/log.ctdb")):
+            print(text)
+            assert "share 'payroll' added by 'alice' with ctdbctl share add: name 'payroll'" in text
+            assert "user 'trainee' changed by 'alice' with ctdbctl user add: password '(hidden)'" in text
+            assert "by 'bob' with ctdbctl share grant: permissions.trainee 'modify'" in text
+            assert "options.guest ok 'yes'" in text
+            assert "receiver 'hook' changed by 'bob' with ctdbctl alert add: url '(hidden)'" in text
+            assert SECRET not in text
+
+        known = changes(bed)
+        bed.on_all_nodes(bed.stop_daemon)
+        bed.on_all_nodes(bed.start_daemon)
+        bed.wait_balanced()
+        assert changes(bed, "n0") == changes(bed, "n1") == known
