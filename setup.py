@@ -13,7 +13,9 @@ from pathlib import Path
 
 from Cython.Build import cythonize
 from setuptools import Extension, setup
+from setuptools.command.build_ext import build_ext
 
+CALL = Path("ctdbpy/agent/call")
 GENERATED = Path("build/cython")
 
 # Two compilers at a time: that halves the wait, and leaves a small machine usable.
@@ -65,6 +67,24 @@ def cache_binding() -> list[Extension]:
     return runpy.run_path("ctdbpy/cache/shell/native_build.py")["extensions"]()
 
 
+class BuildNative(build_ext):
+    """Also builds the small program with which event scripts call the agent."""
+
+    def build_extensions(self) -> None:
+        objects = self.compiler.compile([f"{CALL}.c"], output_dir=self.build_temp, extra_postargs=["-g1"])
+        flags = os.environ.get("LDFLAGS", "").split()
+        self.compiler.link_executable(objects, str(CALL), output_dir=self.build_lib, extra_postargs=flags)
+        super().build_extensions()
+
+    def copy_extensions_to_source(self) -> None:
+        self.copy_file(str(self.build_lib / CALL), str(CALL))
+        super().copy_extensions_to_source()
+
+
 # From Python 3.14 on, each of Cython's worker processes imports this file.
 if __name__ == "__main__":
-    setup(ext_modules=compiled() + cache_binding(), options={"build_ext": {"parallel": PARALLEL}})
+    setup(
+        ext_modules=compiled() + cache_binding(),
+        cmdclass={"build_ext": BuildNative},
+        options={"build_ext": {"parallel": PARALLEL}},
+    )

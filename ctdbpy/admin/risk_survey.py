@@ -1,13 +1,12 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """Runs `config check` for this node, and tells all nodes the findings that are standing risks.
 
-`services.system.risks` starts this program.
+`services.system.risks` declares this job.
 """
 
 from __future__ import annotations
 
 import os
-import signal
 import time
 from collections.abc import Collection
 from datetime import UTC, datetime
@@ -22,8 +21,9 @@ from ctdbpy.conditions.condition import Condition
 from ctdbpy.config.paths import Paths
 from ctdbpy.errors import CtdbpyError
 from ctdbpy.services.nas import needs
-from ctdbpy.services.runtime import checks, state
+from ctdbpy.services.runtime import state
 from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.services.runtime.jobs import Outcome
 from ctdbpy.services.runtime.node_actions import run_on_nodes
 from ctdbpy.services.smb import agreement, configuration_cache
 from ctdbpy.services.storage import location_agreement
@@ -31,8 +31,7 @@ from ctdbpy.services.system import risks
 from ctdbpy.services.system.api_database import read_local_copy
 from ctdbpy.wire.constants import NodeFlag
 
-_INTERVAL_S, _RETRY_S = 3600, 60
-_TIMEOUT_S: Final = 300
+_NICE: Final = 10
 #: A code names at most so many subjects.
 _SUBJECTS_MAX: Final = 20
 #: These appear during each change that goes from node to node. So they count only if they last.
@@ -50,23 +49,27 @@ def select_risks(found: Collection[Condition], earlier: Collection[Condition]) -
     return [each for subjects in by_code.values() for each in list(subjects.values())[:_SUBJECTS_MAX]]
 
 
-def _survey(event: ScriptEvent, connection: Connection) -> None:
-    files, now_s = RiskFiles(connection), time.monotonic()
-    last, inputs = state.read_dict(risks.state_file(event)), risks.inputs(event)
-    earlier = files.risks(connection.pnn)
-    found = select_risks(_find(event, connection), earlier)
-    since_s = {e.text: last.get("since_s", {}).get(e.text, now_s) for e in found if e.code in _BETWEEN_NODES}
-    found = [each for each in found if each.text not in since_s or now_s - since_s[each.text] >= _RETRY_S]
-    files.store_risks(connection.pnn, found)
-    is_told = found == earlier and last.get("is_told") and now_s < last["due_s"]
-    is_told = is_told or _tell_others(connection, found)
-    is_final = is_told and not since_s and all(each.code != codes.RISKS_NOT_CHECKED for each in found)
-    retries = 0 if is_final or inputs != last.get("inputs") else last["retries"] + 1
-    due_s = now_s + min(_INTERVAL_S, _INTERVAL_S if is_final else _RETRY_S * (1 + retries))
-    state.write(
-        risks.state_file(event),
-        {"inputs": inputs, "due_s": due_s, "since_s": since_s, "is_told": is_told, "retries": retries},
-    )
+def survey(event: ScriptEvent) -> Outcome:
+    """Find this node's risks, and tell the other nodes."""
+    os.nice(_NICE)
+    with risks.connect(event) as connection:
+        files = RiskFiles(connection)
+        found = select_risks(_find(event, connection), files.risks(connection.pnn))
+        lasting = _without_new_differences(event, found)
+        files.store_risks(connection.pnn, lasting)
+        is_told = _tell_others(connection, lasting)
+    may_pass = any(each.code in (*_BETWEEN_NODES, codes.RISKS_NOT_CHECKED) for each in found)
+    return Outcome(needs_retry=may_pass or not is_told)
+
+
+def _without_new_differences(event: ScriptEvent, found: list[Condition]) -> list[Condition]:
+    now_s = time.monotonic()
+    known = state.read_dict(risks.state_file(event)).get("since_s", {})
+    since_s = {each.text: known.get(each.text, now_s) for each in found if each.code in _BETWEEN_NODES}
+    if since_s != known:
+        state.write(risks.state_file(event), {"since_s": since_s})
+    new = [text for text, at_s in since_s.items() if now_s - at_s < risks.JOB.retry_s]
+    return [each for each in found if each.text not in new]
 
 
 def _find(event: ScriptEvent, connection: Connection) -> list[Condition]:
@@ -86,8 +89,6 @@ def _find(event: ScriptEvent, connection: Connection) -> list[Condition]:
             found += expiry.find_expiring(records, expiry.site_certificates(), datetime.now(UTC))
     except CtdbpyError as error:
         return [codes.CHECK_FAILED(error=error)]
-    except Exception as error:  # Nobody reads this process's output, so a bug has to show in the status.
-        return [codes.CHECK_FAILED(error=repr(error))]
     return found
 
 
@@ -109,21 +110,3 @@ def _tell_others(connection: Connection, found: list[Condition]) -> bool:
         if files.risks(pnn) == before[pnn]:  # Otherwise that node has sent newer ones meanwhile.
             files.store_risks(pnn, map(encoding.decode, theirs))
     return not errors and all(each.pnn in connected(nodes) or each.flags & NodeFlag.DELETED for each in nodes)
-
-
-def _give_up(_number: int, _frame: object) -> None:
-    signal.signal(signal.SIGALRM, signal.SIG_DFL)
-    signal.alarm(_RETRY_S)
-    raise CtdbpyError(f"a check has hung for {_TIMEOUT_S} s")
-
-
-def main() -> None:
-    signal.signal(signal.SIGALRM, _give_up)
-    signal.alarm(_TIMEOUT_S)
-    event = ScriptEvent.from_environment("survey", (), os.environ)
-    with checks.locked(risks.lock_file(event)), risks.connect(event) as connection:
-        _survey(event, connection)
-
-
-if __name__ == "__main__":
-    main()

@@ -1218,6 +1218,21 @@ CHECK_FAILED: Final = _code(
     "{error}",
     "A health check has an error of its own. That says nothing about the service, so the node stays healthy.",
 )
+JOB_FAILED: Final = _code(
+    "job_failed",
+    _WARNING,
+    "the background job '{job}' has failed: {error}",
+    "The node's agent retries the job. If it hangs in a file system, the retry waits until that answers.",
+    "see the node's log",
+)
+AGENT_DOWN: Final = _code(
+    "agent_down",
+    _WARNING,
+    "the node's agent does not answer, and no new one has started",
+    "Servers, health checks and failover work without the agent. But this node applies no change of shares, "
+    "exports, LUNs or users, and takes no snapshots or backups.",
+    "see the node's log for why the agent does not start; each health check tries again",
+)
 
 _section("Shares, exports and their servers")
 

@@ -478,7 +478,7 @@ class _Daemon:
             history=history,
             database_directories=(paths.volatile, paths.persistent),
             events=events,
-            actions=ActionRunner(children, events.environ),
+            actions=ActionRunner(children, events.environ, paths.socket),
             notifier=notifier,
             files=ConfigurationFiles(
                 self.base,

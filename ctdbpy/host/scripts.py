@@ -21,6 +21,7 @@ from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition, Level
 from ctdbpy.errors import HostError
 from ctdbpy.host.process.activity import sample_group
+from ctdbpy.host.process.agent_calls import working_groups
 from ctdbpy.host.process.children import Child, ChildExit, Children
 from ctdbpy.wire.script_reports import parse_output
 from ctdbpy.wire.timeouts import BUSY_FACTOR
@@ -253,7 +254,7 @@ class ScriptsRun:
                     return await child.wait()
             except TimeoutError:
                 is_sample = self._deadline_s > began_s
-                if is_sample and any(each.is_runnable for each in sample_group(child.pid)):
+                if is_sample and _is_busy(child):
                     self._deadline_s = min(self._deadline_s + loop.time() - began_s, self._latest_s)
                     self._on_busy()
                 if loop.time() >= self._deadline_s:
@@ -261,6 +262,11 @@ class ScriptsRun:
 
     def _environ_of(self, script: Script) -> Mapping[str, str]:
         return {**self._environ, **self._options.get(EVERY_SCRIPT, {}), **self._options.get(script.name, {})}
+
+
+def _is_busy(script: Child) -> bool:
+    """Whether a process that works for a script runs on a CPU, or waits for one."""
+    return any(each.is_runnable for group in working_groups(script.pid) for each in sample_group(group))
 
 
 def _script(path: Path) -> Script:

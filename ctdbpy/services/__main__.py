@@ -1,6 +1,8 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """`python -m ctdbpy.services NAME EVENT ARGUMENTS`: handle one event of one service, for its event script.
 
+Usually a child of the agent runs `main`. Without an agent, the script runs it in a new interpreter.
+
 Exit status: 0 if the event succeeded or there was nothing to do, 1 if the service is not healthy or the event
 failed. The last line on stdout then gives the reason: the daemon logs the output, and keeps that line.
 """
@@ -13,20 +15,23 @@ import importlib
 import os
 import sys
 from collections.abc import Sequence
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from dataclasses import replace
 from typing import Final
 
 from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition, condition_of
 from ctdbpy.errors import CtdbpyError, ServiceError
-from ctdbpy.services.runtime import checks
+from ctdbpy.services.runtime import checks, log
+from ctdbpy.services.runtime.agent_files import AgentFiles, ensure_agent
 from ctdbpy.services.runtime.event import SERVICES, ScriptEvent
 from ctdbpy.wire.script_reports import CONDITIONS_VARIABLE, TROUBLE_PREFIX, format_data, format_report
 
 #: The `monitor` of these services is a health check. The others also configure the node there, so any error
 #: fails the event.
 _HEALTH_CHECKED: Final = ("dcerpcd", "keytabs", "multipath", "netbios", "nfs", "samba", "system", "winbind")
+#: Not the events of a failover, which need the CPU themselves.
+_STARTS_AGENT: Final = ("setup", "startup", "monitor")
 
 
 def main(argv: Sequence[str] | None = None) -> int:
@@ -38,6 +43,10 @@ def main(argv: Sequence[str] | None = None) -> int:
     name, event, *arguments = args
     script_event = ScriptEvent.from_environment(event, arguments, os.environ)
     script_event = replace(script_event, report_wait=lambda wait: _print(wait.text, wait))
+    log.start(name)
+    if event in _STARTS_AGENT:
+        with suppress(CtdbpyError, OSError):  # `jobs.follow` reports that.
+            ensure_agent(AgentFiles.of(script_event))
     failure: CtdbpyError | None = None
     try:
         with ExitStack() as stack:

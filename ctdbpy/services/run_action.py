@@ -18,6 +18,7 @@ from typing import Any, Final
 
 from ctdbpy.client.authors import Author
 from ctdbpy.errors import CtdbpyError, ServiceError
+from ctdbpy.services.runtime import log
 from ctdbpy.services.runtime.actions import REGISTRY, script_options
 from ctdbpy.wire.text import valid_utf8
 
@@ -37,7 +38,7 @@ SUBJECTS: Final = {
     "holders": "ctdbpy.services.nfs.holders",
     "host": "ctdbpy.services.system.host",
     "nas": "ctdbpy.services.nas.commit",
-    "document": "ctdbpy.services.nas.store",
+    "document": "ctdbpy.services.nas.node",
     "inspection": "ctdbpy.services.nas.inspection",
     "membership": "ctdbpy.services.nas.domain",
     "overview": "ctdbpy.services.nas.overview",
@@ -93,6 +94,7 @@ def _run(request: bytes, *, is_trusted: bool) -> Any:
         inspect.signature(action.function).bind(None, **arguments)
     except TypeError as error:
         raise ServiceError(f"cannot run {name!r} with this node's release: {error}") from None
+    log.start(name)
     with script_options(action.script, name) as event:
         author = Author.from_data(fields.get("author"))
         return action.function(replace(event, author=author), **arguments)

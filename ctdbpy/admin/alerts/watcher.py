@@ -1,12 +1,11 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """The process that sends a node's alerts. It runs as long as the daemon does, and there are receivers.
 
-`services.alerts.node` starts it. It uses no database and no event, because neither works without a quorum.
+It is a job of the agent. It uses no database and no event, because neither works without a quorum.
 """
 
 from __future__ import annotations
 
-import os
 import socket
 import time
 from concurrent.futures import Future, ThreadPoolExecutor
@@ -103,8 +102,8 @@ class _Watcher:
                 self._saved = content
 
 
-def main() -> None:
-    event = ScriptEvent.from_environment("watch", (), os.environ)
+def watch(event: ScriptEvent) -> None:
+    """Send alerts, unless a watcher from before an upgrade still does."""
     with (
         ThreadPoolExecutor(LIMITS[Receiver.KIND]) as pool,
         suppress(BlockingIOError, NoDaemon),
@@ -112,7 +111,3 @@ def main() -> None:
         Connection(configured.daemon_socket(event)) as connection,
     ):
         _Watcher(event, connection, pool).run()
-
-
-if __name__ == "__main__":
-    main()

@@ -8,11 +8,13 @@ import re
 import sys
 from collections import Counter
 from collections.abc import Mapping
+from pathlib import Path
 from typing import Final
 
 from ctdbpy.core.effects import RunAction
 from ctdbpy.core.inputs import ActionFinished
 from ctdbpy.errors import HostError
+from ctdbpy.host.process.agent_calls import through_agent
 from ctdbpy.host.process.children import Children
 from ctdbpy.wire.extensions import ACTION_BYTES_MAX, ACTION_TIMEOUT_S
 
@@ -28,7 +30,8 @@ _NAME: Final = re.compile(rb'{"action": *"([\w.-]{1,64})"')
 class ActionRunner:
     """Starts one process for each action, with the environment of event scripts."""
 
-    def __init__(self, children: Children, environ: Mapping[str, str]) -> None:
+    def __init__(self, children: Children, environ: Mapping[str, str], daemon_socket: Path) -> None:
+        self._daemon_socket = daemon_socket
         self._children = children
         self._environ = environ
         self._running: Counter[str] = Counter()
@@ -47,12 +50,13 @@ class ActionRunner:
             names = ", ".join(sorted(self._running))
             raise HostError(f"{running} actions are still running on this node ({names}); retry later")
         trust = "trusted" if effect.is_trusted else "untrusted"
+        argv = [sys.executable, "-P", "-m", "ctdbpy.services.run_action", trust]
         # The request may contain a password, so it is neither an argument nor a file on disk.
         with os.fdopen(os.memfd_create("action"), "w+b") as request:
             request.write(effect.request)
             request.seek(0)
             child = self._children.spawn(
-                [sys.executable, "-P", "-m", "ctdbpy.services.run_action", trust],
+                through_agent(self._daemon_socket, argv),
                 environ=self._environ,
                 stdin=request.fileno(),
                 collect_output=True,

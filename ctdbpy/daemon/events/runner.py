@@ -27,6 +27,7 @@ from ctdbpy.daemon.events.script_starts import STARTUP, StartupTracker, merge_re
 from ctdbpy.errors import HostError
 from ctdbpy.host import interface_script
 from ctdbpy.host.logging.lines import NOTICE
+from ctdbpy.host.process.agent_calls import working_groups
 from ctdbpy.host.process.children import Child, Children
 from ctdbpy.host.scripts import Script, ScriptResult, ScriptsRun, enable_script, list_scripts, output_tail
 from ctdbpy.wire.script_reports import CONDITIONS_VARIABLE
@@ -383,7 +384,8 @@ class EventRunner:
         try:
             # Started by its path, because PYTHONPATH in the scripts' environment may lead to another ctdbpy.
             stacks = [sys.executable, "-P", str(Path(ctdbpy.__path__[0], "host", "process", "stacks.py"))]
-            await self.run_and_log(f"stack of {name}", [*stacks, str(child.pid)], STACKS_TIMEOUT_S)
+            stacks += map(str, working_groups(child.pid))
+            await self.run_and_log(f"stack of {name}", stacks, STACKS_TIMEOUT_S)
             if self._debug_script is not None and child.is_running and not self._is_debugging:
                 self._is_debugging = True
                 try:

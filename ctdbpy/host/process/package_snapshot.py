@@ -20,7 +20,7 @@ from ctdbpy.errors import HostError
 
 _PREFIX: Final = "build-"
 #: Separate programs, which neither the daemon nor its helpers import.
-_EXCLUDED: Final = frozenset({"admin", "api", "cache", "cli", "client", "lab", "services", "sim"})
+_EXCLUDED: Final = frozenset({"admin", "agent", "api", "cache", "cli", "client", "lab", "services", "sim"})
 _SUFFIXES: Final = (".py", ".pyc", ".so")
 
 

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """Shows where the processes of a group wait in the kernel.
 
-    python -m ctdbpy.host.process.stacks GROUP
+    python -m ctdbpy.host.process.stacks GROUP...
 
 prints each process of the group, and processes that these have started outside of it. Each has the kernel
 function in which it waits, and its stack if the kernel shows it. This is a separate program because reading
@@ -29,8 +29,9 @@ class _Process:
 
 
 def main() -> int:
-    """Print what is known about the group named on the command line."""
-    sys.stdout.write("".join(f"{line}\n" for line in describe_group(int(sys.argv[1]))))
+    """Print what is known about the groups named on the command line."""
+    for group in sys.argv[1:]:
+        sys.stdout.write("".join(f"{line}\n" for line in describe_group(int(group))))
     return 0
 
 

@@ -3,34 +3,27 @@
 
 from __future__ import annotations
 
-import sys
-from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
 from ctdbpy.conditions import codes
-from ctdbpy.errors import CtdbpyError
-from ctdbpy.services.runtime import checks, commands, configured, state
+from ctdbpy.services.runtime import configured, jobs, state
 from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.services.runtime.jobs import Job
 
 DATABASE: Final = "ctdbpy_alerts.tdb"
 #: In the scripts' lasting state.
 URLS_FILE, JOURNAL_FILE = "alert-urls.json", "alert-journal.json"
+#: `admin.alerts.watcher`.
+JOB: Final = Job("alerts", timeout_s=None)
 
 
 def run(event: ScriptEvent) -> None:
     """Handle an event. It never fails: alerts must not keep a node from serving."""
     if found := urls(event):
-        with suppress(CtdbpyError, OSError):
-            start_watcher(event)
+        jobs.follow(event, JOB)
         event.conditions.extend(codes.ALERT_WITHOUT_URL(receiver=name) for name in found if not found[name])
         event.conditions.extend(codes.ALERT_NOT_DELIVERED(receiver=e) for e in failing(event) if found.get(e))
-
-
-def start_watcher(event: ScriptEvent) -> None:
-    """Start `admin.alerts.watcher`, unless it runs."""
-    if not checks.is_locked(lock_file(event)):
-        commands.spawn_detached([sys.executable, "-P", "-m", "ctdbpy.admin.alerts.watcher"])
 
 
 def urls(event: ScriptEvent) -> dict[str, str]:

@@ -19,7 +19,7 @@ from ctdbpy.host.files.atomic import replace_file
 from ctdbpy.services.alerts import delivery, node
 from ctdbpy.services.audit import trail
 from ctdbpy.services.audit.model import CHANGED, HIDDEN, Change, Difference
-from ctdbpy.services.runtime import configured, state
+from ctdbpy.services.runtime import configured, jobs, state
 from ctdbpy.services.runtime.actions import action
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.wire.constants import DbFlag
@@ -77,7 +77,7 @@ def follow(event: ScriptEvent, names: Collection[str]) -> None:
         return
     if (urls := _fetch(event, names)) != node.urls(event):
         replace_file(file, json.dumps(urls).encode(), 0o600)
-    node.start_watcher(event)
+    jobs.follow(event, node.JOB)
 
 
 def _fetch(event: ScriptEvent, names: Collection[str]) -> dict[str, str]:

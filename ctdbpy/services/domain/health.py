@@ -10,6 +10,7 @@ from __future__ import annotations
 import re
 import time
 from collections.abc import Mapping
+from dataclasses import replace
 from pathlib import Path
 from typing import Final, NotRequired, TypedDict
 
@@ -21,12 +22,12 @@ from ctdbpy.conditions.condition import Condition, Level
 from ctdbpy.errors import CheckError, CtdbpyError, ServiceError
 from ctdbpy.services.domain import ads, host_files, membership
 from ctdbpy.services.domain.membership import Membership
-from ctdbpy.services.runtime import checks, commands, state
+from ctdbpy.services.runtime import checks, commands, jobs, state
 from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.services.runtime.jobs import Job, Outcome
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.script_reports import format_advice
 
-CHECK_EVENT: Final = "check-domain"
 _INTERVAL_S: Final = 60
 #: As Windows does. DNS servers may scavenge records that were not refreshed for a week.
 _DNS_REFRESH_S: Final = 24 * 3600
@@ -45,19 +46,26 @@ class Report(TypedDict):
     conditions: NotRequired[list[str]]
 
 
+def _inputs(event: ScriptEvent) -> list[str] | None:
+    """A join or a leave replaces the report, and the job's conditions then have to follow."""
+    report = last_report(event)
+    return report.get("conditions") if report else None
+
+
+JOB: Final = Job("domain", timeout_s=600, interval_s=_INTERVAL_S, inputs=_inputs)
+
+
 def monitor(event: ScriptEvent) -> None:
     """Pass on the last report, and start a check if one is due."""
     interval_s = event.option_int("CTDB_DOMAIN_CHECK_INTERVAL", _INTERVAL_S, minimum=1)
-    if report := last_report(event):
-        event.conditions.extend(map(encoding.decode, report.get("conditions", ())))
-        if (
-            "conditions" in report
-            and not report["error"]
-            and 0 <= time.time() - report["time_s"] < interval_s
-        ):
-            return
-    if not checks.is_locked(_path(event, "lock")):
-        commands.spawn_event("winbind", CHECK_EVENT)
+    jobs.follow(event, replace(JOB, interval_s=interval_s))
+
+
+def check_in_background(event: ScriptEvent) -> Outcome:
+    """The job. While users cannot log in, each health check repeats it."""
+    report = check(event)
+    conditions = [encoding.decode(each) for each in report["conditions"]]
+    return Outcome(conditions, needs_retry=bool(report["error"]))
 
 
 def last_report(event: ScriptEvent) -> Report | None:

@@ -16,11 +16,11 @@ from ctdbpy.client import databases
 from ctdbpy.conditions import codes
 from ctdbpy.errors import CtdbpyError, ServiceError
 from ctdbpy.services.domain import ads, membership
-from ctdbpy.services.runtime import checks, commands, state
+from ctdbpy.services.runtime import checks, jobs
 from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.services.runtime.jobs import Job, Outcome
 from ctdbpy.wire.controls import Control
 
-_UPDATE_EVENT: Final = "update"
 #: Samba has these parameters since 4.21.
 _SYNC_KEYTABS: Final = "sync machine password to keytab"
 _SYNC_SCRIPT: Final = "sync machine password script"
@@ -28,25 +28,22 @@ _TIMEOUT_S: Final = 120.0
 
 
 def run(event: ScriptEvent) -> None:
-    """Handle an event. A detached process does the update, because a domain controller may be slow."""
-    result, lock = (event.state_dir("keytabs") / name for name in ("result", "lock"))
-    if event.name == "startup":
-        state.delete(result)
-    elif event.name == "monitor":
-        last = state.read_dict(result)
-        if "error" in last:
-            event.conditions.append(codes.KEYTABS_FAILING(error=last["error"]))
-        if last.get("seqnum") != secrets_seqnum(event) and not checks.is_locked(lock):
-            commands.spawn_event("keytabs", _UPDATE_EVENT)
-    elif event.name == _UPDATE_EVENT:
-        with checks.locked(lock):
-            try:
-                seqnum = secrets_seqnum(event)
-                _update(lock.parent)
-            except (CtdbpyError, OSError) as error:
-                state.write(result, {"error": str(error)})
-            else:
-                state.write(result, {"seqnum": seqnum})
+    """Handle an event. A job does the update, because a domain controller may be slow."""
+    if event.name == "monitor":
+        jobs.follow(event, JOB)
+    elif event.name == "startup":
+        # The script may have been disabled for a while.
+        with checks.tolerate_check_errors(event):
+            jobs.trigger(event, JOB)
+
+
+def update(event: ScriptEvent) -> Outcome:
+    """Write the keytabs."""
+    try:
+        _update(event.state_dir("keytabs"))
+    except (CtdbpyError, OSError) as error:
+        return Outcome([codes.KEYTABS_FAILING(error=str(error))], needs_retry=True)
+    return Outcome()
 
 
 def secrets_seqnum(event: ScriptEvent) -> int:
@@ -60,6 +57,9 @@ def secrets_seqnum(event: ScriptEvent) -> int:
             )
     except CtdbpyError:
         return 0
+
+
+JOB: Final = Job("keytabs", timeout_s=300, inputs=secrets_seqnum)
 
 
 def _update(state_dir: Path) -> None:

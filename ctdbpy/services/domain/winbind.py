@@ -42,8 +42,6 @@ def run(event: ScriptEvent) -> None:
         case "monitor":
             supervisor.monitor(event, _supervised(event, winbindd), lambda: _check(event, winbindd))
             health.monitor(event)
-        case health.CHECK_EVENT:
-            health.check(event)
         case supervisor.EXIT_EVENT:
             supervisor.handle_exit(event, _supervised(event, winbindd))
         case _:

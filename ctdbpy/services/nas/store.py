@@ -23,13 +23,15 @@ from ctdbpy.services.nas import entries, history
 from ctdbpy.services.nas.document import SALVAGE, Document, Entry
 from ctdbpy.services.nas.entries import NFS, SAMBA, Export, SambaSetup, Service, Value
 from ctdbpy.services.nfs import export_table
-from ctdbpy.services.runtime import commands, configured, state
+from ctdbpy.services.runtime import configured, state
 from ctdbpy.services.runtime.actions import action
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.node_actions import start_on_nodes
 from ctdbpy.services.storage import share_database
 
 APPLIED_FILE: Final = "nas.json"
+#: See `node.wake`.
+WAKE_ACTION: Final = "document.wake"
 _KEY: Final = b"nas"
 _SETUP_KEY: Final = b"samba-setup"
 _TIMEOUT_S: Final = 20.0
@@ -120,13 +122,7 @@ def transaction(event: ScriptEvent) -> Iterator[Document]:
 
 def notify(connection: Connection, nodes: list[int]) -> None:
     """Have these nodes reconcile themselves now. One that misses this does so at its next health check."""
-    start_on_nodes(connection, nodes, wake)
-
-
-@action("document.wake", script="00.ctdb", needs_trust=False)
-def wake(_event: ScriptEvent) -> None:
-    """Start to reconcile. That may take longer than an action or an event has."""
-    commands.spawn_event("nas", "reconcile")
+    start_on_nodes(connection, nodes, WAKE_ACTION)
 
 
 def encode(document: Document) -> dict[bytes, bytes]:

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """Removes the address of a NAT gateway or an LVS director as soon as its successor announces it.
 
-A node that is cut off, or whose daemon was killed, runs no events, so a detached process listens. The end of
+A node that is cut off, or whose daemon was killed, runs no events, so a job of the agent listens. The end of
 the lease is no reason to remove the address: there may be no successor, and the nodes may need the gateway to
 reach their arbiter or a fence device.
 
@@ -19,12 +19,13 @@ from typing import Final
 
 from ctdbpy.config.parsing.addresses import is_local_address
 from ctdbpy.errors import ClientError
-from ctdbpy.services.runtime import checks, commands, configured, state
+from ctdbpy.services.runtime import checks, commands, configured, jobs, state
 from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.services.runtime.jobs import Job
 from ctdbpy.waiting import readable
 
-#: Its arguments are those of `ensure_watcher`. No daemon sends it.
-WATCH_EVENT: Final = "watch-address"
+#: Its arguments are those of `ensure_watcher`.
+JOB: Final = Job("watch-address", timeout_s=None)
 _ETH_P_ARP: Final = 0x0806
 #: The sender's hardware address and IP address, and the target's IP address.
 _ARP: Final = struct.Struct("8x6s4s6x4s")
@@ -33,11 +34,9 @@ _DAEMON_TIMEOUT_S: Final = 1.0
 _IP_TIMEOUT_S: Final = 30.0
 
 
-def ensure_watcher(event: ScriptEvent, service: str, address: str, device: str, interface: str) -> None:
+def ensure_watcher(event: ScriptEvent, address: str, device: str, interface: str) -> None:
     """address: with its mask. device: the interface that has it. interface: where to listen."""
-    with checks.tolerate_check_errors(event):
-        if configured.daemon_socket(event).exists() and not checks.is_locked(_lock_file(event, address)):
-            commands.spawn_event(service, WATCH_EVENT, address, device, interface)
+    jobs.follow(event, JOB, address, device, interface)
 
 
 def has_left(event: ScriptEvent, address: str) -> bool:
@@ -46,12 +45,13 @@ def has_left(event: ScriptEvent, address: str) -> bool:
 
 
 def watch(event: ScriptEvent) -> None:
-    """Handle WATCH_EVENT, until the address has left. Raises OSError or ServiceError."""
+    """Listen until the address has left. Raises OSError or ServiceError."""
     address, device, interface = event.arguments
     host = address.partition("/")[0]
     # Only a gateway's or director's address has a lifetime.
     show = ["ip", "-o", "addr", "show", "dev", device, "to", host, "dynamic"]
     with (
+        suppress(BlockingIOError),  # A watcher from before an upgrade still runs.
         checks.locked(_lock_file(event, address), blocking=False),
         socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM) as listener,
     ):

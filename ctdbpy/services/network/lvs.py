@@ -73,8 +73,6 @@ def run(event: ScriptEvent) -> None:
             if options.interface:
                 iproute.require_link(options.interface)
             _update(event, options, state_file)
-        case address_conflict.WATCH_EVENT:
-            address_conflict.watch(event)
         case "shutdown":
             _clear_services(options)
             try_ip("addr", "del", f"{options.address}/32", "dev", "lo")
@@ -150,7 +148,7 @@ def _become_director(event: ScriptEvent, options: LvsOptions, servers: list[str]
 
 
 def _watch_address(event: ScriptEvent, options: LvsOptions) -> None:
-    address_conflict.ensure_watcher(event, "lvs", f"{options.address}/32", "lo", options.interface)
+    address_conflict.ensure_watcher(event, f"{options.address}/32", "lo", options.interface)
 
 
 def _change_servers(options: LvsOptions, before: set[str], current: set[str]) -> None:

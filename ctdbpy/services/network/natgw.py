@@ -92,8 +92,6 @@ def run(event: ScriptEvent) -> None:
             if options.interface:
                 iproute.require_link(options.interface)
             _update(event, options)
-        case address_conflict.WATCH_EVENT:
-            address_conflict.watch(event)
         case "shutdown" | "removenatgw":
             _apply(event, HostSetup())
         case _:
@@ -159,7 +157,7 @@ def _update(event: ScriptEvent, options: NatGatewayOptions) -> None:
     is_permanent = not setup.address or groups.local_node(nodes).has_any_flag("Inactive")
     _apply(event, setup, () if is_permanent else groups.lifetime_arguments(event))
     if not is_permanent:
-        address_conflict.ensure_watcher(event, "natgw", setup.address, setup.interface, setup.interface)
+        address_conflict.ensure_watcher(event, setup.address, setup.interface, setup.interface)
 
 
 def _apply(event: ScriptEvent, new: HostSetup, lifetime: Sequence[str] = ()) -> None:

@@ -11,7 +11,8 @@ from dataclasses import dataclass
 from typing import Final
 
 from ctdbpy.errors import ServiceError
-from ctdbpy.services.runtime import commands
+from ctdbpy.host.process.agent_calls import through_agent
+from ctdbpy.services.runtime import commands, configured
 from ctdbpy.services.runtime.event import ScriptEvent
 
 #: Shorter than the event's timeout, so that the error text names the command that got no answer.
@@ -90,7 +91,7 @@ def persistent_database_names(event: ScriptEvent) -> list[str]:
 
 
 def _program(event: ScriptEvent) -> Sequence[str]:
-    return event.option_list("CTDB", "ctdb")
+    return through_agent(configured.daemon_socket(event), event.option_list("CTDB", "ctdb"))
 
 
 def _parse_rows(output: str) -> list[dict[str, str]]:

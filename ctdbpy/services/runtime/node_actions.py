@@ -50,12 +50,10 @@ def ask_nodes(
     return results, errors
 
 
-def start_on_nodes(connection: Connection, nodes: Iterable[int], action: Action[[], None]) -> None:
+def start_on_nodes(connection: Connection, nodes: Iterable[int], name: str) -> None:
     """Start an action, and wait for neither its end nor its errors."""
     for pnn in nodes:
-        connection.tell(
-            Control.RUN_ACTION, json.dumps({"action": action.name, "arguments": {}}), destnode=pnn
-        )
+        connection.tell(Control.RUN_ACTION, json.dumps({"action": name, "arguments": {}}), destnode=pnn)
     # The daemon has sent them on when it answers this.
     connection.control(Control.PING)
 

@@ -215,6 +215,19 @@ def identify(pid: int) -> str:
         return ""
 
 
+def open_pidfd(process: str) -> int | None:
+    """A pidfd of a process from `identify`, or None if it is gone."""
+    pid = int(process.partition(" ")[0] or 0)
+    if not process or identify(pid) != process:
+        return None
+    with suppress(ProcessLookupError):
+        pidfd = os.pidfd_open(pid)
+        if identify(pid) == process:
+            return pidfd
+        os.close(pidfd)
+    return None
+
+
 def has_unit(daemon: Daemon) -> bool:
     """Whether one of its systemd units is installed."""
     return _is_installed(unit_of(daemon))

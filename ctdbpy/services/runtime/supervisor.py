@@ -1,35 +1,40 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """Restarts a service that has crashed, so that its addresses need not move.
 
-Each `monitor` event makes sure that a process (exit_watch.py) holds a pidfd of the service's main process.
-When that exits, the service's script runs with EXIT_EVENT: it restarts the service, and asks the daemon
+Each `monitor` event has the agent wait for the exit of the service's main process.
+After that, a job runs the service's script with EXIT_EVENT: it restarts the service, and asks the daemon
 for a `monitor` event. Only `monitor` decides on health. It waits for a restart in progress, and performs one
 that was skipped, for example while the node was stopped.
 """
 
 from __future__ import annotations
 
+import logging
 import os
-import sys
 import time
 from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import asdict, dataclass, field, replace
+from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from ctdbpy.conditions import codes
 from ctdbpy.errors import CheckError, ClientError, ServiceError
-from ctdbpy.services.runtime import addresses, checks, commands, configured, service_control, state
+from ctdbpy.services.runtime import addresses, checks, commands, configured, jobs, service_control, state
 from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.runtime.service_control import Daemon, identify
+from ctdbpy.services.runtime.jobs import Job
+from ctdbpy.services.runtime.service_control import Daemon, identify, open_pidfd
 from ctdbpy.waiting import attempts, readable
 
 if TYPE_CHECKING:
     from ctdbpy.client.connection import Connection
 
+log = logging.getLogger(__name__)
+
 #: The event for the exit of a service's main process. No daemon sends it.
 EXIT_EVENT: Final = "service-ended"
+#: Its argument is the script.
+JOB: Final = Job(EXIT_EVENT, timeout_s=300)
 _RESTARTS_OPTION: Final = "CTDB_SERVICE_RESTARTS"
 _DEFAULT_RESTARTS: Final = 3
 #: A restart counts towards the limit for this long.
@@ -57,13 +62,11 @@ class SupervisedService:
 class _Supervision:
     """The stored state of a service that has run, and that no script has stopped since.
 
-    process, watcher: as from `identify`. failure: why it does not run after a crash.
+    process: as from `identify`. failure: why it does not run after a crash.
     is_abandoned: it has used up its restarts, and waits until the oldest one no longer counts.
     """
 
     process: str
-    watcher: str = ""
-    options: dict[str, str] = field(default_factory=dict)
     failure: str = ""
     is_abandoned: bool = False
 
@@ -86,6 +89,15 @@ def monitor(event: ScriptEvent, service: SupervisedService, check: Callable[[], 
         raise ServiceError(f"{check_error}; {failure}" if check_error else failure)
     if check_error:
         raise check_error
+
+
+def run_exit_event(event: ScriptEvent) -> None:
+    """The job. It goes through the script, which loads the present options. Raises ServiceError."""
+    (script,) = event.arguments
+    if event.is_enabled(script):
+        path = event.base / "events" / "legacy" / f"{script}.script"
+        # The next `monitor` reports a failure.
+        commands.run([str(path), EXIT_EVENT], timeout_s=None, check=False)
 
 
 def handle_exit(event: ScriptEvent, service: SupervisedService) -> None:
@@ -138,10 +150,11 @@ def _supervise(event: ScriptEvent, service: SupervisedService) -> str:
 
 def _reconcile(event: ScriptEvent, service: SupervisedService, path: Path) -> str:
     record = None
-    with suppress(TypeError):  # There is no state file, or one from another release.
-        record = _Supervision(**state.read(path))
+    with suppress(KeyError):  # There is no state file, or one from another release.
+        stored = state.read_dict(path)
+        record = _Supervision(stored["process"], stored["failure"], stored["is_abandoned"])
     if record is not None and _is_alive(record.process):
-        _ensure_watcher(event, service, record)
+        jobs.trigger_at_exit(event, JOB, service.script, process=record.process)
         return ""
     if record is None and path.exists() and not service_control.processes(service.daemon):
         # It was started, and has ended before a check has seen it.
@@ -155,7 +168,9 @@ def _reconcile(event: ScriptEvent, service: SupervisedService, path: Path) -> st
         pid = service_control.reported_pid(event, service.daemon)
     if pid is None:
         return record.failure if record else ""
-    _ensure_watcher(event, service, _Supervision(identify(pid)))
+    record = _Supervision(identify(pid))
+    state.write(path, asdict(record))
+    jobs.trigger_at_exit(event, JOB, service.script, process=record.process)
     return ""
 
 
@@ -177,6 +192,7 @@ def _restart(event: ScriptEvent, service: SupervisedService, record: _Supervisio
         reason = record.failure or f"{name} has crashed"
         failure = f"{reason}; no restart is left ({_RESTARTS_OPTION}={limit}): {advice}"
         return replace(record, failure=failure, is_abandoned=True)
+    log.warning("%s has crashed, and is restarted", name)
     # Count first, because a `monitor` event can be cancelled at any time.
     state.write(_restarts_file(event, service), [*restarts, time.monotonic()])
     reason = "it has exited again"
@@ -220,44 +236,9 @@ def _restarts_file(event: ScriptEvent, service: SupervisedService) -> Path:
     return Path(f"{service_control.supervision_file(event, service.daemon)}.restarts")
 
 
-# -- watching ----------------------------------------------------------------------------------
-
-
-def _ensure_watcher(event: ScriptEvent, service: SupervisedService, record: _Supervision) -> None:
-    """Start a watcher unless one runs, and save the current options for it."""
-    path = service_control.supervision_file(event, service.daemon)
-    options = {name: value for name, value in event.environ.items() if name.startswith("CTDB_")}
-    if options != record.options or not record.watcher:
-        record = replace(record, options=options)
-        state.write(path, asdict(record))
-    if _is_alive(record.watcher) or (pidfd := _open_pidfd(record.process)) is None:
-        return
-    try:
-        program = Path(__file__).with_name("exit_watch.py")
-        script = event.base / "events" / "legacy" / f"{service.script}.script"
-        args = (program, pidfd, configured.daemon_socket(event), path, script, EXIT_EVENT)
-        pid = commands.spawn_detached([sys.executable, "-I", "-S", *map(str, args)], pass_fds=[pidfd])
-    finally:
-        os.close(pidfd)
-    state.write(path, asdict(replace(record, watcher=identify(pid))))
-
-
-def _open_pidfd(process: str) -> int | None:
-    """A pidfd of a process from `identify`, or None if it is gone."""
-    pid = int(process.partition(" ")[0] or 0)
-    if not process or identify(pid) != process:
-        return None
-    with suppress(ProcessLookupError):
-        pidfd = os.pidfd_open(pid)
-        if identify(pid) == process:
-            return pidfd
-        os.close(pidfd)
-    return None
-
-
 def _is_alive(process: str) -> bool:
     """True until the process's last thread has exited. Until then it keeps its ports and locks."""
-    pidfd = _open_pidfd(process)
+    pidfd = open_pidfd(process)
     if pidfd is None:
         return False
     try:

@@ -28,13 +28,15 @@ from ctdbpy.conditions.condition import Condition
 from ctdbpy.config.schema import mounts
 from ctdbpy.errors import CheckError, CtdbpyError, ServiceError
 from ctdbpy.services.facts.locations import Share
-from ctdbpy.services.runtime import checks, commands, configured, directories, state, supervisor
+from ctdbpy.services.runtime import checks, configured, directories, jobs, state, supervisor
 from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.services.runtime.jobs import Job
 from ctdbpy.services.storage import space
 from ctdbpy.services.storage.space import Space
 
 #: The event of the process that watches the mounts. No daemon sends it.
 WATCH_EVENT: Final = "watch-mounts"
+WATCH_JOB: Final = Job(WATCH_EVENT, timeout_s=None)
 #: The daemon's event for a dead mount, which it is about to replace.
 LOST_EVENT: Final = "storagelost"
 _RETRY_MS: Final = 1000
@@ -470,9 +472,8 @@ def _save_mounts(event: ScriptEvent, file_server: FileServer, mount_points: dict
     """Save the mount points that shares use now, each with `Mount.is_local`, and start the mount watcher."""
     if mount_points != state.read_dict(_mounts_file(event, file_server)):
         state.write(_mounts_file(event, file_server), mount_points)
-    watcher_lock = _state_dir(event, file_server) / WATCH_EVENT
-    if mount_points and configured.daemon_socket(event).exists() and not checks.is_locked(watcher_lock):
-        commands.spawn_event(file_server.service, WATCH_EVENT)
+    if mount_points:
+        jobs.follow(event, WATCH_JOB, file_server.service)
 
 
 def _save_served(event: ScriptEvent, file_server: FileServer) -> None:

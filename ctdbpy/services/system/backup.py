@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """Regular backups of persistent databases: once a day, on the node that leads the cluster.
 
-A backup is an archive with one file for each database, which `ctdb restoredb` reads. A separate process makes
-it, so events do not wait. The next `monitor` event reports what went wrong.
+A backup is an archive with one file for each database, which `ctdb restoredb` reads. A job of the agent makes
+it, because the file system of the backups may hang.
 """
 
 from __future__ import annotations
@@ -18,33 +18,42 @@ from typing import Final
 
 from ctdbpy.conditions import codes
 from ctdbpy.errors import ServiceError
-from ctdbpy.services.runtime import commands, ctdb_tool, state
+from ctdbpy.services.runtime import ctdb_tool, jobs
 from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.services.runtime.jobs import Job, Outcome
 from ctdbpy.services.system.backup_series import CLOCK_SKEW_S, BackupSeries, create_backup_file
 
 _PREFIX: Final = "persistent-databases."
 _DAY_S: Final = 24 * 3600
-#: How often to check whether a backup is due.
-_CHECK_INTERVAL_S: Final = 600
+_DIRECTORY_OPTION: Final = "CTDB_PERSISTENT_DB_BACKUP_DIR"
 _DATABASE_TIMEOUT_S: Final = 600.0
+
+#: Most runs find that no backup is due.
+JOB: Final = Job(
+    "backup", timeout_s=6 * 3600, interval_s=600, inputs=lambda event: event.option(_DIRECTORY_OPTION)
+)
 
 
 def run(event: ScriptEvent) -> None:
     """Handle an event, or make a backup: if one is due (`look`), or now (`backup`). Raises ServiceError."""
-    text = event.option("CTDB_PERSISTENT_DB_BACKUP_DIR")
+    text = event.option(_DIRECTORY_OPTION)
     if not text or event.name not in ("monitor", "look", "backup"):
         return
     options = read_options(event, Path(text))
-    if event.name != "monitor":
+    if event.name == "monitor":
+        jobs.follow(event, JOB)
+    else:
         _run_backup(event, options, force=event.name == "backup")
-        return
-    # The backup directory's file system may hang, so only the separate process uses it.
-    at_s, failure = _last_check(event)
-    if failure:
-        event.conditions.append(codes.BACKUP_FAILING(error=failure))
-    if not 0 <= time.time() - at_s < _CHECK_INTERVAL_S:
-        state.write(_state_file(event), {"at_s": time.time(), "trouble": failure})
-        commands.spawn_event("backup", "look")
+
+
+def back_up_if_due(event: ScriptEvent) -> Outcome:
+    """The job."""
+    try:
+        options = read_options(event, Path(event.option(_DIRECTORY_OPTION)))
+        _run_backup(event, options, force=False)
+    except ServiceError as error:
+        return Outcome([codes.BACKUP_FAILING(error=str(error))])
+    return Outcome()
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,7 +68,7 @@ class BackupOptions:
 def read_options(event: ScriptEvent, directory: Path) -> BackupOptions:
     """Read and check the options. Raises ServiceError."""
     if not directory.is_absolute():
-        raise event.option_error("CTDB_PERSISTENT_DB_BACKUP_DIR", "it must be an absolute path")
+        raise event.option_error(_DIRECTORY_OPTION, "it must be an absolute path")
     limit = event.option_int("CTDB_PERSISTENT_DB_BACKUP_LIMIT", 14, minimum=1)
     try:
         mode = int(event.option("CTDB_PERSISTENT_DB_BACKUP_MODE", "0700"), 8)
@@ -71,10 +80,7 @@ def read_options(event: ScriptEvent, directory: Path) -> BackupOptions:
 
 
 def _run_backup(event: ScriptEvent, options: BackupOptions, *, force: bool) -> None:
-    """Make a backup if needed, and delete the oldest above the limit.
-
-    Raises ServiceError, and saves its text for the next `monitor` event.
-    """
+    """Make a backup if needed, and delete the oldest above the limit. Raises ServiceError."""
     with (event.state_dir("backup") / "lock").open("w") as file:
         try:
             fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -86,10 +92,8 @@ def _run_backup(event: ScriptEvent, options: BackupOptions, *, force: bool) -> N
             errors = [f"'{error.filename or options.directory}': {error.strerror}"]
         except ServiceError as error:
             errors = [str(error)]
-        failure = f"cannot back up all persistent databases: {'; '.join(errors)}" if errors else ""
-        state.write(_state_file(event), {"at_s": time.time(), "trouble": failure})
-    if failure:
-        raise ServiceError(failure)
+    if errors:
+        raise ServiceError(f"cannot back up all persistent databases: {'; '.join(errors)}")
 
 
 def _is_due_here(event: ScriptEvent, options: BackupOptions) -> bool:
@@ -131,16 +135,3 @@ def _back_up(event: ScriptEvent, options: BackupOptions) -> list[str]:
         shutil.rmtree(scratch, ignore_errors=True)
     series.prune(options.limit)
     return errors
-
-
-def _state_file(event: ScriptEvent) -> Path:
-    return event.state_dir("backup") / "last.json"
-
-
-def _last_check(event: ScriptEvent) -> tuple[float, str]:
-    """The time of the last check, and what went wrong."""
-    saved = state.read(_state_file(event))
-    try:
-        return float(saved["at_s"]), str(saved["trouble"])
-    except (TypeError, KeyError, ValueError):
-        return 0.0, ""

@@ -7,7 +7,6 @@ Records are written by node actions, because only an active node can commit.
 from __future__ import annotations
 
 import shutil
-import sys
 import time
 from contextlib import suppress
 from pathlib import Path
@@ -20,9 +19,10 @@ from ctdbpy.client.nodes import Cluster, process_exists
 from ctdbpy.client.transactions import Transaction
 from ctdbpy.conditions import codes
 from ctdbpy.errors import ClientError, ServiceError
-from ctdbpy.services.runtime import commands, configured, state
+from ctdbpy.services.runtime import configured, jobs, state
 from ctdbpy.services.runtime.actions import action
 from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.services.runtime.jobs import Job
 from ctdbpy.store.maintenance import read_maintenance
 from ctdbpy.wire.constants import DbFlag, NodeFlag
 from ctdbpy.wire.controls import Control
@@ -30,13 +30,13 @@ from ctdbpy.wire.maintenance import DATABASE, TEXT_MAX, Maintenance, record_key
 from ctdbpy.wire.nodes import NodeEntry
 
 _TIMEOUT_S: Final = 10.0
-_DRAIN_TIMEOUT_S: Final = 600.0
+FINISH_DRAIN: Final = Job("drain", timeout_s=600)
 
 
 def run(event: ScriptEvent) -> None:
     """Handle an event, or `finish` a drain. Raises ServiceError if the node is to stay stopped."""
     if event.name == "finish":
-        _finish_drain(event)
+        jobs.trigger(event, FINISH_DRAIN)
         return
     try:
         with _connect(event) as connection:
@@ -77,18 +77,22 @@ def _follow(event: ScriptEvent, connection: Connection, node: NodeEntry, record:
     if record and node.flags & OUT_OF_SERVICE:
         state.write(marker, {"force": state.read_dict(marker).get("force", False)})
         if process and not node.flags & NodeFlag.STOPPED:
-            commands.spawn_event("maintenance", "finish")
+            jobs.trigger(event, FINISH_DRAIN)
         return
     if record:
         _store(connection, node.pnn, b"")
     marker.unlink(missing_ok=True)
 
 
-def _finish_drain(event: ScriptEvent) -> None:
-    force = ["--force"] * bool(state.read_dict(_directory(event) / "drain").get("force"))
-    with _connect(event) as connection:
-        drain = ["node", "drain", str(connection.pnn), "--yes", *force]
-    commands.run([sys.executable, "-P", "-m", "ctdbpy.cli", *drain], timeout_s=_DRAIN_TIMEOUT_S)
+def is_draining(event: ScriptEvent, connection: Connection) -> bool:
+    """Whether a drain of this node has begun, and no administrator has resumed the node since."""
+    flags = Cluster(connection).node(connection.pnn).flags
+    return bool(flags & OUT_OF_SERVICE) and (_directory(event) / "drain").exists()
+
+
+def is_forced(event: ScriptEvent) -> bool:
+    """Whether that drain was begun with `--force`."""
+    return bool(state.read_dict(_directory(event) / "drain").get("force"))
 
 
 # These actions need no trust: a peer on a link without TLS can stop nodes and commit records anyway.

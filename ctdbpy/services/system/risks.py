@@ -1,14 +1,12 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """Keeps the standing risks of `client.risks` current on all nodes.
 
-`monitor` only decides whether a survey is due. That runs `config check` in a process of its own.
+A job of the agent runs `config check` for that: `admin.risk_survey`.
 """
 
 from __future__ import annotations
 
 import os
-import sys
-import time
 import zlib
 from contextlib import suppress
 from pathlib import Path
@@ -19,14 +17,13 @@ from ctdbpy.client.risks import Mute, RiskFiles
 from ctdbpy.conditions import encoding
 from ctdbpy.config.paths import Paths
 from ctdbpy.config.schema import mounts
-from ctdbpy.errors import CtdbpyError
-from ctdbpy.services.runtime import checks, commands, configured, state
+from ctdbpy.services.runtime import configured, jobs
 from ctdbpy.services.runtime.actions import action
 from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.services.runtime.jobs import Job
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.records import db_id_of
 
-_SURVEY: Final = (sys.executable, "-P", "-m", "ctdbpy.admin.risk_survey")
 #: Logins and containers keep mounting there.
 _BUSY_PLACES: Final = ("/run/", "/var/", "/tmp/")
 _MUTES_KEY: Final = b"ctdbpy muted risks"
@@ -35,11 +32,7 @@ _DAEMON_TIMEOUT_S, _SURVEY_TIMEOUT_S = 5.0, 45.0
 
 def run(event: ScriptEvent) -> None:
     """Handle `monitor`."""
-    with suppress(CtdbpyError, OSError):
-        last = state.read_dict(state_file(event))
-        is_due = last.get("inputs") != inputs(event) or time.monotonic() > last["due_s"]
-        if is_due and not checks.is_locked(lock_file(event)):
-            commands.spawn_detached(["nice", *_SURVEY])
+    jobs.follow(event, JOB)
 
 
 def inputs(event: ScriptEvent) -> int:
@@ -64,10 +57,13 @@ def inputs(event: ScriptEvent) -> int:
     return zlib.crc32(ascii(found).encode())
 
 
+JOB: Final = Job("risks", timeout_s=300, interval_s=3600, inputs=inputs, retry_s=60, retry_max_s=3600)
+
+
 @action("risks.survey", script="00.ctdb", needs_trust=False)
-def survey(_event: ScriptEvent) -> None:
+def survey(event: ScriptEvent) -> None:
     """Run a survey now."""
-    commands.run(_SURVEY, timeout_s=_SURVEY_TIMEOUT_S, title="the check for risks")
+    jobs.run_and_wait(event, JOB, timeout_s=_SURVEY_TIMEOUT_S)
 
 
 @action("risks.exchange", script="00.ctdb", needs_trust=False)
@@ -106,9 +102,5 @@ def connect(event: ScriptEvent) -> Connection:
 
 
 def state_file(event: ScriptEvent) -> Path:
-    """Has the `inputs` of the last survey, and the time at which the next one is due anyway."""
+    """Has the time since which each difference between nodes has lasted."""
     return event.state_dir("risks") / "survey"
-
-
-def lock_file(event: ScriptEvent) -> Path:
-    return event.state_dir("risks") / "survey.lock"

@@ -54,7 +54,7 @@ def test_queries_that_hang_do_not_block_other_actions(tmp_path, monkeypatch):
     monkeypatch.setattr("ctdbpy.daemon.events.actions.SHARED_SLOTS", 2)
     (tmp_path / "functions").write_text("exec sleep 60")
     children = Children()
-    runner = ActionRunner(children, {**os.environ, "CTDB_BASE": str(tmp_path)})
+    runner = ActionRunner(children, {**os.environ, "CTDB_BASE": str(tmp_path)}, tmp_path / "socket")
 
     def run(name):
         request = json.dumps({"action": name, "arguments": {"paths": []}}).encode()

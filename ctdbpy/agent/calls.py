@@ -1,0 +1,184 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Runs an event, a node action or the `ctdb` tool for a caller, as if the caller had run it.
+
+The caller is call.c, with the command as its arguments. The agent forks a worker for each connection:
+
+    worker   reads the caller's command and environment from /proc; hangs up if it cannot run that
+    worker   offers: its pid, and whether the command may be repeated
+    caller   accepts: passes stdin, stdout, stderr, and a pipe that ends with the caller
+    worker   runs the command, and sends its exit status
+
+A caller that gets no offer in time runs the command itself. It has not accepted then, so the command never
+runs twice at once. Only a worker that has finished sends a status.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import importlib
+import os
+import re
+import resource
+import signal
+import socket
+import struct
+import sys
+import traceback
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+from enum import Enum, auto
+from pathlib import Path
+from typing import Final
+
+from ctdbpy.agent import children
+from ctdbpy.waiting import readable
+
+_OFFER: Final = struct.Struct("ii")
+_CREDENTIALS: Final = struct.Struct("iII")
+#: In other ones, paths, addresses and pids mean something else.
+_NAMESPACES: Final = ("mnt", "net", "pid", "uts")
+#: A site may raise these in a script, for the servers that it starts.
+_LIMITS: Final = (resource.RLIMIT_NOFILE, resource.RLIMIT_CORE, resource.RLIMIT_NPROC)
+
+
+class Mode(Enum):
+    """How a command depends on its caller."""
+
+    #: It ends with the caller. If the worker dies, the caller runs it again: events are idempotent.
+    REPEATABLE = auto()
+    #: It ends with the caller. If the worker dies, the caller fails.
+    ONCE = auto()
+    #: It runs for months, and the caller exits at once. As a fork, it shares the agent's memory.
+    DETACHED = auto()
+
+
+@dataclass(frozen=True, slots=True)
+class Program:
+    """words: how its command begins, without `python -P -m`. function: reads `sys.argv`, returns a status."""
+
+    words: tuple[str, ...]
+    module: str
+    mode: Mode
+    function: str = "main"
+
+
+#: The first one that fits counts.
+PROGRAMS: Final = (
+    Program(("ctdbpy.services", "statd", "handover"), "ctdbpy.services.__main__", Mode.DETACHED),
+    Program(("ctdbpy.services",), "ctdbpy.services.__main__", Mode.REPEATABLE),
+    Program(("ctdbpy.services.run_action",), "ctdbpy.services.run_action", Mode.ONCE),
+    Program(("ctdb",), "ctdbpy.cli.compat.ctdb.program", Mode.REPEATABLE, "start"),
+)
+
+
+def peer_of(connection: socket.socket) -> tuple[int, int]:
+    """The pid and the uid at the other end."""
+    data = connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
+    pid, uid, _gid = _CREDENTIALS.unpack(data)
+    return pid, uid
+
+
+def serve(connection: socket.socket, caller: int) -> None:
+    """Be the worker for one connection."""
+    children.copy_priority(caller)
+    try:
+        sys.argv = _command_of(caller)
+        program = _find_program(sys.argv)
+        if program is None or not _has_same_namespaces(caller):
+            return
+        children.set_name("ctdbpy-service")
+        children.set_title(" ".join(sys.argv))
+        _copy_context(caller)
+        connection.send(_OFFER.pack(os.getpid(), program.mode is Mode.REPEATABLE))
+        files = socket.recv_fds(connection, 1, 4)[1]
+    except OSError:
+        return  # The caller is gone, or now runs the command itself.
+    if not files:
+        return
+    *standard_files, lifeline = files
+    for number, file in enumerate(standard_files):
+        os.dup2(file, number)
+        os.close(file)
+
+    if program.mode is Mode.DETACHED:
+        os.close(lifeline)
+        _reply(connection, 0)
+        _run(program)
+        return
+    # The caller learns of the worker's death from the socket, so no forked probe may keep that open.
+    os.register_at_fork(after_in_child=connection.close)
+    with _dying_with_caller(lifeline):
+        status = _run(program)
+    _reply(connection, status)
+
+
+def _command_of(caller: int) -> list[str]:
+    """What `sys.argv` would be. With another interpreter than this one, it fits no program."""
+    words = _read_strings(caller, "cmdline")[1:]
+    if words[1:3] == ["-P", "-m"] and words[0] in (sys.executable, "python3"):
+        return words[3:]
+    return words
+
+
+def _find_program(argv: list[str]) -> Program | None:
+    for program in PROGRAMS:
+        if tuple(argv[: len(program.words)]) == program.words:
+            return program
+    return None
+
+
+def _has_same_namespaces(caller: int) -> bool:
+    return all(os.path.samefile(f"/proc/{caller}/ns/{e}", f"/proc/self/ns/{e}") for e in _NAMESPACES)
+
+
+def _copy_context(caller: int) -> None:
+    """Take over what a child of the caller would inherit."""
+    environ = {}
+    for entry in _read_strings(caller, "environ"):
+        name, _, value = entry.partition("=")
+        environ[name] = value
+    children.set_environment(environ)
+    os.chdir(f"/proc/{caller}/cwd")
+    if umask := re.search(rb"^Umask:\s+(\d+)", Path(f"/proc/{caller}/status").read_bytes(), re.MULTILINE):
+        os.umask(int(umask[1], 8))
+    for limit in _LIMITS:
+        resource.prlimit(0, limit, resource.prlimit(caller, limit))
+
+
+def _read_strings(pid: int, file: str) -> list[str]:
+    return os.fsdecode(Path(f"/proc/{pid}/{file}").read_bytes()).split("\0")[:-1]
+
+
+@contextmanager
+def _dying_with_caller(lifeline: int) -> Iterator[None]:
+    """Have the kernel kill this process group when the caller ends, as it does at an event's timeout.
+
+    That needs neither the agent nor a worker that is able to run. Source: fcntl(2), "Managing signals".
+    """
+    os.set_inheritable(lifeline, False)
+    fcntl.fcntl(lifeline, fcntl.F_SETOWN, -os.getpid())
+    fcntl.fcntl(lifeline, fcntl.F_SETSIG, signal.SIGKILL)
+    fcntl.fcntl(lifeline, fcntl.F_SETFL, os.O_ASYNC)
+    if readable([lifeline], 0):
+        raise SystemExit  # The caller has ended before that was set up.
+    yield
+    fcntl.fcntl(lifeline, fcntl.F_SETFL, 0)
+
+
+def _run(program: Program) -> int:
+    """Do what the interpreter would."""
+    try:
+        main = getattr(importlib.import_module(program.module), program.function)
+        return int(main() or 0)
+    except Exception:
+        traceback.print_exc()
+        return 1
+    finally:
+        with suppress(OSError):
+            sys.stdout.flush()
+
+
+def _reply(connection: socket.socket, status: int) -> None:
+    with connection, suppress(OSError):
+        connection.send(bytes([status]))

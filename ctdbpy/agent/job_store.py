@@ -1,0 +1,99 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""What an agent leaves for the next one, and for the health checks. It lasts until the host restarts."""
+
+from __future__ import annotations
+
+import json
+import logging
+from dataclasses import asdict, dataclass, field, replace
+from pathlib import Path
+from typing import Any
+
+from ctdbpy.agent.core.scheduler import JobState, Phase, Schedule, Scheduler
+from ctdbpy.conditions import encoding
+from ctdbpy.errors import ProtocolError
+from ctdbpy.services.runtime.agent_files import AgentFiles
+from ctdbpy.services.runtime.jobs import JobRequest
+
+log = logging.getLogger(__name__)
+
+
+@dataclass(slots=True)
+class Jobs:
+    """All that the agent knows, by the keys of the jobs. Processes are named as by `identify`.
+
+    daemon: the process that this is for. requests: the latest one for each job.
+    running: the process of each job that runs. awaited: the process whose exit triggers a job.
+    """
+
+    daemon: str
+    scheduler: Scheduler = field(default_factory=Scheduler)
+    requests: dict[str, JobRequest] = field(default_factory=dict)
+    running: dict[str, str] = field(default_factory=dict)
+    awaited: dict[str, str] = field(default_factory=dict)
+
+
+def load(files: AgentFiles, daemon: str) -> Jobs:
+    """The jobs as the last agent has left them. If that cannot be read, each job runs at its next offer."""
+    try:
+        data = json.loads(files.jobs.read_bytes())
+        jobs = Jobs(daemon, running=dict(data["running"]))
+        for key, fields in data["requests"].items():
+            jobs.requests[key] = JobRequest(**fields)
+        for key, fields in data["states"].items():
+            jobs.scheduler.jobs[key] = _decode_state(fields)
+        if data["daemon"] == daemon:
+            jobs.awaited = dict(data["awaited"])
+        else:
+            _forget_results(jobs)
+    except FileNotFoundError:
+        return Jobs(daemon)
+    except (OSError, ValueError, KeyError, TypeError, AttributeError, ProtocolError) as error:
+        log.warning("cannot read '%s', so all jobs run again: %r", files.jobs, error)
+        return Jobs(daemon)
+    return jobs
+
+
+def save(files: AgentFiles, jobs: Jobs) -> None:
+    """Write both files. If that fails, the jobs have to run all the same."""
+    states = {key: _encode_state(each) for key, each in jobs.scheduler.jobs.items()}
+    data = {
+        "daemon": jobs.daemon,
+        "states": states,
+        "requests": {key: asdict(each) for key, each in jobs.requests.items()},
+        "running": jobs.running,
+        "awaited": jobs.awaited,
+    }
+    try:
+        _replace(files.conditions, {key: each["conditions"] for key, each in states.items()})
+        _replace(files.jobs, data)
+    except OSError as error:
+        log.warning("cannot write to '%s': %s", files.directory, error.strerror)
+
+
+def _forget_results(jobs: Jobs) -> None:
+    """A new daemon starts with empty state. Only processes that may still run matter to it."""
+    for key, state in list(jobs.scheduler.jobs.items()):
+        if key not in jobs.running:
+            del jobs.scheduler.jobs[key]
+        elif state.phase is Phase.RUNNING:
+            jobs.scheduler.jobs[key] = JobState(state.schedule, state.phase, state.since_s, failures=1)
+
+
+def _encode_state(state: JobState) -> dict[str, Any]:
+    fields = asdict(replace(state, conditions=()))
+    fields["conditions"] = [encoding.encode(each) for each in state.conditions]
+    return fields
+
+
+def _decode_state(fields: dict[str, Any]) -> JobState:
+    fields["schedule"] = Schedule(**fields["schedule"])
+    fields["phase"] = Phase(fields["phase"])
+    fields["conditions"] = tuple(map(encoding.decode, fields["conditions"]))
+    return JobState(**fields)
+
+
+def _replace(path: Path, value: object) -> None:
+    temporary = path.with_suffix(".new")
+    temporary.write_text(json.dumps(value), encoding="ascii")
+    temporary.rename(path)

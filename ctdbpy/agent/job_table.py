@@ -1,0 +1,53 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""All background work of a node: each job, as its service declares it, and the function that does it."""
+
+from __future__ import annotations
+
+import importlib
+from typing import Final
+
+from ctdbpy.admin import risk_survey
+from ctdbpy.admin.alerts import watcher
+from ctdbpy.agent.job_process import JobFunction
+from ctdbpy.client.connection import Connection
+from ctdbpy.services.alerts import node as alerts
+from ctdbpy.services.domain import health, keytabs
+from ctdbpy.services.nas import node, previous_versions
+from ctdbpy.services.network import address_conflict
+from ctdbpy.services.runtime import configured, supervisor
+from ctdbpy.services.runtime.event import SERVICES, ScriptEvent
+from ctdbpy.services.runtime.jobs import Job
+from ctdbpy.services.storage import shares
+from ctdbpy.services.system import backup, maintenance, risks
+
+
+def _watch_mounts(event: ScriptEvent) -> None:
+    """Each file server handles this as an event, because only it knows its shares."""
+    (service,) = event.arguments
+    importlib.import_module(SERVICES[service]).run(event)
+
+
+def _finish_drain(event: ScriptEvent) -> None:
+    # Few nodes ever need this.
+    from ctdbpy.admin.maintenance.drain import drain
+
+    with Connection(configured.daemon_socket(event)) as connection:
+        if maintenance.is_draining(event, connection):
+            drain(connection, connection.pnn, force=maintenance.is_forced(event))
+
+
+JOBS: Final[dict[Job, JobFunction]] = {
+    node.RECONCILE: node.reconcile,
+    node.HAND_OVER_EXPORTS: node.hand_over_exports,
+    previous_versions.JOB: previous_versions.follow_schedules,
+    risks.JOB: risk_survey.survey,
+    health.JOB: health.check_in_background,
+    keytabs.JOB: keytabs.update,
+    backup.JOB: backup.back_up_if_due,
+    maintenance.FINISH_DRAIN: _finish_drain,
+    supervisor.JOB: supervisor.run_exit_event,
+    # Watchers.
+    alerts.JOB: watcher.watch,
+    shares.WATCH_JOB: _watch_mounts,
+    address_conflict.JOB: address_conflict.watch,
+}
