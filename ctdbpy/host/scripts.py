@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""A directory of event scripts: lists them, enables them, and runs them one after the other.
+"""Runs event scripts one after the other.
 
 Source: docs/reference 4.1; for results common/event_script.c, run_event.c and run_proc.c of 4.17.
 """
@@ -9,8 +9,6 @@ from __future__ import annotations
 import asyncio
 import errno
 import os
-import re
-import stat
 import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -23,12 +21,9 @@ from ctdbpy.errors import HostError
 from ctdbpy.host.process.activity import sample_group
 from ctdbpy.host.process.agent_calls import working_groups
 from ctdbpy.host.process.children import Child, ChildExit, Children
+from ctdbpy.host.script_files import Script, is_executable
 from ctdbpy.wire.script_reports import parse_output
 from ctdbpy.wire.timeouts import BUSY_FACTOR
-
-SUFFIX: Final = ".script"
-#: The event protocol reports a whole directory in one packet, which may have 16 MiB.
-SCRIPTS_MAX: Final = 200
 
 #: A reason quotes at most this many characters of a script's output.
 QUOTED_CHARACTERS_MAX: Final = 200
@@ -39,27 +34,12 @@ EVERY_SCRIPT: Final = "all"
 #: A running script is sampled at this interval, to see whether it is only slow.
 SAMPLE_INTERVAL_S: Final = 0.5
 
-_NAME: Final = re.compile(r"[0-9][0-9]\..*\.script", re.DOTALL)
 #: Exit statuses from here on stand for an errno, as with upstream's own child process.
 _FIRST_ERRNO: Final = 64
 _LAST_ERRNO: Final = 254
 #: Except for these, with which a shell says that a command cannot be executed or does not exist (POSIX, Exit
 #: Status for Commands).
 _SHELL_STATUSES: Final = (126, 127)
-_EXECUTE_BITS: Final = stat.S_IXUSR | stat.S_IXGRP | stat.S_IXOTH
-
-
-@dataclass(frozen=True, slots=True)
-class Script:
-    """A file that is an event script by its name; `name` has no suffix.
-
-    is_missing: it is a link to a file that does not exist. Such a script counts as disabled.
-    """
-
-    name: str
-    path: Path
-    is_enabled: bool
-    is_missing: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -118,31 +98,6 @@ def output_tail(output: str) -> str:
     return tail if len(tail) <= QUOTED_CHARACTERS_MAX else f"{tail[: QUOTED_CHARACTERS_MAX - 1]}…"
 
 
-def list_scripts(directory: Path) -> tuple[Script, ...]:
-    """Return the scripts of a directory, in the order in which they run.
-
-    Raises OSError if the directory cannot be read.
-    """
-    names = sorted(filter(_NAME.fullmatch, os.listdir(directory)), key=os.fsencode)
-    return tuple(_script(directory / name) for name in names[:SCRIPTS_MAX])
-
-
-def enable_script(directory: Path, name: str, *, is_enabled: bool) -> None:
-    """Enable or disable a script: set its permission to execute. Does not follow links to other files.
-
-    Raises OSError: ENOENT if there is no such script, EINVAL if it has no script's name or is not a plain
-    file.
-    """
-    file = name if name.endswith(SUFFIX) and name != SUFFIX else name + SUFFIX
-    path = directory / file
-    if "/" in file or file not in os.listdir(directory):
-        raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), str(path))
-    if not _NAME.fullmatch(file) or not stat.S_ISREG(path.lstat().st_mode):
-        raise OSError(errno.EINVAL, os.strerror(errno.EINVAL), str(path))
-    mode = stat.S_IMODE(path.stat().st_mode)
-    path.chmod(mode | _EXECUTE_BITS if is_enabled else mode & ~_EXECUTE_BITS)
-
-
 class ScriptsRun:
     """One run of scripts, in order, until one fails. Cancelling `run` kills the script that is running.
 
@@ -199,7 +154,7 @@ class ScriptsRun:
         for script in scripts:
             begin_s = time.time()
             result, output = await self._run_one(script, arguments)
-            if result not in (0, -errno.ETIMEDOUT) and not _is_enabled(script.path):
+            if result not in (0, -errno.ETIMEDOUT) and not is_executable(script.path):
                 # The administrator has disabled the script while it ran, perhaps together with its service.
                 result = -errno.ENOEXEC
             printed = parse_output(output)
@@ -269,21 +224,9 @@ def _is_busy(script: Child) -> bool:
     return any(each.is_runnable for group in working_groups(script.pid) for each in sample_group(group))
 
 
-def _script(path: Path) -> Script:
-    return Script(path.name.removesuffix(SUFFIX), path, _is_enabled(path), not os.path.exists(path))
-
-
-def _is_enabled(path: Path) -> bool:
-    """Return whether a script may be run. A link to a missing file may not."""
-    try:
-        return bool(path.stat().st_mode & stat.S_IXUSR)
-    except OSError:
-        return False
-
-
 def _spawn_error_result(path: Path, error: HostError) -> int:
     """Return the result of a script that could not be started. If it is disabled by now: -ENOEXEC."""
-    if _is_enabled(path) and isinstance(error.__cause__, OSError) and error.__cause__.errno:
+    if is_executable(path) and isinstance(error.__cause__, OSError) and error.__cause__.errno:
         return -error.__cause__.errno
     return -errno.ENOEXEC
 

@@ -172,7 +172,9 @@ def test_a_deleted_file_comes_back_and_the_cluster_keeps_one_series_of_snapshots
     first.shell(f"mkdir /clusterfs/past; cd /clusterfs/past/.snap; mkdir {' '.join(old)}")
     ctl(lab, r"share add past /clusterfs/past --write '@LAB\sales' --snapshots monthly=2")
     for node in lab.nodes:
-        node.wait_for("test -e /var/lib/ctdb/scripts/nas/snapshots")
+        node.shell("rm -f /run/ctdb/agent/outcome.snapshots")
+    for node in lab.nodes:
+        node.wait_for("test -e /run/ctdb/agent/outcome.snapshots", timeout_s=120)
     # ceph-fuse may still find a snapshot by name that another node has deleted. Samba goes by the listing.
     first.wait_for(f"! ls /clusterfs/past/.snap | grep {old[0]}")
     names = first.shell("ls /clusterfs/past/.snap").split()

@@ -367,7 +367,7 @@ def _check_scripts(files: ConfigFiles) -> Iterator[Finding]:
     if file is not None and not file.is_dir():
         return
     # Imported here because it imports asyncio, which takes a while.
-    from ctdbpy.host.scripts import list_scripts
+    from ctdbpy.host.script_files import list_scripts
 
     paths = paths if file is None else paths_in_directory(paths, file)
     yield from map(doubtful, skipped_code_warnings(paths.etc, paths.event_scripts))

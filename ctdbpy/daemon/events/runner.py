@@ -29,7 +29,8 @@ from ctdbpy.host import interface_script
 from ctdbpy.host.logging.lines import NOTICE
 from ctdbpy.host.process.agent_calls import working_groups
 from ctdbpy.host.process.children import Child, Children
-from ctdbpy.host.scripts import Script, ScriptResult, ScriptsRun, enable_script, list_scripts, output_tail
+from ctdbpy.host.script_files import Script, enable_script, list_scripts
+from ctdbpy.host.scripts import ScriptResult, ScriptsRun, output_tail
 from ctdbpy.wire.script_reports import CONDITIONS_VARIABLE
 
 log = logging.getLogger("ctdbpy.daemon")

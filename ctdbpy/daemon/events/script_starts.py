@@ -15,7 +15,8 @@ from typing import Final
 
 from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition
-from ctdbpy.host.scripts import Script, ScriptResult
+from ctdbpy.host.script_files import Script
+from ctdbpy.host.scripts import ScriptResult
 
 STARTUP: Final = "startup"
 #: Only started scripts take part in these events. Events with other names run every enabled script.

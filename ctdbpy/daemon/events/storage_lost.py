@@ -8,7 +8,8 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final
 
-from ctdbpy.host.scripts import Script, ScriptResult
+from ctdbpy.host.script_files import Script
+from ctdbpy.host.scripts import ScriptResult
 
 EVENT: Final = "storagelost"
 #: The scripts of servers that hold locks for their clients. No such server may live on into a new mount.

@@ -15,7 +15,7 @@ from ctdbpy.client.connection import Connection, NoDaemon
 from ctdbpy.config.paths import Paths
 from ctdbpy.errors import ClientError
 from ctdbpy.host.files.atomic import sync
-from ctdbpy.host.scripts import enable_script, list_scripts
+from ctdbpy.host.script_files import enable_script, list_scripts
 from ctdbpy.wire.constants import RunState
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.events import RUN_LATER, RunRequest, ScriptStatus, StatusRequest

@@ -27,7 +27,7 @@ LIBRARIES = (
     "click",
     "ctdbpy.admin.commands.table",
     "ctdbpy.config.validation.service_files",
-    "ctdbpy.host.scripts",
+    "ctdbpy.host.script_files",
 )
 
 

@@ -16,7 +16,8 @@ import pytest
 
 from ctdbpy.host.process.children import Children
 from ctdbpy.host.process.stacks import describe_group
-from ctdbpy.host.scripts import ScriptResult, ScriptsRun, enable_script, list_scripts, output_tail
+from ctdbpy.host.script_files import enable_script, list_scripts
+from ctdbpy.host.scripts import ScriptResult, ScriptsRun, output_tail
 
 LIMIT_S = 30.0
 

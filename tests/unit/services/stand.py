@@ -89,8 +89,10 @@ class Stand:
         path.chmod(0o755)
         return self._run([str(path)])
 
-    def _run(self, argv: list[str]) -> Ended:
-        environ = {
+    @property
+    def environ(self) -> dict[str, str]:
+        """What a daemon would give the scripts."""
+        return {
             "PATH": f"{self._programs}:{os.environ['PATH']}",
             "PYTHONPATH": str(ROOT),
             "CTDBPY_PYTHON": sys.executable,
@@ -102,9 +104,11 @@ class Stand:
             "CTDB_LOGGING": f"file:{self.directory / 'log'}",
             "CTDB_INIT_STYLE": "debian",
         }
+
+    def _run(self, argv: list[str]) -> Ended:
         done = subprocess.run(
             argv,
-            env=environ,
+            env=self.environ,
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,

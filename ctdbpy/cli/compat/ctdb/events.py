@@ -19,7 +19,7 @@ from ctdbpy.cli.ctdbctl.ip.service_programs import program_path
 from ctdbpy.client import event_socket
 from ctdbpy.config.paths import Paths
 from ctdbpy.errors import ClientError, ProgramNotStarted
-from ctdbpy.host.scripts import enable_script, list_scripts
+from ctdbpy.host.script_files import enable_script, list_scripts
 from ctdbpy.programs import run_program
 from ctdbpy.wire.events import RUN_ALL, RunRequest, ScriptStatus, StatusRequest
 

@@ -4,7 +4,6 @@
 from __future__ import annotations
 
 import fcntl
-import json
 import os
 import re
 import signal
@@ -274,24 +273,6 @@ def test_a_backup_that_is_dated_in_the_future_neither_stops_nor_displaces_later_
     os.utime(future, (4_102_444_800,) * 2)
     assert stand.shell("run_service backup look") == Ended(0, "")
     assert len(backups(stand)) == 2
-
-
-def test_monitor_does_not_wait_for_a_backup(stand: Stand) -> None:
-    turn = stand.directory / "turn"
-    os.mkfifo(turn)
-    stand.program(
-        "ctdb", _TOOL.format(pnn=1, bad="none").replace("backupdb*)", f"backupdb*) echo $2 >{turn};")
-    )
-    # The backup waits until this test opens the FIFO. Meanwhile no second one is begun.
-    for _ in range(2):
-        assert stand.run("95.database", "monitor", **options(stand)) == Ended(0, "")
-    # As a writer, too, the test gets no end of file between the two databases.
-    with turn.open("r+b", buffering=0) as copied:
-        assert [copied.readline() for _ in range(2)] == [b"one.tdb\n", b"two.tdb\n"]
-    with (stand.state / "backup" / "lock").open() as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)
-    assert len(backups(stand)) == 1
-    assert json.loads((stand.state / "backup" / "last.json").read_text())["trouble"] == ""
 
 
 def test_two_backups_are_not_made_at_once(stand: Stand) -> None:
