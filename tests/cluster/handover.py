@@ -5,9 +5,9 @@ from __future__ import annotations
 
 
 def logged(bed, *texts):
-    """The lines of all agents that have one of these texts."""
-    histories = (bed.lab.path(host, "/run/ctdb/nfs-handover/history").read_text() for host in bed.lab.nodes)
-    return {line for each in histories for line in each.splitlines() if any(text in line for text in texts)}
+    """The lines of all nodes' hand-overs that have one of these texts."""
+    lines = (line for host in bed.lab.nodes for line in bed.cluster.log(host).read_text().splitlines())
+    return {line for line in lines if "nfs-handover: " in line and any(text in line for text in texts)}
 
 
 def other_than(bed, host):

@@ -136,7 +136,7 @@ class Stage:
         return [int(pid) for pid, state, name in rows if name == "tgtd" and state[0] not in "ZX"]
 
     def log_of(self, host: str) -> str:
-        return self.lab.path(host, f"{STATE}/log").read_text(encoding="utf-8")
+        return self.cluster.log(host).read_text(encoding="utf-8")
 
     # -- initiators --------------------------------------------------------------------------------
 

@@ -193,12 +193,12 @@ def test_a_server_that_has_to_be_killed_at_a_stop_is_evicted(bed):
 
 
 @pytest.mark.long
-def test_locks_outlive_the_agent(bed):
+def test_locks_outlive_the_hand_overs_process(bed):
     host, before = lock_node(bed), logged(bed, "have reclaimed")
     with Lockers(bed) as lockers:
         bed.lab.shell(host, "kill -KILL $(cat /run/ctdb/nfs-clients.pid)")
         wait_until(
-            "a new agent has taken over", lambda: logged(bed, "have reclaimed") - before, timeout_s=120
+            "a new process has taken over", lambda: logged(bed, "have reclaimed") - before, timeout_s=120
         )
         check(lockers)
 

@@ -9,19 +9,18 @@ from __future__ import annotations
 
 import hashlib
 import ipaddress
-import json
 import os
 import re
 from collections.abc import Collection, Iterator
 from contextlib import suppress
-from dataclasses import asdict, dataclass
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 from ctdbpy.config.parsing.addresses import parse_address, why_not_an_address
 from ctdbpy.config.parsing.files import decode_text, read_text
 from ctdbpy.config.parsing.quantities import parse_bool
 from ctdbpy.config.parsing.values import InvalidValue
+from ctdbpy.config.services.iscsi_model import IscsiConfig, Lun, Target
 from ctdbpy.config.yaml.parser import Mapping, Scalar, Sequence, Tree, describe_value, parse_yaml
 from ctdbpy.errors import ConfigError
 
@@ -47,60 +46,6 @@ _SERIAL: Final = re.compile(r"[A-Za-z0-9._-]+")
 _IDENTIFIER: Final = re.compile(r"6[0-9a-f]{31}")
 _LOST: Final = "lost"
 _SECRET: Final = re.compile(r"[!-~]{12,16}")
-
-
-@dataclass(frozen=True, slots=True)
-class Lun:
-    """A disk: a file on the cluster file system. `identifier` is its NAA name, 32 hexadecimal digits."""
-
-    number: int
-    file: str
-    write_cache: bool
-    read_only: bool
-    sparse: bool
-    serial: str
-    identifier: str
-
-
-@dataclass(frozen=True, slots=True)
-class Target:
-    """A target at one public address, to which initiators log in. Without a user, `password` is ""."""
-
-    name: str
-    number: int
-    address: str
-    initiators: tuple[str, ...]
-    user: str
-    password: str
-    luns: tuple[Lun, ...]
-
-
-@dataclass(frozen=True, slots=True)
-class IscsiConfig:
-    """All targets of the cluster."""
-
-    targets: tuple[Target, ...] = ()
-
-    def by_address(self) -> dict[str, tuple[Target, ...]]:
-        """By address, the targets that it serves."""
-        found: dict[str, tuple[Target, ...]] = {}
-        for target in self.targets:
-            found[target.address] = (*found.get(target.address, ()), target)
-        return found
-
-    def to_json(self) -> str:
-        """The JSON text for the process that controls tgtd."""
-        return json.dumps([asdict(target) for target in self.targets], indent=1)
-
-    @classmethod
-    def from_json(cls, text: str) -> IscsiConfig:
-        """Parse the output of `to_json`."""
-        return cls(tuple(_target(fields) for fields in json.loads(text)))
-
-
-def _target(fields: dict[str, Any]) -> Target:
-    luns = tuple(Lun(**lun) for lun in fields["luns"])
-    return Target(**{**fields, "initiators": tuple(fields["initiators"]), "luns": luns})
 
 
 def load(path: Path) -> IscsiConfig | None:

@@ -8,20 +8,18 @@ import shutil
 from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from ctdbpy.conditions import codes
 from ctdbpy.config.paths import ISCSI_FILE
 from ctdbpy.config.schema import mounts
+from ctdbpy.config.services.iscsi_model import IscsiConfig, Target
 from ctdbpy.errors import ConfigError, ServiceError
 from ctdbpy.services.iscsi import health, launch, portal_addresses, supervisor_client
 from ctdbpy.services.iscsi.stgt import PORT
 from ctdbpy.services.runtime import addresses, checks, configured, directories, state
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.waiting import attempts
-
-if TYPE_CHECKING:
-    from ctdbpy.config.services.iscsi_targets import IscsiConfig, Target
 
 MANAGED_FILE: Final = "iscsi-targets.yaml"
 _UPSTREAM_OPTION: Final = "CTDB_START_ISCSI_SCRIPTS"
@@ -145,7 +143,7 @@ def _monitor(event: ScriptEvent) -> None:
         _report_unknown_addresses(event)
     if not declared:
         return  # Nothing is served before `startup` or the next `ipreallocated`.
-    served = _parse_declaration(declared)
+    served = IscsiConfig.from_json(declared)
     files = _files(served)
     with checks.report_long_wait(
         event,
@@ -271,7 +269,7 @@ def load_managed(event: ScriptEvent) -> IscsiConfig | None:
 def declared_targets(event: ScriptEvent) -> tuple[Target, ...]:
     """The targets that the supervisor was last given."""
     text = supervisor_client.read_declaration(_directory(event))
-    return _parse_declaration(text).targets if text else ()
+    return IscsiConfig.from_json(text).targets if text else ()
 
 
 def merge(by_hand: IscsiConfig | None, managed: IscsiConfig) -> IscsiConfig:
@@ -349,7 +347,7 @@ def load_by_hand(event: ScriptEvent) -> IscsiConfig | None:
     ServiceError if it cannot be reached.
     """
     # Imported here: it takes 50 ms, which events that move addresses must not spend.
-    from ctdbpy.config.services.iscsi_targets import IscsiConfig, load
+    from ctdbpy.config.services.iscsi_targets import load
 
     targets_file = event.option("CTDB_ISCSI_TARGETS")
     path = Path(targets_file) if targets_file else event.base / ISCSI_FILE
@@ -395,12 +393,6 @@ def _save_declaration(event: ScriptEvent, declaration: IscsiConfig) -> None:
                 f"LUN '{lun.file}' has holes: writes fail like those of a broken disk if the file system "
                 "is full; fill them with 'fallocate -l SIZE', or set 'sparse: yes'"
             )
-
-
-def _parse_declaration(text: str) -> IscsiConfig:
-    from ctdbpy.config.services.iscsi_targets import IscsiConfig
-
-    return IscsiConfig.from_json(text)
 
 
 def _files(declaration: IscsiConfig) -> list[str]:

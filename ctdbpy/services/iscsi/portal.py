@@ -6,6 +6,7 @@ from __future__ import annotations
 import asyncio
 import enum
 import json
+import logging
 import os
 import signal
 import sys
@@ -17,10 +18,13 @@ from pathlib import Path
 from typing import Any, Final
 
 from ctdbpy.config.schema import mounts
-from ctdbpy.config.services.iscsi_targets import Target
+from ctdbpy.config.services.iscsi_model import Target
 from ctdbpy.errors import HostError, ServiceError
 from ctdbpy.host.process.children import Child, Children
 from ctdbpy.services.iscsi import launch, stgt
+from ctdbpy.services.runtime import log
+
+_log = logging.getLogger(__name__)
 
 #: A tgtd usually listens after 0.1 s, and runs each command in some milliseconds.
 START_TIMEOUT_S: Final = 10.0
@@ -46,6 +50,16 @@ class Phase(enum.StrEnum):
     FAILED = "failed"
 
 
+#: Waiting is routine: in a failover the last node has the files until the file system releases it.
+_LOG_LEVELS: Final = {
+    Phase.IDLE: log.NOTICE,
+    Phase.STARTING: logging.INFO,
+    Phase.WAITING: log.NOTICE,
+    Phase.SERVING: log.NOTICE,
+    Phase.FAILED: logging.ERROR,
+}
+
+
 class Portal:
     """Serves one address.
 
@@ -58,7 +72,7 @@ class Portal:
         address: str,
         targets: tuple[Target, ...],
         children: Children,
-        log: Callable[[str], None],
+        on_change: Callable[[], None],
     ) -> None:
         self.address = address
         self.targets = targets
@@ -85,7 +99,7 @@ class Portal:
         self.lock_file = directory / f"{address}.note"
         self._environ = {**os.environ, stgt.SOCKET_VARIABLE: str(directory / address)}
         self._children = children
-        self._log = log
+        self._on_change = on_change
         self._child: Child | None = None
         self._was_disabled = False
         self._enabled = asyncio.Event()
@@ -158,7 +172,7 @@ class Portal:
                 if self._was_disabled:
                     # The tgtd was killed on purpose. Log only if it did not exit.
                     if isinstance(error, HostError):
-                        self._log(str(error))
+                        _log.error("%s", error)
                 else:
                     self._failures += 1
                     self.failure = str(error)
@@ -376,7 +390,11 @@ class Portal:
             return
         self.phase = phase
         self.reason = reason
-        self._log(reason or f"'{self.address}' is {phase}")
+        level = _LOG_LEVELS[phase]
+        if reason and phase is Phase.SERVING:
+            level = logging.WARNING  # A new LUN is missing.
+        _log.log(level, "%s", reason or f"'{self.address}' is {phase}")
+        self._on_change()
         self._changed.set()
 
     async def _back_off(self, timeout_s: float) -> None:

@@ -9,10 +9,9 @@ Source: tgtd(8), tgtadm(8), README.lu_configuration of tgt.
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-if TYPE_CHECKING:
-    from ctdbpy.config.services.iscsi_targets import Lun, Target
+from ctdbpy.config.services.iscsi_model import Lun, Target
 
 PORT: Final = 3260
 #: Environment variable with the socket between tgtd and tgtadm. Each tgtd has its own socket.

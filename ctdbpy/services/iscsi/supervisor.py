@@ -26,6 +26,7 @@ import asyncio
 import contextlib
 import fcntl
 import json
+import logging
 import os
 import socket
 import sys
@@ -36,7 +37,7 @@ from typing import Any, Final
 
 from ctdbpy.client.connection import DEFAULT_SOCKET
 from ctdbpy.client.connection import Connection as Client
-from ctdbpy.config.services.iscsi_targets import IscsiConfig, Target
+from ctdbpy.config.services.iscsi_model import IscsiConfig, Target
 from ctdbpy.daemon.loop.tasks import Tasks
 from ctdbpy.errors import CtdbpyError
 from ctdbpy.host.ip import netlink
@@ -49,11 +50,14 @@ from ctdbpy.services.iscsi.portal import Phase, Portal
 from ctdbpy.services.iscsi.portal_addresses import WILDCARDS
 from ctdbpy.services.iscsi.stgt import PORT
 from ctdbpy.services.iscsi.supervisor_client import FAILURES_MAX
+from ctdbpy.services.runtime import log
 from ctdbpy.services.runtime.connections import to_connection
 from ctdbpy.wire import controls, packets
 from ctdbpy.wire.addresses import Connection
 from ctdbpy.wire.constants import CURRENT_NODE, HEADER_SIZE, ControlFlag
 from ctdbpy.wire.controls import Control
+
+_log = logging.getLogger(__name__)
 
 #: The kernel does not report new connections, so the supervisor polls at this interval. It polls faster for
 #: FAST_POLL_PERIOD_S after an address has arrived or an initiator has connected: the address may soon move
@@ -67,7 +71,6 @@ DAEMON_TIMEOUT_S: Final = 10.0
 #: missed are reported later.
 UNREAD_BYTES_MAX: Final = 1 << 18
 LINE_BYTES_MAX: Final = 4096
-LOG_BYTES_MAX: Final = 1 << 20
 
 
 class Supervisor:
@@ -201,9 +204,8 @@ class Supervisor:
             "sizes": portal.sizes,
         }
 
-    def _on_phase_change(self, text: str) -> None:
-        """Log a portal's change of phase, and look for connections soon. Report a crash loop at once."""
-        _log(text)
+    def _on_phase_change(self) -> None:
+        """Look for connections soon. Report a crash loop at once."""
         self._phase_changed.set()
         is_failing = any(
             portal.is_enabled and portal.failures >= FAILURES_MAX for portal in self._portals.values()
@@ -239,10 +241,10 @@ class Supervisor:
                     else:
                         daemon.report_moved(each)
                 known = current
-            is_fast = now_s < fast_until_s
+            interval_s = CONNECTIONS_INTERVAL_S_MIN if now_s < fast_until_s else CONNECTIONS_INTERVAL_S
             self._phase_changed.clear()
             with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(CONNECTIONS_INTERVAL_S_MIN if is_fast else CONNECTIONS_INTERVAL_S):
+                async with asyncio.timeout(interval_s if serving or known else None):
                     await self._phase_changed.wait()
 
 
@@ -319,7 +321,7 @@ class _DaemonProtocol(asyncio.Protocol):
                 self._refused.add(connection)
 
     def connection_lost(self, exc: Exception | None) -> None:
-        _log("the daemon has closed the connection: stopping all tgtds")
+        _log.log(log.NOTICE, "the daemon has closed the connection: stopping all tgtds")
         self._closed.set()
 
 
@@ -333,20 +335,15 @@ def _crash(name: str, error: BaseException | None) -> None:
 
     The next `monitor` starts a new supervisor.
     """
-    _log(f"cannot go on: '{name}' failed: {error!r}")
+    _log.error("cannot go on: '%s' failed: %r", name, error, exc_info=error)
     os._exit(1)
-
-
-def _log(text: str) -> None:
-    if os.fstat(1).st_size > LOG_BYTES_MAX:
-        os.truncate(1, 0)
-    print(time.strftime("%Y-%m-%d %H:%M:%S"), text, flush=True)
 
 
 def main() -> None:
     """Run the supervisor for the directory on the command line."""
     # Other users must not send requests, or read passwords.
     os.umask(0o077)
+    log.start("iscsi")
     directory, daemon_socket, ready = Path(sys.argv[1]), sys.argv[2], int(sys.argv[3])
     lock = os.open(directory / "keeper", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     try:
@@ -360,6 +357,8 @@ def main() -> None:
     connection = socket.socket(fileno=client.detach_fd())
 
     def on_ready() -> None:
+        # Until now, errors have gone to the event that waits for this line.
+        os.dup2(sys.stdout.fileno(), sys.stderr.fileno())
         os.write(ready, b"ready\n")
         os.close(ready)
 

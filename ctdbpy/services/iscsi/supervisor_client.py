@@ -71,9 +71,9 @@ def ensure_running(directory: Path) -> bool:
     """Start the supervisor unless it runs. Returns whether it was started. Raises ServiceError."""
     if lock_holder(directory / "keeper"):
         return False
-    log = directory / "log"
+    (directory / "log").unlink(missing_ok=True)  # Up to release 0.4, it had a log of its own.
     read_fd, write_fd = os.pipe()
-    with log.open("ab") as out, os.fdopen(read_fd, "rb", buffering=0) as ready:
+    with os.fdopen(read_fd, "rb", buffering=0) as ready:
         daemon = os.environ.get("CTDB_SOCKET", "")
         module = "ctdbpy.services.iscsi.supervisor"
         argv = [sys.executable, "-P", "-m", module, str(directory), daemon, str(write_fd)]
@@ -81,22 +81,30 @@ def ensure_running(directory: Path) -> bool:
         subprocess.Popen(
             argv,
             stdin=subprocess.DEVNULL,
-            stdout=out,
-            stderr=out,
+            stdout=subprocess.DEVNULL,
+            stderr=write_fd,
             pass_fds=[write_fd],
             start_new_session=True,
             cwd="/",
         ).returncode = 0  # marks it as exited: Popen would warn at exit that it still runs
         os.close(write_fd)
-        if not readable([ready], START_TIMEOUT_S):
+        _wait_ready(ready.fileno())
+    return True
+
+
+def _wait_ready(pipe: int) -> None:
+    """Read what a new supervisor prints, until it is ready. Raises ServiceError."""
+    deadline_s = time.monotonic() + START_TIMEOUT_S
+    output = b""
+    while b"ready" not in output.splitlines():
+        if not readable([pipe], max(0.0, deadline_s - time.monotonic())):
             raise ServiceError(
                 f"cannot start the iSCSI supervisor: it is not ready after {START_TIMEOUT_S:g} s"
             )
-        if not ready.read():
-            raise ServiceError(
-                f"cannot start the iSCSI supervisor: it exited at once; '{log}' ends {_quote_last_line(log)}"
-            )
-    return True
+        if not (part := os.read(pipe, _REPLY_BYTES_MAX)):
+            last_line = output.decode(errors="replace").strip().rpartition("\n")[2]
+            raise ServiceError(f"cannot start the iSCSI supervisor: it exited at once; it said '{last_line}'")
+        output += part
 
 
 def send_request(directory: Path, request: str, *, timeout_s: float = REPLY_TIMEOUT_S) -> dict[str, Any]:
@@ -119,7 +127,7 @@ def send_request(directory: Path, request: str, *, timeout_s: float = REPLY_TIME
         raise ServiceError(f"cannot ask the iSCSI supervisor: {error.strerror}") from None
     if not line:
         raise ServiceError(
-            f"cannot ask the iSCSI supervisor: it exited during '{request}', see '{directory / 'log'}'"
+            f"cannot ask the iSCSI supervisor: it exited during '{request}'; see the node's log"
         )
     reply: dict[str, Any] = json.loads(line)
     if problem := reply.get("error"):
@@ -158,8 +166,3 @@ def kill(lock_file: Path, what: str, *, timeout_s: float = KILL_TIMEOUT_S) -> No
 def lock_files(directory: Path) -> dict[str, Path]:
     """The lock file of each address that has or had a tgtd. A running tgtd has its file locked."""
     return {path.name.removesuffix(".note"): path for path in sorted(directory.glob("*.note"))}
-
-
-def _quote_last_line(log: Path) -> str:
-    lines = log.read_text(encoding="utf-8", errors="replace").strip().splitlines()
-    return f"'{lines[-1].strip()}'" if lines else "with nothing"

@@ -3,7 +3,7 @@
 
 from __future__ import annotations
 
-from ctdbpy.services.nfs import agent_client
+from ctdbpy.services.nfs import handover_client
 from ctdbpy.services.runtime.event import ScriptEvent
 
 
@@ -11,13 +11,12 @@ def run(event: ScriptEvent) -> None:
     """Wait until the hand-over is ready for the move."""
     match event.name:
         case "startipreallocate":
-            agent_client.announce(event, "move")
+            handover_client.announce(event, "move")
         case "takeip":
-            agent_client.announce(event, "take", event.arguments[1])
+            handover_client.announce(event, "take", event.arguments[1])
         case "releaseip":
-            agent_client.announce(event, "release", event.arguments[1])
+            handover_client.announce(event, "release", event.arguments[1])
         case "ipreallocated":  # of 61.nlm-forward: 11.natgw may have turned routing on, or an address is new
-            agent_client.announce(event, agent_client.CHECK_ROUTING)
+            handover_client.announce(event, handover_client.CHECK_ROUTING)
         case _:
             pass  # `events` and `locking.nlm` handle the others
-    agent_client.forward_log(event)

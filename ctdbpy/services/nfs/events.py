@@ -9,8 +9,8 @@ from typing import Final
 from ctdbpy.conditions import codes
 from ctdbpy.config.services.nfs_checks import NfsCheck
 from ctdbpy.errors import ServiceError
-from ctdbpy.services.nfs import address_events, agent_client, rpc_checks
-from ctdbpy.services.nfs.local_state import is_forwarding, state_dir
+from ctdbpy.services.nfs import address_events, handover_client, rpc_checks
+from ctdbpy.services.nfs.local_state import is_forwarding
 from ctdbpy.services.nfs.servers.base import NfsServer, ServerProfile
 from ctdbpy.services.nfs.servers.ganesha import Ganesha
 from ctdbpy.services.nfs.servers.selection import configured_server, custom_callout
@@ -26,14 +26,6 @@ _PORT: Final = 2049
 
 def run(event: ScriptEvent) -> None:
     """Handle one event of 60.nfs. Raises ServiceError."""
-    try:
-        _handle(event)
-    finally:
-        if event.name not in ("check", supervisor.EXIT_EVENT, shares.WATCH_EVENT):  # No daemon reads these.
-            agent_client.forward_log(event)
-
-
-def _handle(event: ScriptEvent) -> None:
     match event.name:
         case "check":
             # Sent by `ctdbctl config check`, not by a daemon.
@@ -46,12 +38,12 @@ def _handle(event: ScriptEvent) -> None:
             _start(event, configured_server(event))
         case "shutdown":
             configured_server(event).stop()
-            agent_client.announce(event, "stopped")
+            handover_client.announce(event, "stopped")
             _remove_disabled_forwarding(event, configured_server(event))
         case "startrelease":
             # A node that is starting has no server yet, and must not delay the eviction.
-            if agent_client.has_started(event) or configured_server(event).incarnation():
-                agent_client.announce(event, "evict")
+            if handover_client.has_started(event) or configured_server(event).incarnation():
+                handover_client.announce(event, "evict")
         case "startipreallocate" | "takeip" | "releaseip":  # from a site's copy of an older 60.nfs
             address_events.run(event)
         case supervisor.EXIT_EVENT if service := _supervised(event):
@@ -73,7 +65,7 @@ def _start(event: ScriptEvent, server: NfsServer) -> None:
     from ctdbpy.services.nfs import kerberos, managed_exports
 
     _remove_disabled_forwarding(event, server)
-    rpc_checks.reset_counters(state_dir(event))
+    rpc_checks.reset_counters(event)
     event.warnings.extend(_option_warnings(event, server))
     event.warnings.extend(map(format_advice, server.configuration_warnings()))
     managed_exports.write_file(event, server)
@@ -188,7 +180,6 @@ def _monitor(event: ScriptEvent, server: NfsServer) -> None:
         event,
         enabled_checks,
         server.restart,
-        state_dir(event),
         profile=profile,
         wait_for_storage=lambda: check_exports() and _wait_for_remote_storage(event, profile),
     )
@@ -200,11 +191,11 @@ def _monitor(event: ScriptEvent, server: NfsServer) -> None:
 
 
 def _check_handover(event: ScriptEvent) -> None:
-    """Restart its agent if that has ended, and report what would cost clients their locks."""
+    """Restart its process if that has ended, and report what would cost clients their locks."""
     from ctdbpy.services.runtime import connections
 
     try:
-        problems = agent_client.ask(event, agent_client.CHECK).get("problems", [])
+        problems = handover_client.ask(event, handover_client.CHECK).get("problems", [])
         connections.update_tickles(event, _PORT)
     except ServiceError as error:
         problems = [str(error)]

@@ -8,7 +8,7 @@ change, and at `startup` and `monitor`.
 from __future__ import annotations
 
 import shutil
-from collections.abc import Collection
+import time
 from contextlib import suppress
 from pathlib import Path
 from typing import Final, NotRequired, TypedDict
@@ -24,14 +24,26 @@ from ctdbpy.services.nfs.servers.base import ConfiguredExport, NfsServer
 from ctdbpy.services.nfs.servers.ganesha import Ganesha
 from ctdbpy.services.nfs.servers.kernel import KernelServer
 from ctdbpy.services.nfs.servers.selection import configured_server
-from ctdbpy.services.runtime import addresses, checks, script_setup, state, supervisor
+from ctdbpy.services.runtime import addresses, checks, script_setup, supervisor
 from ctdbpy.services.runtime.actions import action
 from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.services.runtime.state import StateFile
 
 SCRIPT: Final = "60.nfs"
-_READ_BACK_MAX: Final = 10
 #: Such a server may have clients with locks, or listen at ports that are not forwarded.
 _NOT_NEW: Final = "the NFS server is not a newly installed one"
+
+#: The exports that the reconciler has handed over, and those that the server's file has.
+_WANTED: Final = StateFile("60.nfs/exports.wanted", list[Export])
+_WRITTEN: Final = StateFile("60.nfs/exports.written", list[Export])
+#: The paths, by id, of exports that are changed in the file but not yet in the running server.
+_PENDING: Final = StateFile("60.nfs/exports.pending", dict[str, str])
+#: By path: why the server refuses an export.
+_REFUSED: Final = StateFile("60.nfs/exports.refused", dict[str, str])
+#: When all exports were last read back, on the monotonic clock.
+_READ_BACK_S: Final = StateFile("60.nfs/exports.read-back", float)
+#: The times of change of /etc/passwd and /etc/group when the server last emptied its cache.
+_ACCOUNTS_NS: Final = StateFile("60.nfs/accounts", list[int])
 
 
 class NfsState(TypedDict):
@@ -69,9 +81,9 @@ class NfsState(TypedDict):
 @action("exports.inspect", script=SCRIPT, needs_trust=False)
 def inspect(event: ScriptEvent, *, cached: bool = False) -> NfsState:
     """Describe this node's server. Changes nothing. cached: name the exports that its file has."""
-    managed = None if cached else _read_wanted(event)
+    managed = None if cached else _WANTED.read(event)
     if managed is None:
-        managed = state.read(state_dir(event) / "exports.written") or []
+        managed = _WRITTEN.read(event) or []
     server = configured_server(event)
     is_installed = bool(shutil.which("ganesha.nfsd" if isinstance(server, Ganesha) else "exportfs"))
     ganesha, is_new = server if isinstance(server, Ganesha) and is_installed else None, setup.is_new(server)
@@ -93,7 +105,7 @@ def inspect(event: ScriptEvent, *, cached: bool = False) -> NfsState:
         versions=[3] if is_new and not ganesha else list(server.profile().versions if is_installed else ()),
         keeps_unknown_users=bool(ganesha and setup.keeps_unknown_users(ganesha, is_new=is_new)),
         manages_gids=server.manages_gids if isinstance(server, KernelServer) else None,
-        refused=state.read_dict(state_dir(event) / "exports.refused"),
+        refused=_REFUSED.read(event) or {},
         managed=managed,
         by_hand=server.exports_by_hand() if is_installed else [],
     )
@@ -101,8 +113,7 @@ def inspect(event: ScriptEvent, *, cached: bool = False) -> NfsState:
 
 def set_wanted(event: ScriptEvent, exports: list[Export]) -> None:
     """Hand over the exports. A new daemon starts without them, so none that is out of date is applied."""
-    if exports != _read_wanted(event):
-        state.write(state_dir(event) / "exports.wanted", exports)
+    _WANTED.write(event, exports)
 
 
 def apply(event: ScriptEvent) -> dict[str, str]:
@@ -117,7 +128,7 @@ def apply(event: ScriptEvent) -> dict[str, str]:
     refused = _apply(event, server)
     if error := kerberos.update(event):
         return {
-            each["path"]: error for each in _read_wanted(event) or () if kerberos.is_used_by(each)
+            each["path"]: error for each in _WANTED.read(event) or () if kerberos.is_used_by(each)
         } | refused
     kerberos.start_helper(server)
     return refused
@@ -126,15 +137,15 @@ def apply(event: ScriptEvent) -> dict[str, str]:
 def follow_accounts(event: ScriptEvent) -> None:
     """After a change of the node's users or groups, have the server look them up again."""
     changed_ns = [Path("/etc", name).stat().st_ctime_ns for name in ("passwd", "group")]
-    if state.read(file := state_dir(event) / "accounts") != changed_ns and _read_wanted(event):
+    if _ACCOUNTS_NS.read(event) != changed_ns and _WANTED.read(event):
         if _is_running(server := configured_server(event)):
             server.forget_groups()
-        state.write(file, changed_ns)
+        _ACCOUNTS_NS.write(event, changed_ns)
 
 
 def with_quotas(event: ScriptEvent, *, without_mounted: bool) -> list[str]:
     """The directories with a quota. without_mounted: only those that the server reaches by an FSAL."""
-    limited = (each for each in _read_wanted(event) or () if each.get("quota"))
+    limited = (each for each in _WANTED.read(event) or () if each.get("quota"))
     return [each["path"] for each in limited if each.get("fsal") or not without_mounted]
 
 
@@ -146,7 +157,7 @@ def write_file(event: ScriptEvent, server: NfsServer) -> None:
 
 def withdraw(event: ScriptEvent, server: NfsServer) -> None:
     """Take the managed exports out of the file of a server that is stopped. Raises OSError."""
-    if state.read(state_dir(event) / "exports.written"):
+    if _WRITTEN.read(event):
         set_wanted(event, [])
         write_file(event, server)
 
@@ -159,7 +170,7 @@ def monitor(event: ScriptEvent, server: NfsServer) -> None:
         follow_accounts(event)
         if isinstance(server, Ganesha):
             event.conditions.extend(ganesha_cache.conditions(server))
-            exports = state.read(state_dir(event) / "exports.written") or []
+            exports = _WRITTEN.read(event) or []
             event.conditions.extend(ganesha_acls.check(server, exports))
     except (CtdbpyError, OSError) as error:
         event.conditions.append(codes.EXPORTS_NOT_APPLIED(error=error))
@@ -172,38 +183,38 @@ def _apply(event: ScriptEvent, server: NfsServer) -> dict[str, str]:
             return {}
         if not _is_running(server):
             return {each["path"]: "the NFS server does not run; see its log" for each in exports}
-        pending = {int(number): path for number, path in state.read_dict(_pending_file(event)).items()}
+        pending = {int(number): path for number, path in (_PENDING.read(event) or {}).items()}
         paths = {each["export_id"]: each["path"] for each in exports}
-        for number, how in server.read_back(_choose(event, exports, pending)).items():
+        unchanged = [each for each in exports if each["export_id"] not in pending]
+        for number, how in _read_back_unchanged(server, unchanged).items():
             event.warnings.append(f"the export {paths[number]!r} is applied again: {how}")
             pending[number] = paths[number]
         refused = server.update_exports(exports, pending)
         changed = [each for each in exports if each["export_id"] in pending and each["path"] not in refused]
         refused |= {paths[number]: how for number, how in server.read_back(changed).items()}
         if pending:
-            state.write(_pending_file(event), {key: path for key, path in pending.items() if path in refused})
-        state.write(state_dir(event) / "exports.refused", refused)
+            _PENDING.write(event, {str(key): path for key, path in pending.items() if path in refused})
+        _REFUSED.write(event, refused)
         return refused
 
 
-def _choose(event: ScriptEvent, exports: list[Export], pending: Collection[int]) -> list[Export]:
-    """The unchanged exports to read back now. Each may cost a process, so many take turns."""
-    exports = [each for each in exports if each["export_id"] not in pending]
-    if len(exports) <= _READ_BACK_MAX:
-        return exports
-    start = (state.read(file := state_dir(event) / "exports.turn") or 0) % len(exports)
-    state.write(file, start + _READ_BACK_MAX)
-    return (exports * 2)[start : start + _READ_BACK_MAX]
+def _read_back_unchanged(server: NfsServer, exports: list[Export]) -> dict[int, str]:
+    """Read all these exports back, unless the server needs a longer pause after the last time."""
+    if pause_s := server.read_back_pause_s(exports):
+        last_s = _READ_BACK_S.read(server.event)
+        if last_s is not None and 0 <= time.monotonic() - last_s < pause_s:
+            return {}
+        _READ_BACK_S.write(server.event, time.monotonic())
+    return server.read_back(exports)
 
 
 def _write_file(event: ScriptEvent, server: NfsServer) -> list[Export] | None:
     """Returns the exports, or None if none were handed over."""
     if isinstance(server, Ganesha):
         ganesha_cache.record(server)
-    if (exports := _read_wanted(event)) is None:
+    if (exports := _WANTED.read(event)) is None:
         return None
-    written_file = state_dir(event) / "exports.written"
-    written = state.read(written_file) or []
+    written = _WRITTEN.read(event) or []
     # After an upgrade, or an edit by hand, the server may have loaded another text for any export.
     is_edited = not server.has_written(written)
     if written != exports or is_edited:
@@ -212,21 +223,11 @@ def _write_file(event: ScriptEvent, server: NfsServer) -> list[Export] | None:
             for each in written + exports
             if is_edited or each not in written or each not in exports
         }
-        state.write(_pending_file(event), state.read_dict(_pending_file(event)) | changed)
-        state.write(written_file, exports)
+        _PENDING.write(event, (_PENDING.read(event) or {}) | changed)
+        _WRITTEN.write(event, exports)
     kerberos.configure(server, exports)
     server.write_exports(exports)
     return exports
-
-
-def _read_wanted(event: ScriptEvent) -> list[Export] | None:
-    found: list[Export] | None = state.read(state_dir(event) / "exports.wanted")
-    return found
-
-
-def _pending_file(event: ScriptEvent) -> Path:
-    """Has the paths, by id, of exports that are changed in the file but not yet in the running server."""
-    return state_dir(event) / "exports.pending"
 
 
 def _is_running(server: NfsServer) -> bool:

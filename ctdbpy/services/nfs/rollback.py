@@ -7,22 +7,34 @@ The settings of `nfs.setup` stay for the next attempt.
 
 from __future__ import annotations
 
-from pathlib import Path
+from dataclasses import dataclass
 from typing import Final
 
 from ctdbpy.services.nfs import managed_exports, setup
 from ctdbpy.services.nfs.servers.selection import configured_server
-from ctdbpy.services.runtime import commands, service_control, state
+from ctdbpy.services.runtime import commands, service_control
 from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.services.runtime.state import Lifetime, StateFile
 
 _TIMEOUT_S: Final = 30
+
+
+@dataclass(frozen=True, slots=True)
+class _Units:
+    """The units of the server's helpers that ran, and the units that were masked."""
+
+    running: list[str]
+    masked: list[str]
+
+
+_BEFORE: Final = StateFile("60.nfs.before", _Units, Lifetime.LASTING)
 
 
 def record_host(event: ScriptEvent) -> None:
     """Note which helpers run, and which units are masked. Raises ServiceError."""
     helpers = configured_server(event).helpers
     running = [each.units[0] for each in helpers if service_control.is_running(event, each)]
-    state.write(_file(event), {"running": running, "masked": _masked_units(event)})
+    _BEFORE.write(event, _Units(running, _masked_units(event)))
 
 
 def restore_host(event: ScriptEvent) -> None:
@@ -30,18 +42,18 @@ def restore_host(event: ScriptEvent) -> None:
     server = configured_server(event)
     # The server's own unit may start it at the next boot.
     managed_exports.withdraw(event, server)
-    if not (before := state.read_dict(_file(event))):
+    if not (before := _BEFORE.read(event)):
         return
     for helper in server.helpers:
-        was_running = helper.units[0] in before["running"]
+        was_running = helper.units[0] in before.running
         is_running = service_control.is_running(event, helper)
         if is_running and not was_running:
             service_control.stop(event, helper)
         elif was_running and not is_running:
             service_control.start(event, helper)  # The host's own NFS mounts may need it.
-    if masked := [each for each in _masked_units(event) if each not in before["masked"]]:
+    if masked := [each for each in _masked_units(event) if each not in before.masked]:
         commands.run(["systemctl", "unmask", *masked], timeout_s=_TIMEOUT_S)
-    state.delete(_file(event))
+    _BEFORE.delete(event)
 
 
 def _masked_units(event: ScriptEvent) -> list[str]:
@@ -53,7 +65,3 @@ def _masked_units(event: ScriptEvent) -> list[str]:
         if result.output.strip() == "masked":
             masked.append(unit)
     return masked
-
-
-def _file(event: ScriptEvent) -> Path:
-    return state.persistent_path(event, "60.nfs.before")

@@ -12,7 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 from ctdbpy.conditions import codes
 from ctdbpy.config.services.nfs_checks import NfsCheck, list_check_files, read_check
@@ -20,9 +20,10 @@ from ctdbpy.errors import CheckError, ConfigError, ServiceError
 from ctdbpy.net.rpc import oncrpc
 from ctdbpy.net.rpc.oncrpc import RpcService
 from ctdbpy.services.nfs.servers.base import LOCALHOST, ServerProfile
-from ctdbpy.services.runtime import commands, state
+from ctdbpy.services.runtime import commands
 from ctdbpy.services.runtime.checks import report_long_wait, tolerate_check_errors
 from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.services.runtime.state import StateFile
 
 _PROGRAMS: Final = {
     "portmapper": RpcService("portmapper", oncrpc.PORTMAPPER, 2, oncrpc.PORTMAPPER_PORT),
@@ -36,20 +37,22 @@ _RPC_TIMEOUT_S: Final = 5.0
 _COMMAND_TIMEOUT_S: Final = 10.0
 #: These services use the exported file systems, so they are silent while those stall.
 _ON_STORAGE: Final = ("nfs", "mountd", "nlockmgr", "rquotad")
+#: NFS-Ganesha has no such file.
+_KERNEL_STATISTICS: Final = Path("/proc/net/rpc/nfsd")
 _DEFAULT_PROFILE: Final = ServerProfile()
-_FAILURES: Final = "failures"
-_STATISTICS: Final = "statistics"
+#: By service: its failures in a row, and its statistics at the last check.
+_FAILURES: Final = StateFile("60.nfs/failures", dict[str, int])
+_STATISTICS: Final = StateFile("60.nfs/statistics", dict[str, str])
 
 
 DEFAULTS: Final = (
     NfsCheck("portmapper"),
     NfsCheck("status", unhealthy_after=6, restart_every=2),
-    # The kernel's statistics. NFS-Ganesha has no such file.
     NfsCheck(
         "nfs",
         unhealthy_after=2,
         restart_every=10,
-        commands=(("service_stats_cmd", "cat /proc/net/rpc/nfsd"),),
+        commands=(("service_stats_cmd", f"cat {_KERNEL_STATISTICS}"),),
     ),
     NfsCheck("nlockmgr", unhealthy_after=6, restart_every=2),
     NfsCheck("mountd", unhealthy_after=6, restart_every=2),
@@ -74,19 +77,17 @@ def run(
     event: ScriptEvent,
     checks: list[NfsCheck],
     restart: Callable[[str], None],
-    directory: Path,
     *,
     profile: ServerProfile = _DEFAULT_PROFILE,
     wait_for_storage: Callable[[], bool] = lambda: True,
 ) -> None:
     """Check all services that the server offers, then restart those that have failed often enough.
 
-    directory: where failures are counted between events. wait_for_storage: returns True when the exported
-    file systems answer, and False if it cannot tell. Raises ServiceError if a service has failed often enough
-    to make the node unhealthy.
+    wait_for_storage: returns True when the exported file systems answer, and False if it cannot tell.
+    Raises ServiceError if a service has failed often enough to make the node unhealthy.
     """
-    counts = state.read_dict(directory / _FAILURES)
-    statistics = state.read_dict(directory / _STATISTICS)
+    counts = _FAILURES.read(event) or {}
+    statistics = _STATISTICS.read(event) or {}
     checks = [check for check in checks if _is_offered(check, profile)]
 
     def run_all() -> list[_Result]:
@@ -113,7 +114,7 @@ def run(
             if result.is_busy:
                 event.warnings.append(f"{reason}; it counts as busy, because its statistics have changed")
                 reason = ""
-            counts[name] = int(counts.get(name, 0)) + 1 if reason else 0
+            counts[name] = counts.get(name, 0) + 1 if reason else 0
             failures = counts[name]
             if not reason:
                 continue
@@ -128,8 +129,8 @@ def run(
                 _restart(event, check, restart)
     finally:
         try:
-            state.write(directory / _FAILURES, counts)
-            state.write(directory / _STATISTICS, statistics)
+            _FAILURES.write(event, counts)
+            _STATISTICS.write(event, statistics)
         except CheckError as error:
             event.conditions.append(codes.CHECK_FAILED(error=error))
             # Failures that cannot be counted would never reach the threshold.
@@ -138,10 +139,10 @@ def run(
         raise ServiceError(failure)
 
 
-def reset_counters(directory: Path) -> None:
+def reset_counters(event: ScriptEvent) -> None:
     """Reset all failure counters."""
-    state.delete(directory / _FAILURES)
-    state.delete(directory / _STATISTICS)
+    _FAILURES.delete(event)
+    _STATISTICS.delete(event)
 
 
 # -- private -----------------------------------------------------------------------------------
@@ -168,7 +169,7 @@ def _is_offered(check: NfsCheck, profile: ServerProfile) -> bool:
 
 
 def _run_check(
-    event: ScriptEvent, check: NfsCheck, profile: ServerProfile, before: dict[str, Any]
+    event: ScriptEvent, check: NfsCheck, profile: ServerProfile, before: dict[str, str]
 ) -> _Result:
     reason, is_silent = "", False
     try:
@@ -227,8 +228,10 @@ def _statistics(event: ScriptEvent, check: NfsCheck) -> str:
     if not check.command("stats"):
         return ""
     try:
+        if check in DEFAULTS:  # This saves each health check a shell.
+            return _KERNEL_STATISTICS.read_text(encoding="ascii")
         return _shell(event, check.command("stats"))
-    except ServiceError:
+    except (ServiceError, OSError):
         return ""
 
 

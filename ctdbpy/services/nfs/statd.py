@@ -9,16 +9,16 @@ from ctdbpy.services.runtime.event import ScriptEvent
 
 
 def run(event: ScriptEvent) -> None:
-    """`handover` runs the agent. `evict PID...` ends the CephFS sessions of dead NFS-Ganeshas."""
+    """`handover` runs the hand-over. `evict PID...` ends the CephFS sessions of dead NFS-Ganeshas."""
     match event.name:
         case "handover":
-            from ctdbpy.services.nfs.handover import agent
+            from ctdbpy.services.nfs.handover import process
 
-            agent.run(event)
+            process.run(event)
         case "evict":
             _evict(event)
         case "add-client" | "del-client" | "notify" | "reclaim" | "watch":
-            pass  # Callouts and helpers of earlier releases send these. The agent does their work.
+            pass  # Callouts and helpers of earlier releases send these. The hand-over does their work.
         case _:
             raise ServiceError(f"cannot do '{event.name}': it must be handover or evict")
 

@@ -189,8 +189,9 @@ def test_a_tgtd_that_ends_is_started_again(iscsi: Iscsi) -> None:
     first = iscsi.tgtd
     os.kill(first, signal.SIGKILL)
     wait_until("there is another", lambda: iscsi.tgtd not in (0, first) and iscsi.phase() == "serving")
-    said = (iscsi.state / "log").read_text()
-    assert f"cannot serve '{ADDRESS}' without interruption: its tgtd exited" in said
+    said = (iscsi.stand.directory / "log").read_text()
+    assert f"ERROR: iscsi: cannot serve '{ADDRESS}' without interruption: its tgtd exited" in said
+    assert f"NOTICE: iscsi: '{ADDRESS}' is serving" in said
 
 
 def test_a_released_address_has_no_tgtd_until_it_is_taken_again(iscsi: Iscsi) -> None:
@@ -248,7 +249,10 @@ def test_when_the_daemon_ends_the_keeper_and_all_tgtds_end(iscsi: Iscsi) -> None
     tgtd = iscsi.tgtd
     iscsi.hang_up()
     wait_until("nothing is left", lambda: iscsi.keeper == 0 and not _runs(tgtd))
-    assert "the daemon has closed the connection: stopping all tgtds" in (iscsi.state / "log").read_text()
+    assert (
+        "the daemon has closed the connection: stopping all tgtds"
+        in (iscsi.stand.directory / "log").read_text()
+    )
     done = iscsi.run("startup")
     assert done.status == 1
     assert done.said.startswith("cannot start the iSCSI supervisor: it exited at once;")
@@ -354,7 +358,7 @@ def test_an_address_that_was_released_meanwhile_is_not_served(tmp_path: Path) ->
     said: list[str] = []
 
     async def want_for_no_time() -> None:
-        post = Portal(tmp_path, ADDRESS, (), Children(), said.append)
+        post = Portal(tmp_path, ADDRESS, (), Children(), lambda: said.append(post.phase))
         run = asyncio.create_task(post.run())
         await asyncio.sleep(0)
         post.set_enabled(True)

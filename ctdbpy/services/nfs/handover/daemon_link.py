@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The agent's connection to the daemon: the cluster's state, and the messages between agents.
+"""The hand-over's connection to the daemon: the cluster's state, and the messages between nodes.
 
 docs/internals/protocol.md lists the messages.
 """

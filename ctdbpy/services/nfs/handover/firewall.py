@@ -7,6 +7,7 @@ its attempts to connect get no answer. It repeats them, as it does for a server 
 
 from __future__ import annotations
 
+import logging
 import threading
 from typing import Final
 
@@ -17,8 +18,10 @@ from ctdbpy.services.nfs.handover.daemon_link import DaemonLink
 from ctdbpy.services.nfs.handover.local_server import LocalServer
 from ctdbpy.services.nfs.locking import nlm_forwarding
 from ctdbpy.services.nfs.locking.forwarding.routing import PROBE_CLIENTS, LockRouting
-from ctdbpy.services.runtime import addresses, commands
+from ctdbpy.services.runtime import addresses, commands, log
 from ctdbpy.services.runtime.event import ScriptEvent
+
+_log = logging.getLogger(__name__)
 
 TABLE: Final = "inet ctdb_nfs_handover"
 
@@ -64,11 +67,15 @@ class Firewall:
                 self.routing = None
                 nlm_forwarding.apply(routing, before)
                 self.routing = routing
-                self._event.warnings.append(str(routing))
+                _log.log(log.NOTICE, "%s", routing)
             elif nlm_forwarding.ensure_routes(routing):
-                self._event.warnings.append(
+                _log.warning(
                     "another program has removed routing rules or routes of lock traffic; they are restored"
                 )
+
+    def close(self) -> None:
+        """Wait for a running `block`, and let none of another thread begin."""
+        self._ports_lock.acquire()
 
     def repair_ports(self) -> None:
         """Repeat the last `block` if it has failed, or if its rules are gone."""

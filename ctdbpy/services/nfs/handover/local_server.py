@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import logging
 import os
 import select
 import sys
@@ -30,10 +31,12 @@ from ctdbpy.services.nfs.local_state import is_forwarding
 from ctdbpy.services.nfs.servers.base import LOCALHOST
 from ctdbpy.services.nfs.servers.ganesha import Ganesha
 from ctdbpy.services.nfs.servers.selection import configured_server
-from ctdbpy.services.runtime import commands, configured, service_control
+from ctdbpy.services.runtime import commands, configured, log, service_control
 from ctdbpy.services.runtime.connections import to_connection
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.wire.addresses import Connection
+
+_log = logging.getLogger(__name__)
 
 #: Nothing reports that a server has started.
 _POLL_MS: Final = 200
@@ -206,9 +209,10 @@ class LocalServer:
             if not isinstance(server, Ganesha):
                 raise
             if server.incarnation() == job.server:
-                self._event.warnings.append(
-                    f"{error}; NFS-Ganesha is killed and restarted, because it must not keep the locks "
-                    "that another node grants from now on"
+                _log.error(
+                    "%s; NFS-Ganesha is killed and restarted, because it must not keep the locks "
+                    "that another node grants from now on",
+                    error,
                 )
                 service_control.crash(server.daemon)
             self.refresh()
@@ -224,7 +228,8 @@ class LocalServer:
             argv = [sys.executable, "-P", "-m", "ctdbpy.services", "statd", "evict"]
             argv += [each.split()[0] for each in job.servers]
             result = commands.run(argv, timeout_s=_EVICT_TIMEOUT_S, title="the eviction of NFS-Ganesha")
-            self._event.warnings.extend(result.output.splitlines())
+            for line in result.output.splitlines():
+                _log.log(log.NOTICE, "%s", line)
 
     def check_storage(self, job: effects.CheckStorage) -> None:
         """A stall shows only for NFS-Ganesha: on DLM, and with the FSAL CEPH if the kernel has tcp_diag."""

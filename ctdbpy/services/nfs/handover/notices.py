@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import logging
 import time
 from collections.abc import Iterable
 from contextlib import closing, suppress
@@ -14,10 +15,12 @@ from ctdbpy.host.ip.announcements import pack_address
 from ctdbpy.host.ip.connections import RawSender
 from ctdbpy.services.nfs import nsm
 from ctdbpy.services.nfs.handover.core.effects import Notify
-from ctdbpy.services.runtime import addresses, state
+from ctdbpy.services.runtime import addresses, log, state
 from ctdbpy.services.runtime.event import ScriptEvent
 
 TIMEOUT_S: Final = 60.0
+
+_log = logging.getLogger(__name__)
 
 
 def send(event: ScriptEvent, job: Notify, lock_port: int, connections: Iterable[tuple[str, int]]) -> None:
@@ -29,7 +32,7 @@ def send(event: ScriptEvent, job: Notify, lock_port: int, connections: Iterable[
     _check_local(job.address)
     if notifications:
         answered = f"{len(notifications) - len(unanswered)} of {len(notifications)} notifications answered"
-        event.warnings.append(f"notified clients of {job.address} to reclaim their locks: {answered}")
+        _log.log(log.NOTICE, "notified clients of %s to reclaim their locks: %s", job.address, answered)
 
 
 def server_names(event: ScriptEvent) -> list[str]:

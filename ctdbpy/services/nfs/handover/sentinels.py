@@ -40,7 +40,7 @@ class Sentinels:
         self.problem = ""
 
     def inherit(self, names: Collection[str]) -> None:
-        """The server may still have these roles' locks from an earlier agent. `step` releases them."""
+        """The server may still have these roles' locks from an earlier process. `step` releases them."""
         with suppress(CtdbpyError, OSError):
             for name in names:
                 self._roles[name] = _Role(0, sentinels={each: each for each in self._sentinels_of(name)})
@@ -63,6 +63,13 @@ class Sentinels:
                 role.due_s = now_s + waits_s.get(role.status, role.backoff_s)
         self.problem = next((role.problem for role in self._roles.values() if role.problem), "")
         return {(name, role.number): role.status or "waiting" for name, role in self._roles.items()}
+
+    def pause_s(self, now_s: float, wanted: Collection[tuple[str, int]]) -> float:
+        """The time until the next `step` has work, unless other roles are wanted by then."""
+        if self._roles.keys() != dict(wanted).keys():
+            return STEP_S  # A release has to be repeated.
+        due_s = min((role.due_s for role in self._roles.values()), default=now_s + _REFRESH_S)
+        return max(due_s - now_s, STEP_S)
 
     def _acquire(self, name: str, role: _Role) -> SentinelStatus:
         errors: dict[str, Exception] = {}

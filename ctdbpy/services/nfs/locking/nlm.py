@@ -4,7 +4,7 @@
 The lock managers of two nodes see each other's NFSv3 locks only if the file system passes them on. Therefore
 one node, the lock node, grants all locks, and the others forward lock traffic to it. While this script is
 enabled, the hand-over elects that node and loads the rules. The script's own events cover the time before and
-after the agent, and check the forwarding.
+after the hand-over's process, and check the forwarding.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from typing import Final
 from ctdbpy.errors import ServiceError
 from ctdbpy.net.rpc import oncrpc
 from ctdbpy.net.rpc.oncrpc import RpcService
-from ctdbpy.services.nfs import address_events, agent_client
+from ctdbpy.services.nfs import address_events, handover_client
 from ctdbpy.services.nfs.locking import nlm_forwarding
 from ctdbpy.services.nfs.locking.nlm_forwarding import LockRouting
 from ctdbpy.services.nfs.servers.base import LOCALHOST, NfsServer
@@ -33,11 +33,11 @@ def run(event: ScriptEvent) -> None:
         case "init":
             nlm_forwarding.apply(LockRouting(0, {}, None, (), ports))
         case "startup":
-            agent_client.announce(event, agent_client.BEGIN_ROUTING)
+            handover_client.announce(event, handover_client.BEGIN_ROUTING)
         case "ipreallocated":  # from a site's copy of an older 61.nlm-forward
             address_events.run(event)
         case "shutdown":
-            agent_client.announce(event, agent_client.END_ROUTING)
+            handover_client.announce(event, handover_client.END_ROUTING)
             nlm_forwarding.shut_down(ports)
         case "monitor":
             _check_ports(server)
@@ -48,7 +48,7 @@ def run(event: ScriptEvent) -> None:
 
 
 def _check_routing(event: ScriptEvent, ports: tuple[int, int]) -> None:
-    if found := agent_client.ask(event, agent_client.CHECK_ROUTING):
+    if found := handover_client.ask(event, handover_client.CHECK_ROUTING):
         nodes = {int(pnn): address for pnn, address in found["nodes"].items()}
         routing = LockRouting(found["pnn"], nodes, found["lock_node"], tuple(found["public"]), ports)
         event.conditions.extend(nlm_forwarding.check_path(routing))

@@ -16,7 +16,7 @@ from ctdbpy.errors import ServiceError
 from ctdbpy.host.files.atomic import replace_file, rewrite_file
 from ctdbpy.net.rpc import oncrpc
 from ctdbpy.services.facts.locations import Share
-from ctdbpy.services.nfs import agent_client
+from ctdbpy.services.nfs import handover_client
 from ctdbpy.services.nfs.export_table import Export
 from ctdbpy.services.runtime import commands, service_control
 from ctdbpy.services.runtime.event import ScriptEvent
@@ -237,12 +237,12 @@ class NfsServer(ABC):
 
     def start_nfs(self) -> None:
         """Start the server, once no client can reach it too early."""
-        agent_client.announce(self.event, "start")
+        handover_client.announce(self.event, "start")
         self._start_nfs()
 
     def stop_nfs(self) -> None:
         """Stop the server, once no other node can grant its clients' locks."""
-        agent_client.announce(self.event, "stop")
+        handover_client.announce(self.event, "stop")
         self._stop_nfs()
 
     def kill_nfs(self) -> None:
@@ -360,6 +360,10 @@ class NfsServer(ABC):
     @abstractmethod
     def read_back(self, exports: list[Export]) -> dict[int, str]:
         """Ask the running server for these exports. Returns how they differ, by id."""
+
+    def read_back_pause_s(self, exports: list[Export]) -> float:
+        """The least time between two routine calls of `read_back` for these exports."""
+        return 0.0
 
     @abstractmethod
     def update_exports(self, exports: list[Export], changed: dict[int, str]) -> dict[str, str]:

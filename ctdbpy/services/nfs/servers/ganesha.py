@@ -56,6 +56,9 @@ _TAKE_IP: Final = 5
 _RESTARTED_STATE: Final = 2
 _LOCK_MANAGER: Final = RpcService("the lock manager", oncrpc.LOCK_MANAGER, 4)
 _PRIVATE: Final = b"\0" * 16
+#: These limit a server that leaks memory for each listed client to about one client a second.
+_CLIENTS_WITHOUT_PAUSE: Final = 15
+_PAUSE_PER_CLIENT_S: Final = 1.0
 #: The settings of ports that rpc.statd may have taken, with their defaults.
 _UDP_PORTS: Final = {"Rquota_Port": "875", "NLM_Port": "", "MNT_Port": ""}
 
@@ -405,6 +408,12 @@ class Ganesha(NfsServer):
                 for number in not_displayed - bus.export_ids():
                     found[number] = f"the server does not have it; see '{self._log}'"
         return {number: how for number, how in found.items() if how}
+
+    def read_back_pause_s(self, exports: list[Export]) -> float:
+        clients = sum(len(each["clients"]) for each in exports)
+        if clients > _CLIENTS_WITHOUT_PAUSE and ganesha_risks.leaks_listed_clients(self.major_version):
+            return clients * _PAUSE_PER_CLIENT_S
+        return 0.0
 
     def _unsafe_to_display(self, exports: list[Export]) -> set[int]:
         """The ids for which DisplayExport would crash the server, because a client is a host name.

@@ -23,8 +23,8 @@ from ctdbpy.conditions.condition import Condition
 from ctdbpy.services.nfs.export_table import Export
 from ctdbpy.services.nfs.servers.base import read_optional
 from ctdbpy.services.nfs.servers.ganesha import Ganesha
-from ctdbpy.services.runtime import state
 from ctdbpy.services.runtime.directories import probe_in_child
+from ctdbpy.services.runtime.state import StateFile
 from ctdbpy.services.storage import acls
 from ctdbpy.services.storage.shared_directory import attribute, walk
 
@@ -32,6 +32,8 @@ from ctdbpy.services.storage.shared_directory import attribute, walk
 _NAMES_MAX: Final = 100
 _TIMEOUT_S: Final = 3.0
 _REPORTED_MAX: Final = 5
+#: By export: the last result of `find_misread`.
+_MISREAD: Final = StateFile("export-acls/misread", dict[str, str])
 
 
 class AclFault(StrEnum):
@@ -95,10 +97,10 @@ def check(server: Ganesha, exports: list[Export]) -> list[Condition]:
     with suppress(TimeoutError):
         results = probe_in_child(list(affected), probe, state=directory, timeout_s=_TIMEOUT_S)
         pairs = zip(affected, results, strict=True)
-        state.write(directory / "misread", {path: each for path, each in pairs if isinstance(each, str)})
+        _MISREAD.write(server.event, {path: each for path, each in pairs if isinstance(each, str)})
     return [
         describe(affected[path], fsals[path], path, example)
-        for path, example in state.read_dict(directory / "misread").items()
+        for path, example in (_MISREAD.read(server.event) or {}).items()
         if example and path in affected
     ][:_REPORTED_MAX]
 

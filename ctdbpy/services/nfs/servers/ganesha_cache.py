@@ -9,22 +9,22 @@ Source: nfs-ganesha 4.3, 6.5 and 15.13, src/FSAL/Stackable_FSALs/FSAL_MDCACHE/.
 
 from __future__ import annotations
 
-from pathlib import Path
+from typing import Final
 
 from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition
-from ctdbpy.services.nfs.local_state import state_dir
 from ctdbpy.services.nfs.servers.ganesha import Ganesha
-from ctdbpy.services.runtime import state
+from ctdbpy.services.runtime.state import StateFile
+
+_CACHING_PROCESS: Final = StateFile("60.nfs/caching-process", str)
 
 
 def record(server: Ganesha) -> None:
     """Remember the running process if it caches. Call this before the configuration changes."""
     configuration = server.configuration()
-    if configuration.caches_directories or configuration.cache_fixes():
-        process = server.incarnation()
-        if process and process != state.read(_process_file(server)):
-            state.write(_process_file(server), process)
+    caches = configuration.caches_directories or configuration.cache_fixes()
+    if caches and (process := server.incarnation()):
+        _CACHING_PROCESS.write(server.event, process)
 
 
 def conditions(server: Ganesha) -> list[Condition]:
@@ -32,10 +32,7 @@ def conditions(server: Ganesha) -> list[Condition]:
     configuration = server.configuration()
     if fixes := configuration.cache_fixes():
         return [codes.NFS_CACHE_ON(settings=" and ".join(fixes))]
-    if not configuration.caches_directories and state.read(_process_file(server)) == server.incarnation():
+    process = _CACHING_PROCESS.read(server.event)
+    if process and not configuration.caches_directories and process == server.incarnation():
         return [codes.NFS_CACHE_NEEDS_RESTART()]
     return []
-
-
-def _process_file(server: Ganesha) -> Path:
-    return state_dir(server.event) / "caching-process"

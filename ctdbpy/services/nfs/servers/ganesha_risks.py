@@ -94,6 +94,14 @@ def can_list_host_names(major_version: int) -> bool:
     return 0 < major_version <= 9
 
 
+def leaks_listed_clients(major_version: int) -> bool:
+    """Whether a release may lose 144 bytes for each address or network that DisplayExport lists.
+
+    Source: `client_of_export` of 4.3 and 6.2 never frees the result of `cidr_to_str`. 15.13 loses nothing.
+    """
+    return major_version < 15
+
+
 def _of_v4(configuration: GaneshaConfiguration) -> Iterator[Condition]:
     if (backend := configuration.value("RecoveryBackend", "fs").lower()) != "fs":
         problem = f"{_MOVES}: with RecoveryBackend = {backend} no clients are taken over"

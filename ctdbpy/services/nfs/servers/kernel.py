@@ -8,6 +8,7 @@ import shutil
 import time
 from collections.abc import Collection, Iterator
 from contextlib import AbstractContextManager, suppress
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
@@ -29,12 +30,25 @@ from ctdbpy.services.nfs.servers.base import (
     read_optional,
     write_if_changed,
 )
-from ctdbpy.services.runtime import checks, commands, service_control, state
+from ctdbpy.services.runtime import checks, commands, service_control
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.service_control import Daemon
+from ctdbpy.services.runtime.state import Lifetime, StateFile
 from ctdbpy.services.storage.shares import is_stopped
 
 _LOCKD: Final = Daemon((), (), "lockd")
+
+
+@dataclass(frozen=True, slots=True)
+class _Running:
+    """A started server. thread: one of its kernel threads, from `identify`; empty in a container."""
+
+    incarnation: str
+    thread: str = ""
+
+
+#: Like the server, it outlasts the daemon.
+_RUNNING: Final = StateFile("nfsd.json", _Running, Lifetime.LASTING)
 
 
 class KernelServer(NfsServer):
@@ -61,7 +75,7 @@ class KernelServer(NfsServer):
 
     def _start_nfs(self) -> None:
         with self._locked():
-            state.delete(self._incarnation_file())
+            _RUNNING.delete(self.event)
             self._start_threads()
             self._record_incarnation("")
 
@@ -79,7 +93,7 @@ class KernelServer(NfsServer):
     def _stop_nfs(self) -> None:
         with self._locked():
             self._stop_threads()
-            state.delete(self._incarnation_file())
+            _RUNNING.delete(self.event)
 
     def _stop_threads(self) -> None:
         if service_control.is_systemd(self.event):
@@ -95,7 +109,7 @@ class KernelServer(NfsServer):
                 return
             self._stop_threads()
             if is_stopped(self.event, "nfs"):  # It would export a bare mount point.
-                state.delete(self._incarnation_file())
+                _RUNNING.delete(self.event)
                 return
             self._start_threads()
             self._record_incarnation(incarnation)
@@ -155,7 +169,7 @@ class KernelServer(NfsServer):
                     self._record_incarnation("")
                 return self._recorded_incarnation()
         except BlockingIOError:
-            return self._read_record().get("incarnation", "")
+            return self._read_record().incarnation
 
     @property
     def has_quotas(self) -> bool:
@@ -273,27 +287,21 @@ class KernelServer(NfsServer):
         start = Path("/proc/uptime").read_text(encoding="ascii").split()[0]
         pid = service_control.main_process(_LOCKD) or service_control.main_process(self._unit)
         thread = service_control.identify(pid) if pid else ""
-        state.write(
-            self._incarnation_file(), {"incarnation": kept or f"{_boot_id()} {start}", "thread": thread}
-        )
+        _RUNNING.write(self.event, _Running(kept or f"{_boot_id()} {start}", thread))
 
     def _recorded_incarnation(self) -> str:
         """Empty if the kernel thread of the record has ended."""
         record = self._read_record()
-        if (thread := record.get("thread")) and service_control.identify(int(thread.split()[0])) != thread:
+        if (thread := record.thread) and service_control.identify(int(thread.split()[0])) != thread:
             return ""
-        return record.get("incarnation", "")
+        return record.incarnation
 
-    def _read_record(self) -> dict[str, str]:
-        record = state.read_dict(self._incarnation_file())
-        return record if record.get("incarnation", "").startswith(_boot_id()) else {}
-
-    def _incarnation_file(self) -> Path:
-        """Like the server, it outlasts the daemon."""
-        return self.event.state_dir("lasting") / "nfsd.json"
+    def _read_record(self) -> _Running:
+        record = _RUNNING.read(self.event)
+        return record if record and record.incarnation.startswith(_boot_id()) else _Running("")
 
     def _locked(self, *, blocking: bool = True) -> AbstractContextManager[int]:
-        return checks.locked(self._incarnation_file().with_suffix(".lock"), blocking=blocking)
+        return checks.locked(self.event.state_dir("lasting") / "nfsd.lock", blocking=blocking)
 
 
 def _boot_id() -> str:

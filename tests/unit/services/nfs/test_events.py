@@ -16,7 +16,7 @@ from ctdbpy.errors import ServiceError
 from ctdbpy.net.rpc import oncrpc
 from ctdbpy.net.rpc.oncrpc import RpcService
 from ctdbpy.services.facts.locations import Share
-from ctdbpy.services.nfs import agent_client, events, rpc_checks
+from ctdbpy.services.nfs import events, handover_client, rpc_checks
 from ctdbpy.services.nfs.servers.ganesha import Ganesha
 from ctdbpy.services.nfs.servers.kernel import KernelServer
 from ctdbpy.services.runtime import commands, configured
@@ -343,12 +343,12 @@ def test_an_address_leaves_even_if_the_hand_over_does_not_answer(nfs, monkeypatc
     event = ScriptEvent("releaseip", ("eth9", ADDRESS, "24"), nfs.base, nfs.state, {})
     monkeypatch.setattr(configured, "daemon_socket", lambda _event: nfs.config)
     monkeypatch.setattr(commands, "spawn_event", lambda *_: None)
-    monkeypatch.setattr(agent_client, "_TIMEOUT_S", 0.01)
-    monkeypatch.setattr(agent_client, "directory", lambda _socket: Path("agent"))
+    monkeypatch.setattr(handover_client, "_TIMEOUT_S", 0.01)
+    monkeypatch.setattr(handover_client, "directory", lambda _socket: Path("home"))
     monkeypatch.chdir(nfs.directory)
     events.run(event)
     (warning,) = event.warnings
-    assert warning.endswith("for 'release': its agent does not start; NFS clients may lose their locks")
+    assert warning.endswith("for 'release': its process does not start; NFS clients may lose their locks")
 
 
 # -- health -------------------------------------------------------------------------------------
@@ -510,14 +510,14 @@ def test_a_busy_server_does_not_count_as_dead(nfs: Nfs) -> None:
             patch.setattr(rpc_checks, "_RPC_TIMEOUT_S", 0.1)
             count.write_text("1")
             with pytest.raises(ServiceError, match=r"no answer within 0\.1 s \(1 failure\)"):
-                rpc_checks.run(event, [wanted], lambda _name: None, nfs.directory)
+                rpc_checks.run(event, [wanted], lambda _name: None)
             count.write_text("2")
-            rpc_checks.run(event, [wanted], lambda _name: None, nfs.directory)
+            rpc_checks.run(event, [wanted], lambda _name: None)
             assert event.warnings[-1].endswith(
                 "no answer within 0.1 s; it counts as busy, because its statistics have changed"
             )
             with pytest.raises(ServiceError, match=r"\(1 failure\)"):
-                rpc_checks.run(event, [wanted], lambda _name: None, nfs.directory)
+                rpc_checks.run(event, [wanted], lambda _name: None)
 
 
 @pytest.mark.parametrize(("is_remote", "silent_calls"), [(False, 1), (True, 5)])
@@ -536,7 +536,6 @@ def test_a_server_that_waits_for_its_storage_is_not_restarted(
         ScriptEvent("monitor", (), nfs.base, nfs.state, {}),
         [NfsCheck("nlockmgr", restart_every=1)],
         restarted.append,
-        nfs.directory,
         wait_for_storage=lambda: calls.append("wait") or not is_remote,
     )
     assert (calls, restarted) == (["call", "wait", *["call"] * silent_calls], [])
@@ -561,7 +560,7 @@ def test_only_the_services_that_ganesha_offers_are_checked(
     event = ScriptEvent("monitor", (), nfs.base, nfs.state, {"CTDB_GANESHA_CONF": str(nfs.config)})
     wanted = [NfsCheck(check.service, unhealthy_after=0, restart_every=1) for check in rpc_checks.DEFAULTS]
     restarted: list[str] = []
-    rpc_checks.run(event, wanted, restarted.append, nfs.directory, profile=Ganesha(event).profile())
+    rpc_checks.run(event, wanted, restarted.append, profile=Ganesha(event).profile())
     assert restarted == failed
 
 
@@ -583,7 +582,7 @@ def test_commands_of_a_check_file_know_the_functions_of_event_scripts(nfs: Nfs) 
     )
     event = ScriptEvent("monitor", (), nfs.base, nfs.state, {})
     with pytest.raises(ServiceError, match=r": gone \(1 failure"):
-        rpc_checks.run(event, [wanted], lambda _name: None, nfs.directory)
+        rpc_checks.run(event, [wanted], lambda _name: None)
     assert event.warnings[1].endswith(" function")
 
 

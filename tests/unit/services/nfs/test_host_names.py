@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import pytest
 
+from ctdbpy.services.nfs import managed_exports
 from ctdbpy.services.nfs.servers.ganesha import Ganesha
 from ctdbpy.services.runtime.event import ScriptEvent
 
@@ -43,3 +44,22 @@ def test_a_server_that_would_crash_is_only_asked_whether_it_has_the_export(
     server.write_exports([export])
     assert "does not have it" in server.read_back([export])[1000]
     assert bool(bus.arguments("DisplayExport")) == is_displayed
+
+
+@pytest.mark.parametrize(("release", "count", "rounds"), [(15, 90, 2), (4, 15, 2), (4, 90, 1)])
+def test_a_check_reads_all_exports_back_and_spares_a_server_that_leaks(
+    tmp_path, bus, monkeypatch, release, count, rounds
+):
+    (file := tmp_path / "ganesha.conf").touch()
+    options = {"CTDB_GANESHA_CONF": str(file), "CTDB_SYS_ETCDIR": str(tmp_path)}
+    server = Ganesha(event := ScriptEvent("monitor", (), tmp_path, tmp_path, options))
+    server.major_version = release
+    monkeypatch.setattr(managed_exports, "_is_running", lambda _server: True)
+    ids, rights = list(range(1000, 1000 + count)), {"read_only": True, "root_squash": True}
+    bus.methods["ShowExports"] = lambda: ("a(qs)", ([(each, "") for each in ids],))
+    bus.methods["UpdateExport"] = lambda _file, _export: ("s", ("updated",))
+    exports = [{"path": f"/{each}", "export_id": each, "clients": ["192.0.2.9"], **rights} for each in ids]
+    managed_exports.set_wanted(event, exports)
+    for _ in ("the change", "a check", "the next check"):
+        assert not managed_exports._apply(event, server)
+    assert bus.arguments("DisplayExport") == ids * (1 + rounds)

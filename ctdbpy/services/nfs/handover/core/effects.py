@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""What the hand-over asks its agent to do. Each `Job` is answered by `inputs.Finished`."""
+"""What the hand-over asks its process to do. Each `Job` is answered by `inputs.Finished`."""
 
 from __future__ import annotations
 
@@ -157,6 +157,7 @@ class Log:
     """A line for the daemon's log."""
 
     text: str
+    is_warning: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -51,7 +51,7 @@ class LocalRoles:
         self._observed_s = self._reclaimed_s = NEVER
         #: NFSv4 clients of which the server has had several instances. The end of any deletes their entry.
         self._ambiguous: set[str] = set()
-        #: An earlier agent has run this server, so that any client may be ambiguous.
+        #: An earlier process has run this server, so that any client may be ambiguous.
         self._is_inherited = False
         self._monitored: frozenset[str] = frozenset()
         self._swept: frozenset[str] = frozenset()
@@ -101,7 +101,7 @@ class LocalRoles:
         self._observations += 1  # A running one may be about the last server.
 
     def resume(self) -> None:
-        """An earlier agent may have left this server's roles in any phase. Hand them over from the start."""
+        """An earlier process may have left this server's roles in any phase. Hand them over again."""
         state, lock_node = self._state, self._state.records.lock_node
         self._is_inherited = bool(state.server)
         for name, record in sorted(state.records.roles.items()) if state.server else ():
@@ -164,8 +164,10 @@ class LocalRoles:
             if error and state.now_s < role.since_s + state.traits.client_timeout_s:
                 role.enter(Phase.LEAVING)
                 continue
-            outcome = "cannot release" if error else "has released"
-            state.log(f"this node {outcome} the state of the clients of {role.name}")
+            if error:
+                state.warn(f"this node cannot release the state of the clients of {role.name}")
+            else:
+                state.log(f"this node has released the state of the clients of {role.name}")
             del self.by_name[role.name]
 
     # -- phases ------------------------------------------------------------------------------
@@ -286,7 +288,7 @@ class LocalRoles:
             }
             for role in roles:
                 if self._storage_wait_s(role) >= _NO_SENTINEL_S:
-                    state.log(
+                    state.warn(
                         f"no sentinel lock for {role.name} in {role.waited_s:.0f} s: clients may lose locks"
                     )
                 role.enter(Phase.ADMITTING)
@@ -329,7 +331,7 @@ class LocalRoles:
         if clients:
             hosts = sorted({host_of(client) or client for client in clients})
             more = f" and {len(hosts) - _LOGGED_MAX} more" * (len(hosts) > _LOGGED_MAX)
-            self._state.log(
+            self._state.warn(
                 f"clients of {role.name} have not come to reclaim: {', '.join(hosts[:_LOGGED_MAX])}{more}"
             )
             role.give_up(clients)

@@ -38,12 +38,12 @@ _STOP_WAIT_S: Final = 3.0
 _DATABASE_TIMEOUT_S: Final = 10.0
 #: A lock node that has been without cluster and addresses for this long has certainly been replaced.
 _CUT_OFF_S: Final = 20.0
-#: The agent outlives its daemon by at most this time.
+#: The process outlives its daemon by at most this time.
 _EXIT_TIMEOUT_S: Final = 45.0
 
 
 class Handover:
-    """first_serial: differs from the serials of this node's earlier agents."""
+    """first_serial: differs from the serials of this node's earlier processes."""
 
     def __init__(self, pnn: int, now_s: float, first_serial: int) -> None:
         self.state = state = State(pnn, now_s)
@@ -62,7 +62,7 @@ class Handover:
         self._requests: dict[inputs.Requested, float] = {}
         #: None while that is unknown or changing.
         self._blocked: BlockPorts | None = None
-        #: Until the traits and the addresses are known, the rules of an earlier agent have to stay.
+        #: Until the traits and the addresses are known, the rules of an earlier process have to stay.
         self._has_traits = self._has_addresses = False
         #: The servers that have ended, and are not evicted yet.
         self._ended: frozenset[str] = frozenset()
@@ -120,7 +120,7 @@ class Handover:
                 if event.server != state.server:
                     self._on_new_server(event.server)
             case inputs.StartFailed():
-                state.log("the NFS server has ended before it answered")
+                state.warn("the NFS server has ended before it answered")
                 self._ended |= {event.server}
             case inputs.ReportReceived():
                 self._peers.on_report(event.pnn, event.report)
@@ -351,7 +351,7 @@ class Handover:
         elif state.start(job):
             for name, (old, new) in changes.items():
                 if old.has_clients and new == Record() and not self._peers.unheard:
-                    state.log(f"no node serves {name}: its NFS clients lose their locks")
+                    state.warn(f"no node serves {name}: its NFS clients lose their locks")
 
     def _is_ready_for(self, request: inputs.Requested, waited_s: float) -> bool:
         role = self.roles.by_name.get(request.address)

@@ -14,7 +14,7 @@ INTERVAL_S: Final = 1.0
 #: When the cluster changes, a report of this age is dropped: its node may have restarted meanwhile.
 _DOUBTFUL_S: Final = 3.0
 #: Nodes that have lost their link to this one cannot confirm anything. They need this long to notice the
-#: loss and begin a grace period. It is also the time within which all nodes answer a new agent.
+#: loss and begin a grace period. It is also the time within which all nodes answer a new process.
 NOTICE_S: Final = 3.0
 #: No node waits longer for a silent one. This outlasts the pauses that the cluster tolerates by default.
 TIMEOUT_S: Final = 15.0
@@ -27,7 +27,7 @@ class Peers:
         self._state = state
         self.reports: dict[int, Report] = {}
         self.own = Report(first_serial)
-        #: Since this agent's start, each node has reported, or has had the time for that.
+        #: Since this process's start, each node has reported, or has had the time for that.
         self.are_known = False
         self._heard_s: dict[int, float] = {}
         #: The nodes whose server ran when their reports ended, until the cluster has gone on without them.
@@ -93,7 +93,7 @@ class Peers:
         if confirms:
             report = replace(report, confirmed={pnn: each.serial for pnn, each in self.reports.items()})
         state, is_new, self.own = self._state, report != self.own, report
-        # Until a new agent has read the records, it does not know which roles its server still has.
+        # Until a new process has read the records, it does not know which roles its server still has.
         is_complete = state.has_records or state.now_s >= state.started_s + NOTICE_S
         if is_complete and (is_new or state.now_s >= self._sent_s + INTERVAL_S):
             self._sent_s = state.now_s

@@ -54,7 +54,7 @@ class Stalls:
             self._seen_s = state.now_s
             if self._phase is _Phase.UNCHECKED:
                 self._phase, self._since_service_s = _Phase.STALLED, state.service_s
-                state.log("the NFS server cannot reach the storage: its clients have to reclaim, too")
+                state.warn("the NFS server cannot reach the storage: its clients have to reclaim, too")
         is_over = state.now_s >= self._seen_s + _SETTLE_S
         if not self.is_stalled or is_over or state.service_s >= self._since_service_s + _STALL_MAX_S:
             self._phase = _Phase.CLEAR

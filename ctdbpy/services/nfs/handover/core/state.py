@@ -78,7 +78,12 @@ class State:
         self.now_s = now_s
 
     def log(self, text: str) -> None:
+        """Log a routine step."""
         self.effects.append(effects.Log(text))
+
+    def warn(self, text: str) -> None:
+        """Log something that may cost clients their locks."""
+        self.effects.append(effects.Log(text, is_warning=True))
 
     def start(self, job: Job) -> bool:
         """Start a job, unless its queue is busy or has just had a failure."""
@@ -94,7 +99,7 @@ class State:
         """Free a job's queue, and return when the job began."""
         queue = queue_of(job)
         if error != self.errors.pop(queue, "") and error:
-            self.log(error)
+            self.warn(error)
         if error:
             self.errors[queue], self._retry_s[queue] = error, self.now_s + RETRY_S
         return self.running.pop(queue)

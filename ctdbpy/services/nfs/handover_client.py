@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""How event scripts reach the agent that runs this node's hand-over (`handover.agent`).
+"""How event scripts reach the process that runs this node's hand-over (`handover.process`).
 
 A request and its answer are a line of JSON each, on a Unix socket. This module imports little, because each
 step of a failover waits for it.
@@ -11,7 +11,7 @@ import json
 import select
 import socket
 import time
-from contextlib import closing, suppress
+from contextlib import closing
 from pathlib import Path
 from typing import Any, Final
 
@@ -22,7 +22,7 @@ from ctdbpy.services.runtime.event import ScriptEvent
 #: Requests that restore what a firewall has removed. They return "problems", and the fields of `LockRouting`.
 CHECK: Final = "check"
 CHECK_ROUTING: Final = "check-routing"
-#: From the second of these to the first, the agent leaves the rules of 61.nlm-forward alone.
+#: From the second of these to the first, the process leaves the rules of 61.nlm-forward alone.
 BEGIN_ROUTING: Final = "begin-routing"
 END_ROUTING: Final = "end-routing"
 #: An event may make three requests, and has 30 s for all its scripts.
@@ -30,12 +30,12 @@ _TIMEOUT_S: Final = 8.0
 
 
 def directory(daemon_socket: Path) -> Path:
-    """Where the agent has its socket, its lock and its log. It outlasts a restart of the daemon."""
+    """Where the process has its socket and its locks. It outlasts a restart of the daemon."""
     return daemon_socket.with_name("nfs-handover")
 
 
 def has_started(event: ScriptEvent) -> bool:
-    """Whether an agent has been started for this daemon."""
+    """Whether a process has been started for this daemon."""
     return (directory(configured.daemon_socket(event)) / "socket").exists()
 
 
@@ -51,9 +51,9 @@ def announce(event: ScriptEvent, action: str, address: str = "") -> None:
 
 
 def ask(event: ScriptEvent, action: str, address: str = "") -> dict[str, Any]:
-    """Make a request. Starts the agent if needed.
+    """Make a request. Starts the process if needed.
 
-    Without a daemon there is nothing to hand over, and the answer is empty. Raises CheckError if the agent
+    Without a daemon there is nothing to hand over, and the answer is empty. Raises CheckError if the process
     does not answer, and ServiceError if it fails.
     """
     daemon_socket = configured.daemon_socket(event)
@@ -62,30 +62,22 @@ def ask(event: ScriptEvent, action: str, address: str = "") -> dict[str, Any]:
     home, deadline_s = directory(daemon_socket), time.monotonic() + _TIMEOUT_S
     options = {name: value for name, value in event.environ.items() if name.startswith("CTDB_")}
     try:
-        with socket.socket(socket.AF_UNIX) as agent, agent.makefile("rb") as answers:
-            agent.settimeout(_TIMEOUT_S)
-            if agent.connect_ex(str(home / "socket")):
-                _start_and_connect(agent, home, deadline_s)
-            agent.settimeout(max(deadline_s - time.monotonic(), 1.0))
-            agent.sendall(json.dumps([action, address, options]).encode() + b"\n")
+        with socket.socket(socket.AF_UNIX) as connection, connection.makefile("rb") as answers:
+            connection.settimeout(_TIMEOUT_S)
+            if connection.connect_ex(str(home / "socket")):
+                _start_and_connect(connection, home, deadline_s)
+            connection.settimeout(max(deadline_s - time.monotonic(), 1.0))
+            connection.sendall(json.dumps([action, address, options]).encode() + b"\n")
             answer = dict(json.loads(answers.readline()))
     except (OSError, ValueError) as error:
-        reason = "its agent has ended" if isinstance(error, ValueError) else error.strerror or error
+        reason = "its process has ended" if isinstance(error, ValueError) else error.strerror or error
         raise CheckError(f"cannot get the NFS hand-over ready for '{action}': {reason}") from None
     if "error" in answer:
         raise ServiceError(answer["error"])
     return answer
 
 
-def forward_log(event: ScriptEvent) -> None:
-    """Pass the agent's log on to the daemon's. Call it last: an event that is cancelled prints nothing."""
-    with suppress(OSError, CheckError):
-        home = directory(configured.daemon_socket(event))
-        log = (home / "log").rename(home / "log.old")
-        event.warnings[:0] = log.read_text(encoding="utf-8", errors="replace").splitlines()
-
-
-def _start_and_connect(agent: socket.socket, home: Path, deadline_s: float) -> None:
+def _start_and_connect(connection: socket.socket, home: Path, deadline_s: float) -> None:
     from ctdbpy.host.files.inotify import Inotify
     from ctdbpy.services.runtime import commands
 
@@ -95,7 +87,7 @@ def _start_and_connect(agent: socket.socket, home: Path, deadline_s: float) -> N
         poll = select.poll()
         poll.register(changes, select.POLLIN)
         commands.spawn_event("statd", "handover")
-        while agent.connect_ex(str(home / "socket")):
+        while connection.connect_ex(str(home / "socket")):
             if not poll.poll(max(deadline_s - time.monotonic(), 0.0) * 1000):
-                raise TimeoutError("its agent does not start")
+                raise TimeoutError("its process does not start")
             changes.clear()

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""What the agent of the NFS hand-over learns from a real daemon."""
+"""What the NFS hand-over learns from a real daemon."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from ctdbpy.wire.controls import Control
 from tests.unit.daemon.conftest import wait_until
 
 
-# The link's sockets stay open until the agent's process ends.
+# The link's sockets stay open until the hand-over's process ends.
 @pytest.mark.filterwarnings("ignore::ResourceWarning")
 def test_the_agent_knows_whether_its_node_is_in_recovery(daemon):
     """Until a recovery is done, the node's copy of the database may lack a grace period."""
