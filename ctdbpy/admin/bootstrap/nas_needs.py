@@ -15,6 +15,8 @@ from typing import Final, TypedDict
 from ctdbpy.errors import CtdbpyError
 from ctdbpy.services.accounts import host
 from ctdbpy.services.accounts.model import Group, User
+from ctdbpy.services.facts import compare
+from ctdbpy.services.facts.published import NO_ACCOUNT
 from ctdbpy.services.nas import declarations
 from ctdbpy.services.nas.commit import decode_changes
 from ctdbpy.services.nas.document import Document
@@ -66,11 +68,7 @@ def offered(document: Document, warnings: list[str], *, with_directories: bool) 
     offer = Offer(
         token=secrets.randbits(48),
         directories=[],
-        file_ids=[
-            (mount.mount_point, each, file_ids.compute(mount, each))
-            for mount, each in file_ids.in_use(configuration)
-            if with_directories
-        ],
+        file_ids=_list_file_ids(configuration) if with_directories else [],
         users=accounts.describe_local(
             [name for name in accounts.samba_users(configuration) if not document.find(User(name))]
         ),
@@ -99,20 +97,10 @@ def find_problems(offer: Offer) -> Iterator[str]:
         if not _has_marker(path, offer):
             yield f"its {path!r} is not the directory that the cluster serves: mount the cluster file system"
             return
-    for mount_point, algorithm, value in offer["file_ids"]:
-        if (own := file_ids.compute(shared_directory.mount_of(mount_point), algorithm)) != value:
-            yield (
-                f"its '{mount_point}' has the {algorithm} {own!r}, not {value!r}, so it would not see the "
-                "other nodes' locks: mount it as they do"
-            )
+    yield from _compare_file_ids(offer)
     if offer["has_samba"] and (found := _own_samba_state()):
         yield f"its own Samba would lose its {found}; if that is intended, set 'clustering = yes' there"
-    own_users = accounts.describe_local(offer["users"])
-    wrong = [
-        name for name, ids in offer["users"].items() if ids not in (own_users[name], accounts.NO_ACCOUNT)
-    ]
-    for name in wrong[:_LISTED_MAX]:
-        yield f"the SMB user {name!r} has {own_users[name]} there, and needs {offer['users'][name]}"
+    yield from islice(_compare_users(offer["users"]), _LISTED_MAX)
     managed = [e for e in decode_changes(offer["accounts"]).values() if isinstance(e, User | Group)]
     for account, why in islice(host.find_obstacles(managed), _LISTED_MAX) if managed else ():
         yield f"it cannot get {account} with the id {account.id}: {why}; change or remove that"
@@ -120,6 +108,31 @@ def find_problems(offer: Offer) -> Iterator[str]:
         yield f"install Samba's VFS modules there: {', '.join(missing)}"
     if offer["has_nss_winbind"] and not find_library("nss_winbind"):
         yield "install libnss-winbind there"
+
+
+def _list_file_ids(configuration: SambaConfiguration) -> list[tuple[str, str, str]]:
+    rows = []
+    for mount_point, ids in file_ids.observe(configuration).items():
+        rows += [(mount_point, algorithm, value) for algorithm, value in ids.items()]
+    return rows
+
+
+def _compare_file_ids(offer: Offer) -> Iterator[str]:
+    """Name the mounts for which the cluster would refuse this host's claim."""
+    for mount_point, algorithm, value in offer["file_ids"]:
+        own = file_ids.compute(shared_directory.mount_of(mount_point), algorithm)
+        if not compare.have_same_ids({algorithm: own}, {algorithm: value}):
+            yield (
+                f"its '{mount_point}' has the {algorithm} {own!r}, not {value!r}, so it would not see the "
+                "other nodes' locks: mount it as they do"
+            )
+
+
+def _compare_users(needed: dict[str, str]) -> Iterator[str]:
+    own = accounts.describe_local(needed)
+    for name in compare.differing_users(own, needed):
+        if needed[name] != NO_ACCOUNT:  # What the cluster's node lacks is not this host's fault.
+            yield f"the SMB user {name!r} has {own[name]} there, and needs {needed[name]}"
 
 
 def _own_samba_state() -> str:

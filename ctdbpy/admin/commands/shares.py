@@ -19,6 +19,7 @@ from ctdbpy.admin.nas.usage import Usage, measure
 from ctdbpy.client.nodes import Cluster, absent, active
 from ctdbpy.errors import ClientError, InvalidArgument, NotFound
 from ctdbpy.services.domain import steps as domain_steps
+from ctdbpy.services.facts.file_ids import ALGORITHMS, PARAMETER
 from ctdbpy.services.facts.locations import direct_module
 from ctdbpy.services.nas import adoption, inspection, previous_versions
 from ctdbpy.services.nas.document import Document
@@ -38,7 +39,6 @@ from ctdbpy.services.nas.registry_shares import inherit_options
 from ctdbpy.services.runtime.node_actions import require_all, run_on_node, run_on_nodes
 from ctdbpy.services.smb import setup as samba
 from ctdbpy.services.smb import share_list
-from ctdbpy.services.smb.file_ids import ALGORITHMS, PARAMETER
 from ctdbpy.services.storage import snapshot_schedule
 from ctdbpy.services.storage import snapshots as snapshot_files
 from ctdbpy.services.storage.acls import Access

@@ -10,15 +10,16 @@ from __future__ import annotations
 import ctypes
 import shutil
 from collections.abc import Iterable
-from pathlib import Path
 from typing import Final
 
 from ctdbpy.conditions import codes
 from ctdbpy.errors import CtdbpyError, ServiceError
 from ctdbpy.services.domain import health, host_files, membership, settings
 from ctdbpy.services.domain.membership import Membership
-from ctdbpy.services.runtime import checks, commands, configured, event_scripts, script_setup, state
+from ctdbpy.services.runtime import checks, commands, configured, event_scripts, script_setup
+from ctdbpy.services.runtime.domain_state import DOMAIN_STATE, DomainState, member_name
 from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.services.runtime.state import Marker
 from ctdbpy.services.smb import setup, standalone
 
 WINBIND: Final = "49.winbind"
@@ -32,6 +33,8 @@ _RESTARTED: Final = {
 }
 _PACKAGES: Final = {"smbd": "samba", "net": "samba-common-bin", "winbindd": "winbind"}
 _TIMEOUT_S: Final = 30.0
+#: 00.ctdb.script retries for as long as this file is missing.
+_UP_TO_DATE: Final = Marker("domain/up-to-date")
 
 
 def run(event: ScriptEvent) -> None:
@@ -52,13 +55,11 @@ def run(event: ScriptEvent) -> None:
 
 def follow(event: ScriptEvent, record: Membership | None) -> bool:
     """Apply or remove the domain's settings. Returns True if scripts were enabled, but not yet started."""
-    # 00.ctdb.script retries for as long as this file is missing.
-    up_to_date = event.state_dir("domain") / "up-to-date"
-    state.delete(up_to_date)
+    _UP_TO_DATE.delete(event)
     if record and not record["is_complete"]:
         return False
     new_scripts = []
-    with checks.locked(up_to_date.with_name("follow.lock")):
+    with checks.locked(event.state_dir("domain") / "follow.lock"):
         if record is None:
             _remove(event)
         elif _is_applied(event, record):
@@ -68,7 +69,7 @@ def follow(event: ScriptEvent, record: Membership | None) -> bool:
         else:
             new_scripts = [script for script in SCRIPTS if not event.is_enabled(script)]
             apply(event, record, enable=new_scripts)
-    up_to_date.touch()
+    _UP_TO_DATE.set(event)
     return bool(new_scripts)
 
 
@@ -95,8 +96,8 @@ def apply(event: ScriptEvent, record: Membership, *, enable: Iterable[str] = ())
     require_packages()
     setup.configure_node()
     settings.verify(record)
-    local = {"had_winbind": event.is_enabled(WINBIND), **state.read_dict(_local_state(event))}
-    state.write(_local_state(event), local)
+    local = DOMAIN_STATE.read(event) or DomainState(had_winbind=event.is_enabled(WINBIND))
+    DOMAIN_STATE.write(event, local)
     host_files.set_dns_servers(record["realm"], record["dns_servers"])
     host_files.set_default_realm(record["realm"])
     host_files.add_winbind()
@@ -104,7 +105,7 @@ def apply(event: ScriptEvent, record: Membership, *, enable: Iterable[str] = ())
     for script in enable:
         script_setup.disable_units(event, script)
         event_scripts.link(script)
-    state.write(_local_state(event), {**local, "member": membership.dns_name(record)})
+    DOMAIN_STATE.write(event, DomainState(local.had_winbind, membership.dns_name(record)))
 
 
 def restart(event: ScriptEvent, scripts: Iterable[str]) -> None:
@@ -119,13 +120,13 @@ def restart(event: ScriptEvent, scripts: Iterable[str]) -> None:
 
 def _remove(event: ScriptEvent) -> None:
     host_files.set_dns_servers("", [])
-    if local := state.read_dict(_local_state(event)):
+    if local := DOMAIN_STATE.read(event):
         host_files.set_default_realm("")
         host_files.remove_winbind()
-        if not local["had_winbind"]:
+        if not local.had_winbind:
             script_setup.disable.function(event, script=WINBIND)
         # Before the restart: if that fails, retries would disconnect clients again and again.
-        state.delete(_local_state(event))
+        DOMAIN_STATE.delete(event)
         restart(event, _RESTARTED)
 
 
@@ -138,8 +139,4 @@ def _is_given_back(event: ScriptEvent) -> bool:
 
 
 def _is_applied(event: ScriptEvent, record: Membership) -> bool:
-    return state.read_dict(_local_state(event)).get("member") == membership.dns_name(record)
-
-
-def _local_state(event: ScriptEvent) -> Path:
-    return state.persistent_path(event, state.DOMAIN_FILE)
+    return member_name(event) == membership.dns_name(record)

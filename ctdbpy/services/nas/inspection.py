@@ -16,6 +16,7 @@ from typing import Any, Final, NotRequired, TypedDict
 
 from ctdbpy.config.schema import mounts
 from ctdbpy.errors import CtdbpyError, InvalidArgument, ServiceError
+from ctdbpy.services.facts.file_ids import ALGORITHMS
 from ctdbpy.services.facts.locations import DirectLocation
 from ctdbpy.services.iscsi import events as iscsi
 from ctdbpy.services.iscsi import portal_addresses
@@ -230,7 +231,7 @@ def check(
     for path in identified:
         with blaming(""):
             mount = shared_directory.mount_of(path)
-            result["file_ids"][path] = {each: file_ids.compute(mount, each) for each in file_ids.ALGORITHMS}
+            result["file_ids"][path] = {each: file_ids.compute(mount, each) for each in ALGORITHMS}
     for key, value in decode_changes(others).items():
         with blaming(key):
             if isinstance(value, Target) and ISCSI in result["enabled"]:

@@ -19,8 +19,9 @@ from ctdbpy.config.services.lists import read_members
 from ctdbpy.errors import ServiceError
 from ctdbpy.services.network import address_conflict, groups, iproute
 from ctdbpy.services.network.iproute import ip, try_ip
-from ctdbpy.services.runtime import commands, connections, ctdb_tool, state
+from ctdbpy.services.runtime import commands, connections, ctdb_tool
 from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.services.runtime.state import StateFile
 
 #: A client stays with its node for this time, close to the kernel's maximum.
 PERSISTENCE_S: Final = "1999999"
@@ -40,6 +41,17 @@ class LvsOptions:
     interface: str
 
 
+@dataclass(frozen=True, slots=True)
+class _Role:
+    """How this node is set up. servers: the other nodes to which a director forwards clients."""
+
+    director: bool
+    servers: list[str]
+
+
+_ROLE: Final = StateFile("lvs.json", _Role)
+
+
 def run(event: ScriptEvent) -> None:
     """Handle an event, or a query from the `ctdb` tool. Raises ServiceError."""
     if event.name in ("leader", "list", "status"):
@@ -52,7 +64,6 @@ def run(event: ScriptEvent) -> None:
         raise ServiceError(
             "cannot use LVS: there is no program 'ipvsadm'; install it, or unset CTDB_LVS_NODES"
         )
-    state_file = event.state / "lvs.json"
     match event.name:
         case "startup":
             # Other interfaces must not answer ARP requests for the loopback interface's addresses, or
@@ -60,23 +71,23 @@ def run(event: ScriptEvent) -> None:
             iproute.set_sysctl("ipv4/conf/all/arp_ignore", "3")
             iproute.set_sysctl("ipv4/conf/all/arp_announce", "2")
             _become_real_server(options)
-            state.delete(state_file)
+            _ROLE.delete(event)
         case "ipreallocated":
             try:
-                _update(event, options, state_file)
+                _update(event, options)
             except ServiceError as error:
                 # Only warn: a takeover run would not be repeated for this. The next `monitor` retries,
                 # and reports it.
                 event.warnings.append(str(error))
-                state.delete(state_file)
+                _ROLE.delete(event)
         case "monitor":
             if options.interface:
                 iproute.require_link(options.interface)
-            _update(event, options, state_file)
+            _update(event, options)
         case "shutdown":
             _clear_services(options)
             try_ip("addr", "del", f"{options.address}/32", "dev", "lo")
-            state.delete(state_file)
+            _ROLE.delete(event)
         case _:
             pass  # other events are ignored
 
@@ -98,7 +109,7 @@ def read_options(event: ScriptEvent) -> LvsOptions:
     return LvsOptions(nodes, address, interface)
 
 
-def _update(event: ScriptEvent, options: LvsOptions, state_file: Path) -> None:
+def _update(event: ScriptEvent, options: LvsOptions) -> None:
     """Set this node up as the director, or as a server behind it. Raises ServiceError."""
     members = read_members(options.nodes, "CTDB_LVS_NODES")
     nodes = ctdb_tool.node_statuses(event)
@@ -109,8 +120,8 @@ def _update(event: ScriptEvent, options: LvsOptions, state_file: Path) -> None:
         if is_director
         else []
     )
-    before = state.read_dict(state_file)
-    current = {"director": is_director, "servers": servers}
+    before = _ROLE.read(event)
+    current = _Role(is_director, servers)
     if before == current:
         if is_director:
             was_lost = address_conflict.has_left(event, options.address)
@@ -120,17 +131,17 @@ def _update(event: ScriptEvent, options: LvsOptions, state_file: Path) -> None:
             _watch_address(event, options)
         return
     # Forget the old state first. If a step below fails, the next event starts from scratch.
-    state.delete(state_file)
-    was_director = before.get("director") is True
-    if is_director and was_director:
-        _change_servers(options, set(before["servers"]), set(servers))
+    _ROLE.delete(event)
+    before = before or _Role(director=False, servers=[])
+    if is_director and before.director:
+        _change_servers(options, set(before.servers), set(servers))
     elif is_director:
         _become_director(event, options, servers)
     else:
         _become_real_server(options)
-        if was_director:
+        if before.director:
             connections.kill(options.address)
-    state.write(state_file, current)
+    _ROLE.write(event, current)
 
 
 def _become_director(event: ScriptEvent, options: LvsOptions, servers: list[str]) -> None:

@@ -11,7 +11,7 @@ Besides events this answers `leader`, `list` and `status` for `ctdb natgw`.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from dataclasses import asdict, dataclass
+from dataclasses import dataclass
 from ipaddress import IPv4Address, IPv4Interface, IPv4Network
 from pathlib import Path
 from typing import Final
@@ -21,8 +21,9 @@ from ctdbpy.errors import ServiceError
 from ctdbpy.host.ip import nftables
 from ctdbpy.services.network import address_conflict, groups, iproute
 from ctdbpy.services.network.iproute import ip, try_ip
-from ctdbpy.services.runtime import commands, configured, ctdb_tool, state
+from ctdbpy.services.runtime import commands, configured, ctdb_tool
 from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.services.runtime.state import Lifetime, StateFile
 
 #: Other routes to the same destination usually have a lower metric, and are then preferred.
 METRIC: Final = "10"
@@ -63,6 +64,10 @@ class HostSetup:
     interface: str = ""
     network: str = ""
     routes: tuple[tuple[str, str], ...] = ()
+
+
+#: All that may be set up now. Addresses and routes outlast the daemon, so this does, too.
+_SETUPS: Final = StateFile("natgw.json", list[HostSetup], Lifetime.LASTING)
 
 
 def run(event: ScriptEvent) -> None:
@@ -162,11 +167,10 @@ def _update(event: ScriptEvent, options: NatGatewayOptions) -> None:
 
 def _apply(event: ScriptEvent, new: HostSetup, lifetime: Sequence[str] = ()) -> None:
     """Set up `new`, and remove everything else that was set up before. Raises ServiceError."""
-    state_file = state.persistent_path(event, "natgw.json")
-    old = _load_setups(state_file)
+    old = set(_SETUPS.read(event) or ())
     # Save old and new setup before anything changes. If this process is killed halfway, the next one knows of
     # both.
-    state.write(state_file, [asdict(setup) for setup in {*old, new}])
+    _SETUPS.write(event, list({*old, new}))
     old_addresses = {(setup.address, setup.interface) for setup in old if setup.address}
     # The address may have expired, or gone to a successor. Neighbours then have to learn of its return.
     was_lost = bool(lifetime) and address_conflict.has_left(event, new.address)
@@ -184,7 +188,7 @@ def _apply(event: ScriptEvent, new: HostSetup, lifetime: Sequence[str] = ()) -> 
     if new.address and (was_lost or (new.address, new.interface) not in old_addresses):
         # Last, because it starts a program, and the other nodes already send their packets here.
         _announce(event, new)
-    state.write(state_file, [asdict(new)])
+    _SETUPS.write(event, [new])
 
 
 def _replace_rules(new: HostSetup, old_addresses: list[str]) -> None:
@@ -210,16 +214,6 @@ def _announce(event: ScriptEvent, new: HostSetup) -> None:
     except ServiceError as error:
         # Neighbours repeat their ARP requests anyway, a little later.
         event.warnings.append(str(error))
-
-
-def _load_setups(state_file: Path) -> set[HostSetup]:
-    try:
-        return {
-            HostSetup(**(saved | {"routes": tuple((to, via) for to, via in saved["routes"])}))
-            for saved in state.read(state_file) or []
-        }
-    except (TypeError, KeyError, ValueError):
-        return set()
 
 
 def _check_not_public(event: ScriptEvent, options: NatGatewayOptions) -> None:

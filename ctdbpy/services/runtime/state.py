@@ -26,8 +26,6 @@ from ctdbpy.services.runtime.event import ScriptEvent
 
 #: 00.ctdb keeps this directory when the daemon starts, and deletes all other state.
 PERSISTENT_DIR: Final = "lasting"
-#: In it, on a member of a domain: "member" is the cluster's name in DNS.
-DOMAIN_FILE: Final = "domain.json"
 
 
 T = TypeVar("T")

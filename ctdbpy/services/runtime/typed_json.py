@@ -8,7 +8,7 @@ fields that it does not know, and gives missing fields their defaults. So a reco
     None, bool, int, float, str, Any    the same
     dataclass, TypedDict                an object
     dict, Mapping                       an object; the keys are strings
-    list, Sequence, tuple               an array
+    list, Sequence, tuple, NamedTuple   an array
     set, frozenset                      a sorted array
     Enum                                its value
     Condition                           a string; see `conditions.encoding`
@@ -72,6 +72,8 @@ def _decoder(kind: Any) -> _Decoder:
     if issubclass(kind, Enum):
         return partial(kind)
     decoders = {name: _decoder(hint) for name, hint in get_type_hints(kind).items()}
+    if issubclass(kind, tuple):
+        return lambda data: kind(*_decode_tuple(list(decoders.values()), data))
     return partial(_decode_record, kind, decoders, _required_fields(kind))
 
 

@@ -15,11 +15,11 @@ from pathlib import Path
 from typing import Final
 
 from ctdbpy.errors import ServiceError
+from ctdbpy.services.facts.published import NO_ACCOUNT
 from ctdbpy.services.runtime import commands
 from ctdbpy.services.smb.smb_conf import SambaConfiguration
 from ctdbpy.services.storage.acls import Account
 
-NO_ACCOUNT: Final = "no account"
 _TIMEOUT_S, _CHECK_TIMEOUT_S = 20, 3
 #: The names of these groups depend on the domain's language, but their numbers do not.
 _DOMAIN_ADMINS_RID, _DOMAIN_USERS_RID = 512, 513

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Checks that the nodes' Sambas agree on what each reads from its own host: smb.conf and the accounts.
+"""Checks that the nodes' Sambas agree on what each reads from its own host: smb.conf, accounts, devices.
 
 Each node publishes that in one record of ctdb.tdb, and only when it has changed. So a health check usually
 compares a few numbers with those of the last one, and asks no other node.
@@ -10,27 +10,34 @@ from __future__ import annotations
 import os
 import time
 import zlib
-from collections.abc import Collection, Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from typing import Any, Final, TypedDict
+from dataclasses import dataclass, replace
+from typing import Final
 
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.nodes import Cluster, active
-from ctdbpy.conditions import codes, encoding
+from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition
 from ctdbpy.errors import CheckError, ClientError, ServiceError, StoreError
-from ctdbpy.services.runtime import addresses, checks, configured, state
+from ctdbpy.services.facts import compare
+from ctdbpy.services.facts.file_ids import DEVICE, FileIds
+from ctdbpy.services.facts.published import DOMAIN_USERS, SambaFacts
+from ctdbpy.services.runtime import addresses, checks, configured, script_database
 from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.smb import accounts, configuration_cache, testparm
-from ctdbpy.services.smb.accounts import NO_ACCOUNT
+from ctdbpy.services.runtime.script_database import Topic
+from ctdbpy.services.runtime.state import StateFile
+from ctdbpy.services.smb import accounts, configuration_cache, file_ids, testparm
+from ctdbpy.services.smb.file_ids import ExposedShares
 from ctdbpy.services.smb.smb_conf import MANAGED, MODULES, SambaConfiguration
+from ctdbpy.services.storage import space
 from ctdbpy.wire.controls import Control
+from ctdbpy.wire.nodes import NodeEntry
 from ctdbpy.wire.records import db_id_of
 
-#: In `Served.users`, this stands for the group Domain Users. No user has such a name.
-DOMAIN_USERS: Final = ":domain"
-_KEY: Final = b"ctdbpy served"
+_SAMBAS: Final = Topic("ctdbpy served", SambaFacts)
 _DAEMON_TIMEOUT_S, _PROGRAM_TIMEOUT_S = 2, 10
+_WINBIND: Final = "49.winbind"
 _DOMAIN_INTERVAL_S: Final = 300
 #: The last one changes with each package of a library.
 _ACCOUNT_FILES: Final = ("/etc/passwd", "/etc/group", "/etc/nsswitch.conf", "/etc/ld.so.cache")
@@ -43,127 +50,183 @@ _COMPARED: Final = (
 _NOT_FILE_SHARES: Final = ("printers", "print$")
 
 
-class Served(TypedDict):
-    """One node's Samba. shares: the sections of smb.conf. users: the ids of each local user, as words."""
+@dataclass(frozen=True, slots=True)
+class _Inputs:
+    """Checksums of what this node's facts, and their comparison, depend on."""
 
-    pnn: int
-    shares: dict[str, dict[str, str]]
-    users: dict[str, str]
+    shares: int
+    users: int
+    cluster: int
 
 
-def check(event: ScriptEvent) -> None:
-    """Report differences. Raises ServiceError to keep a node that would refuse users from a first address."""
-    file = event.state_dir("samba") / "agreement"
-    last = state.read_dict(file)
-    now = dict(last)
+@dataclass(frozen=True, slots=True)
+class _Comparison:
+    """The last comparison, which holds for as long as its inputs do.
+
+    lacking: an account that this node lacks, and a healthy node has.
+    peer_devices: those that the other nodes have published. unpublished: the active nodes without any.
+    """
+
+    inputs: _Inputs
+    own: SambaFacts
+    differences: list[Condition]
+    lacking: Condition | None
+    peer_devices: list[FileIds]
+    unpublished: list[int]
+
+
+_LAST: Final = StateFile("samba/comparison", _Comparison)
+
+
+def check(event: ScriptEvent, configuration: SambaConfiguration, *, has_storage: bool) -> None:
+    """Report differences. Raises ServiceError to keep a node that would refuse users from a first address.
+
+    has_storage: the directories of the shares have just answered. Otherwise this does not touch them.
+    """
+    exposed = file_ids.find_exposed(configuration) if has_storage else []
+    devices = file_ids.observe_devices(exposed)
+    result = _LAST.read(event)
     # During a recovery, or if a program hangs, the last result holds.
     with (
         checks.tolerate_check_errors(event),
         suppress(ClientError, StoreError),
-        Connection(configured.daemon_socket(event), timeout_s=_DAEMON_TIMEOUT_S) as connection,
+        _connect(event) as connection,
     ):
-        _refresh(event, connection, now)
-    if now != last:
-        state.write(file, now)
-    if now.get("lack") and addresses.public(event) and not addresses.hosted(event):
-        raise ServiceError(encoding.decode(now["lack"]))
-    event.conditions.extend(map(encoding.decode, now.get("found", ())))
+        result = _compare_if_changed(event, connection, configuration, devices or None, result)
+        if result is not None:
+            _LAST.write(event, result)
+
+    event.conditions.extend(_describe_unshared_locks(exposed, devices, _peer_devices(event, result, exposed)))
+    if result is None:
+        return
+    if result.lacking and addresses.public(event) and not addresses.hosted(event):
+        raise ServiceError(result.lacking)
+    event.conditions.extend(result.differences)
 
 
 def withdraw(event: ScriptEvent) -> None:
     """Take this node out of the record, because it no longer runs Samba. Raises CtdbpyError."""
-    from ctdbpy.services.runtime import script_database
-
-    with Connection(configured.daemon_socket(event), timeout_s=_DAEMON_TIMEOUT_S) as connection:
-        if any(each["pnn"] == connection.pnn for each in script_database.read(connection, _KEY)):
-            script_database.update(
-                connection, _KEY, lambda record: [e for e in record if e["pnn"] != connection.pnn]
-            )
+    with _connect(event) as connection:
+        _SAMBAS.withdraw(connection)
 
 
-def differences(own: Served, other: Served) -> Iterator[Condition]:
-    """How a node differs from another. Of each kind, one difference is named."""
-    for name in sorted(own["shares"].keys() | other["shares"].keys()):
-        ours, theirs = own["shares"].get(name), other["shares"].get(name)
-        if ours != theirs:
-            if ours is None or theirs is None:
-                how = f"is missing on node {own['pnn'] if ours is None else other['pnn']}"
-            else:
-                parameter = min(ours.items() ^ theirs.items())[0]
-                how = f"has another {parameter!r} on node {own['pnn']} than on node {other['pnn']}"
-            yield codes.SHARES_DIFFER(share=name, how=how)
-            break
-    if names := [name for name, here in own["users"].items() if other["users"].get(name, here) != here]:
-        yield _describe_user(min(names), own, other)
+def _connect(event: ScriptEvent) -> Connection:
+    return Connection(configured.daemon_socket(event), timeout_s=_DAEMON_TIMEOUT_S)
 
 
-def find_lack(own: Served, healthy: Collection[Served]) -> Condition | None:
-    """An account that a node lacks, if one of these nodes has it, and all of the node's other accounts."""
-    for other in healthy:
-        common = own["users"].keys() & other["users"].keys()
-        ours, theirs = (
-            {name for name in common if each["users"][name] == NO_ACCOUNT} for each in (own, other)
-        )
-        if ours > theirs:
-            return _describe_user(min(ours - theirs), own, other)
-    return None
+# -- comparing ---------------------------------------------------------------------------------
 
 
-def _describe_user(name: str, own: Served, other: Served) -> Condition:
-    here, there = own["users"][name], other["users"][name]
-    if name == DOMAIN_USERS:
-        return codes.DOMAIN_USERS_DIFFER(here=here, peer=other["pnn"], there=there)
-    return codes.USERS_DIFFER(user=name, here=here, peer=other["pnn"], there=there)
-
-
-def _refresh(event: ScriptEvent, connection: Connection, known: dict[str, Any]) -> None:
-    """Repeat the parts of the last check whose inputs have changed."""
-    shared, passwords = (
-        connection.try_ask(Control.GET_DB_SEQNUM, db_id_of(each)) for each in ("ctdb.tdb", "passdb.tdb")
-    )
+def _compare_if_changed(
+    event: ScriptEvent,
+    connection: Connection,
+    configuration: SambaConfiguration,
+    devices: FileIds | None,
+    last: _Comparison | None,
+) -> _Comparison | None:
+    """Repeat the parts of the last comparison whose inputs have changed."""
+    seqnum = script_database.seqnum(connection)
     nodes = Cluster(connection).nodes()
-    if shared is None or connection.pnn not in active(nodes):
-        return
-    text = configuration_cache.text(event)
-    files = [os.stat(each).st_ctime_ns for each in _ACCOUNT_FILES if os.path.exists(each)]
-    is_member = event.is_enabled("49.winbind")
-    inputs = {
-        "shares": zlib.crc32(text.encode()),
-        "users": [passwords, files, is_member and time.monotonic() // _DOMAIN_INTERVAL_S],
-        "cluster": [shared, [each.flags for each in nodes]],
-    }
-    changed = {name for name, value in inputs.items() if value != known.get("inputs", {}).get(name)}
-    if known.get("lack"):
-        changed.add("users")  # A directory service may have the account by now.
-    if not changed:
-        return
-    own: Served = known.get("own", {"pnn": connection.pnn, "shares": {}, "users": {}}).copy()
+    if seqnum is None or connection.pnn not in active(nodes):
+        return last
+    inputs = _Inputs(
+        shares=configuration_cache.checksum(event),
+        users=_checksum(_account_sources(event, connection)),
+        cluster=_checksum([seqnum, [each.flags for each in nodes]]),
+    )
+
+    own = replace(last.own, devices=devices) if last else SambaFacts(connection.pnn, {}, {}, devices)
     try:
-        if "shares" in changed:
-            own["shares"] = _shares()
-        if "users" in changed:
-            domain = is_member and (accounts.describe_domain_users() or own["users"].get(DOMAIN_USERS))
-            names = accounts.samba_users(SambaConfiguration.parse(text))
-            own["users"] = accounts.describe_local(names) | ({DOMAIN_USERS: domain} if domain else {})
+        if last is None or inputs.shares != last.inputs.shares:
+            own = replace(own, shares=_observe_shares())
+        # A directory service may have a lacking account by now.
+        if last is None or inputs.users != last.inputs.users or last.lacking:
+            own = replace(own, users=_observe_users(event, configuration, own.users))
     except ServiceError as error:
         raise CheckError(str(error)) from None
-    from ctdbpy.services.runtime import script_database  # Few health checks need it.
 
-    record, is_changed = script_database.exchange(connection, _KEY, own)
-    for each in record[:-1] if is_changed else ():
-        # An administrator changes one node after the other. The warning ends when all have published that.
-        connection.tell(Control.CHECK_HEALTH, destnode=each["pnn"])
-    lack = find_lack(
-        own, [each for each in record for node in nodes if node.pnn == each["pnn"] and not node.flags]
+    if last is not None and (inputs, own) == (last.inputs, last.own):
+        return last
+    return _compare(inputs, own, _SAMBAS.publish(connection, own), nodes)
+
+
+def _compare(
+    inputs: _Inputs, own: SambaFacts, sambas: list[SambaFacts], nodes: Sequence[NodeEntry]
+) -> _Comparison:
+    healthy = {node.pnn for node in nodes if not node.flags}
+    devices = {each.pnn: each.devices for each in sambas if each.devices and each.pnn != own.pnn}
+    return _Comparison(
+        inputs,
+        own,
+        differences=list(compare.samba_differences(own, sambas[0])),
+        lacking=compare.find_lacking_account(own, [each for each in sambas if each.pnn in healthy]),
+        peer_devices=list(devices.values()),
+        unpublished=[pnn for pnn in active(nodes, without=own.pnn) if pnn not in devices],
     )
-    found = list(map(encoding.encode, differences(own, record[0])))
-    known |= {"inputs": inputs, "own": own, "found": found, "lack": lack and encoding.encode(lack)}
 
 
-def _shares() -> dict[str, dict[str, str]]:
+def _describe_unshared_locks(
+    exposed: list[ExposedShares], own: FileIds, peers: list[FileIds]
+) -> Iterator[Condition]:
+    """One condition for each file system that has another device number on another node."""
+    differing = {at for peer in peers for at in compare.differing_mounts(own, peer)}
+    for each in exposed:
+        if each.mount.mount_point in differing:
+            first, *others = each.names
+            more = f"(and {len(others)} more)" if others else ""
+            yield codes.SHARE_LOCKS_UNSHARED(share=first, more=more)
+
+
+def _peer_devices(
+    event: ScriptEvent, last: _Comparison | None, exposed: list[ExposedShares]
+) -> list[FileIds]:
+    """The devices of the other nodes.
+
+    A node publishes none if it runs an older release, or has 00.ctdb or the share check off. It is asked.
+    """
+    found = list(last.peer_devices) if last else []
+    paths = [each.directory for each in exposed]
+    answers = space.ask_peers(event, "samba/devices", paths, only=last.unpublished if last else None)
+    for each in exposed:
+        for answer in answers[each.directory]:
+            if "device" in answer:
+                found.append({each.mount.mount_point: {DEVICE: str(answer["device"])}})
+    return found
+
+
+# -- observing ---------------------------------------------------------------------------------
+
+
+def _observe_shares() -> dict[str, dict[str, str]]:
+    """The sections that come from this host's files. Those in the registry are the same for all nodes."""
     files = testparm.read_without_registry_shares(timeout_s=_PROGRAM_TIMEOUT_S)
-    return {
-        name.lower(): {each: text for each in _COMPARED if (text := section.get(each))}
-        for name, section in files.sections.items()
-        if name.lower() not in _NOT_FILE_SHARES and MANAGED not in section
-    }
+    shares = {}
+    for name, section in files.sections.items():
+        if name.lower() not in _NOT_FILE_SHARES and MANAGED not in section:
+            shares[name.lower()] = {each: section[each] for each in _COMPARED if section.get(each)}
+    return shares
+
+
+def _observe_users(
+    event: ScriptEvent, configuration: SambaConfiguration, earlier: dict[str, str]
+) -> dict[str, str]:
+    users = accounts.describe_local(accounts.samba_users(configuration))
+    if event.is_enabled(_WINBIND):
+        # While winbindd has no answer, its last one holds.
+        domain_users = accounts.describe_domain_users() or earlier.get(DOMAIN_USERS)
+        if domain_users:
+            users[DOMAIN_USERS] = domain_users
+    return users
+
+
+def _account_sources(event: ScriptEvent, connection: Connection) -> list[object]:
+    sources: list[object] = [connection.try_ask(Control.GET_DB_SEQNUM, db_id_of("passdb.tdb"))]
+    sources += [os.stat(each).st_ctime_ns for each in _ACCOUNT_FILES if os.path.exists(each)]
+    if event.is_enabled(_WINBIND):
+        # Nothing on this host shows a change in the domain.
+        sources.append(time.monotonic() // _DOMAIN_INTERVAL_S)
+    return sources
+
+
+def _checksum(value: object) -> int:
+    return zlib.crc32(ascii(value).encode())

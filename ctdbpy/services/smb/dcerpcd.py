@@ -12,9 +12,10 @@ from typing import Final
 
 from ctdbpy.conditions import codes
 from ctdbpy.errors import CheckError, ServiceError
-from ctdbpy.services.runtime import checks, commands, service_control, state, supervisor
+from ctdbpy.services.runtime import checks, commands, service_control, supervisor
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.service_control import Daemon
+from ctdbpy.services.runtime.state import StateFile
 
 SCRIPT: Final = "47.samba-dcerpcd"
 _DCERPCD: Final = Daemon(
@@ -26,6 +27,8 @@ _DCERPCD: Final = Daemon(
 #: samba-dcerpcd starts up to five of these workers. Each has its own registered clients.
 _WITNESS: Final = Daemon((), (), "rpcd_witness")
 _PING_TIMEOUT_S: Final = 2
+#: The processes that have missed their last ping.
+_SILENT: Final = StateFile("dcerpcd/silent", list[int])
 
 
 def run(event: ScriptEvent) -> None:
@@ -65,10 +68,9 @@ def _kill_hung(event: ScriptEvent, dcerpcd: Daemon) -> None:
     names = dict.fromkeys(service_control.processes(_WITNESS), _WITNESS.process)
     if main := service_control.main_process(dcerpcd):
         names[main] = dcerpcd.process
-    state_file = event.state_dir("dcerpcd") / "silent"
-    before = state.read(state_file) or []
+    before = _SILENT.read(event) or []
     unresponsive = [pid for pid in names if not _answers_ping(pid)]
-    state.write(state_file, unresponsive)
+    _SILENT.write(event, unresponsive)
     for pid in set(unresponsive).intersection(before):
         with suppress(ProcessLookupError):
             os.kill(pid, signal.SIGKILL)

@@ -13,18 +13,18 @@ import re
 import signal
 import stat
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from contextlib import suppress
 from dataclasses import replace
-from pathlib import Path, PurePosixPath
+from pathlib import PurePosixPath
 from typing import Final, TypedDict
 
 from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition
 from ctdbpy.config.schema.storage import CEPHFS
-from ctdbpy.errors import CheckError, ServiceError
+from ctdbpy.errors import ServiceError
 from ctdbpy.services.facts.locations import CEPH_NEW, DirectLocation, Location
-from ctdbpy.services.runtime import checks, commands, directories, state
+from ctdbpy.services.runtime import checks, commands, directories
 from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.services.runtime.state import StateFile
 from ctdbpy.services.smb.smb_conf import SambaConfiguration
 from ctdbpy.services.storage import locations
 
@@ -46,6 +46,9 @@ class Finding(TypedDict, total=False):
     error: str
     size_bytes: int
     free_bytes: int
+
+
+_FINDINGS: Final = StateFile("shares/direct/findings", dict[str, Finding])
 
 
 def why_unchecked(configuration: SambaConfiguration, name: str) -> str:
@@ -100,14 +103,12 @@ def check(
         event.conditions.append(
             codes.DIRECTORY_UNREACHABLE(what="the share directory", path=location, error=error, more=more)
         )
-    if findings != last_findings(event):
-        with suppress(CheckError):  # The node's own disk may be full.
-            state.write(_findings_file(event), findings)
+    _FINDINGS.try_write(event, findings)
 
 
 def last_findings(event: ScriptEvent) -> dict[str, Finding]:
-    """By the name of the share."""
-    return state.read_dict(_findings_file(event))
+    """What the last health check has found, by the name of the share."""
+    return _FINDINGS.read(event) or {}
 
 
 def locate_mounted(configuration: SambaConfiguration) -> dict[str, list[Location]]:
@@ -201,7 +202,3 @@ def _probe(shares: Mapping[str, DirectLocation]) -> tuple[str, dict[str, Finding
             except OSError as error:
                 found[name] = Finding(error=str(error.strerror))
     return "", found
-
-
-def _findings_file(event: ScriptEvent) -> Path:
-    return event.state_dir("shares/direct") / "findings"

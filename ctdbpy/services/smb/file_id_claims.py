@@ -9,9 +9,10 @@ outlasts a stop of all nodes, so after a cold start the ids win that were served
 from __future__ import annotations
 
 import zlib
-from collections.abc import Collection
+from collections.abc import Sequence
 from contextlib import suppress
-from typing import Any, Final, TypedDict
+from dataclasses import dataclass, field, replace
+from typing import Final
 
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.nodes import Cluster, active
@@ -19,26 +20,43 @@ from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition
 from ctdbpy.config.schema import mounts
 from ctdbpy.errors import CheckError, ClientError, StoreError
-from ctdbpy.services.runtime import configured, directories, state
+from ctdbpy.services.facts import compare
+from ctdbpy.services.facts.file_ids import FileIds
+from ctdbpy.services.facts.published import Claim
+from ctdbpy.services.runtime import configured, directories, node_actions, script_database
 from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.services.runtime.script_database import Topic
+from ctdbpy.services.runtime.state import StateFile
 from ctdbpy.services.smb import configuration_cache, file_ids
 from ctdbpy.services.smb.smb_conf import SambaConfiguration
 from ctdbpy.wire.constants import NodeFlag
-from ctdbpy.wire.controls import Control
-from ctdbpy.wire.records import db_id_of
+from ctdbpy.wire.nodes import NodeEntry
 
 #: The node action with which a node asks another one to give up its claim.
 RELEASE_ACTION: Final = "smbd.release"
-_KEY: Final = b"ctdbpy file ids"
+_CLAIMS: Final = Topic("ctdbpy file ids", Claim)
 _PROBE_TIMEOUT_S, _DAEMON_TIMEOUT_S, _RELEASE_TIMEOUT_S = 2.0, 5.0, 8.0
 
-#: By mount point and algorithm, the result of `file_ids.compute`.
-FileIds = dict[str, dict[str, str]]
+
+@dataclass(frozen=True, slots=True)
+class _Memory:
+    """What the last event has found. Older releases use the same fields, also for an smbd that keeps running.
+
+    ids: those of the present mounts and shares.
+    observed: a checksum of these mounts and shares. None if a file system has not answered.
+    served: the ids that smbd's connections may have.
+    claimed: the ids that were last granted, and the database's sequence number before that.
+    refused: the mount point for which the last claim was refused.
+    """
+
+    ids: FileIds = field(default_factory=dict)
+    observed: int | None = None
+    served: FileIds = field(default_factory=dict)
+    claimed: tuple[FileIds, int | None] | None = None
+    refused: str | None = None
 
 
-class Claim(TypedDict):
-    pnn: int
-    ids: FileIds
+_MEMORY: Final = StateFile("samba/file-ids", _Memory)
 
 
 def find_conflict(event: ScriptEvent, *, is_stopped: bool) -> Condition | None:
@@ -46,120 +64,131 @@ def find_conflict(event: ScriptEvent, *, is_stopped: bool) -> Condition | None:
 
     is_stopped: smbd has no connections with earlier ids. The caller holds the lock of the mounts.
     """
-    file = event.state_dir("samba") / "file-ids"
-    known = state.read_dict(file)
-    before = dict(known)
-    _observe(event, known)
-    ids = known.get("ids", {})
+    memory = _observe(event, _MEMORY.read(event) or _Memory())
     # An unmounted file system may still have clients. One without shares has none.
     table = mounts.read_mounts()
-    served = {at: each for at, each in known.get("served", {}).items() if at in ids or at not in table}
-    unclaimed = ids.keys() - served.keys() if is_stopped else ()
-    place = differing_mount(served, ids) or known.get("refused") or min(unclaimed, default="")
-    conflict = codes.FILE_IDS_CHANGED(mount_point=place) if place else None
-    if is_stopped or not conflict:
+    served = {at: ids for at, ids in memory.served.items() if at in memory.ids or at not in table}
+
+    conflict = _find_change(memory, served, is_stopped=is_stopped)
+    # A running smbd has to stop before its node may claim other ids.
+    if is_stopped or conflict is None:
         with (
             suppress(ClientError, StoreError),
             Connection(configured.daemon_socket(event), timeout_s=_DAEMON_TIMEOUT_S) as connection,
         ):
-            conflict = _claim(connection, ids, known)
-            known["refused"] = conflict and conflict.subject
-    if not conflict:
-        known["served"] = ids if is_stopped else served | ids
-    if known != before:
-        with suppress(CheckError):  # The node's own disk may be full.
-            state.write(file, known)
+            memory, conflict = _renew_claim(connection, memory)
+
+    if conflict is None:
+        memory = replace(memory, served=memory.ids if is_stopped else served | memory.ids)
+    _MEMORY.try_write(event, memory)
     return conflict
 
 
 def release(connection: Connection) -> None:
     """Give up this node's claim. Its smbd must not run. Raises CtdbpyError."""
-    from ctdbpy.services.runtime import script_database
-
-    script_database.update(connection, _KEY, lambda record: [e for e in record if e["pnn"] != connection.pnn])
+    _CLAIMS.withdraw(connection)
 
 
 def is_observed(event: ScriptEvent) -> bool:
     """False if a file system did not answer the last `find_conflict`."""
-    return bool(state.read_dict(event.state_dir("samba") / "file-ids").get("observed"))
+    memory = _MEMORY.read(event)
+    return memory is not None and memory.observed is not None
 
 
-def differing_mount(one: FileIds, other: FileIds) -> str:
-    """A mount point whose files have different ids with the two, or ""."""
-    for place in sorted(one.keys() & other.keys()):
-        common = one[place].keys() & other[place].keys()
-        if not common or any(one[place][each] != other[place][each] for each in common):
-            return place
-    return ""
+# -- this node's ids ---------------------------------------------------------------------------
 
 
-def with_claim(record: list[Claim], own: Claim, members: Collection[int]) -> list[Claim]:
-    """The record with this claim if it fits those of the members, or else with none of its node.
+def _observe(event: ScriptEvent, memory: _Memory) -> _Memory:
+    """Bring the ids up to date. If a file system hangs, its last value stays."""
+    text = configuration_cache.text(event)
+    if not text:
+        return memory
+    inputs = zlib.crc32(ascii(mounts.read_mounts()).encode(), zlib.crc32(text.encode()))
+    if event.name == "monitor" and inputs == memory.observed:
+        return memory
 
-    A node that is away loses a claim that no longer fits, so that it cannot displace those that serve.
-    """
-    others = [each for each in record if each["pnn"] != own["pnn"]]
-    rivals = [each for each in others if differing_mount(each["ids"], own["ids"])]
-    if not own["ids"] or any(each["pnn"] in members for each in rivals):
-        return others
-    return sorted([*(each for each in others if each not in rivals), own], key=lambda each: each["pnn"])
-
-
-def _observe(event: ScriptEvent, known: dict[str, Any]) -> None:
-    """Update `ids`. If a file system hangs, its last value stays."""
-    if not (text := configuration_cache.text(event)):
-        return
-    table = mounts.read_mounts()
-    inputs = zlib.crc32(ascii(table).encode(), zlib.crc32(text.encode()))
-    if event.name == "monitor" and inputs == known.get("observed"):
-        return
     used = file_ids.in_use(SambaConfiguration.parse(text))
-    asked = [mount.mount_point for mount, algorithm in used if algorithm == "fsid"]
-    fsids = {}
-    with suppress(TimeoutError, CheckError):
-        answers = directories.probe_in_child(
-            asked,
-            lambda at: file_ids.compute(table[at], "fsid"),
-            state=event.state_dir("samba"),
-            timeout_s=_PROBE_TIMEOUT_S,
-        )
-        fsids = {at: each for at, each in zip(asked, answers, strict=True) if isinstance(each, str)}
+    asked = {mount.mount_point: mount for mount, algorithm in used if algorithm == "fsid"}
+    fsids = _probe_fsids(event, asked)
     ids: FileIds = {}
     for mount, algorithm in used:
         at = mount.mount_point
         value = fsids.get(at) if algorithm == "fsid" else file_ids.compute(mount, algorithm)
-        if value := value or known.get("ids", {}).get(at, {}).get(algorithm):
+        value = value or memory.ids.get(at, {}).get(algorithm)
+        if value:
             ids.setdefault(at, {})[algorithm] = value
-    known |= {"ids": ids, "observed": inputs if len(fsids) == len(asked) else None}
+    is_complete = len(fsids) == len(asked)
+    return replace(memory, ids=ids, observed=inputs if is_complete else None)
 
 
-def _claim(connection: Connection, ids: FileIds, known: dict[str, Any]) -> Condition | None:
-    """Raises ClientError and StoreError if the node cannot know."""
+def _probe_fsids(event: ScriptEvent, asked: dict[str, mounts.Mount]) -> dict[str, str]:
+    """By mount point, the `fsid` of the file systems that answer in time."""
+    try:
+        answers = directories.probe_in_child(
+            list(asked),
+            lambda at: file_ids.compute(asked[at], "fsid"),
+            state=event.state_dir("samba"),
+            timeout_s=_PROBE_TIMEOUT_S,
+        )
+    except (TimeoutError, CheckError):
+        return {}
+    return {at: each for at, each in zip(asked, answers, strict=True) if isinstance(each, str)}
+
+
+def _find_change(memory: _Memory, served: FileIds, *, is_stopped: bool) -> Condition | None:
+    """Why this node needs a new claim before smbd may run. It holds if the cluster cannot be asked."""
+    mount_points = compare.differing_mounts(served, memory.ids)
+    if memory.refused:
+        mount_points.append(memory.refused)
+    if is_stopped:
+        mount_points += sorted(memory.ids.keys() - served.keys())
+    return codes.FILE_IDS_CHANGED(mount_point=mount_points[0]) if mount_points else None
+
+
+# -- the cluster's claims ----------------------------------------------------------------------
+
+
+def _renew_claim(connection: Connection, memory: _Memory) -> tuple[_Memory, Condition | None]:
+    """Claim the present ids, unless nothing has changed. Returns the new memory, and the refusal if any.
+
+    Raises ClientError and StoreError if the node cannot know.
+    """
     nodes = Cluster(connection).nodes()
-    number = connection.try_ask(Control.GET_DB_SEQNUM, db_id_of("ctdb.tdb"))
+    seqnum = script_database.seqnum(connection)
     if connection.pnn not in active(nodes):
         raise ClientError("cannot claim file ids: this node is inactive")
-    if (not ids) if number is None else known.get("claimed") == [ids, number]:
-        return None
-    # Imported here, because few health checks need them.
-    from ctdbpy.services.runtime import node_actions, script_database
+    needs_no_claim = seqnum is None and not memory.ids
+    is_unchanged = seqnum is not None and memory.claimed == (memory.ids, seqnum)
+    if needs_no_claim or is_unchanged:
+        return replace(memory, refused=None), None
 
-    own, members = Claim(pnn=connection.pnn, ids=ids), script_database.members(connection)
-    record: list[Claim] = script_database.read(connection, _KEY)
-    flags = {each.pnn: each.flags for each in nodes}
-    rivals = [
-        e["pnn"] for e in record if e["pnn"] in members - {own["pnn"]} and differing_mount(e["ids"], ids)
-    ]
-    if rivals and not flags[connection.pnn] & NodeFlag.PERMANENTLY_DISABLED:
-        arguments = {"is_needed": all(flags[pnn] for pnn in rivals)}
-        answers, _ = node_actions.ask_nodes(connection, rivals, RELEASE_ACTION, arguments, _RELEASE_TIMEOUT_S)
-        if any(answers.values()):
-            record = script_database.read(connection, _KEY)
-    if with_claim(record, own, members) != record:
-        record = script_database.update(connection, _KEY, lambda latest: with_claim(latest, own, members))
-    for each in record:
-        if each["pnn"] in members and (at := differing_mount(each["ids"], ids)):
-            here, there = (map(" ".join, values[at].items()) for values in (ids, each["ids"]))
-            return codes.FILE_IDS_DIFFER(mount_point=at, here=here, peer=each["pnn"], there=there)
-    known["claimed"] = [ids, number]
+    refusal = _claim(connection, Claim(connection.pnn, memory.ids), nodes)
+    if refusal is not None:
+        return replace(memory, refused=refusal.subject), refusal
+    return replace(memory, refused=None, claimed=(memory.ids, seqnum)), None
+
+
+def _claim(connection: Connection, own: Claim, nodes: Sequence[NodeEntry]) -> Condition | None:
+    """Enter a claim into the record, or return why it does not fit."""
+    members = script_database.members(connection)
+    claims = _CLAIMS.read(connection)
+    rivals = [each.pnn for each in compare.rival_claims(own, claims) if each.pnn in members]
+    if rivals and _ask_to_release(connection, rivals, nodes):
+        claims = _CLAIMS.read(connection)
+    if compare.with_claim(claims, own, members) != claims:
+        claims = _CLAIMS.update(connection, lambda latest: compare.with_claim(latest, own, members))
+
+    for rival in compare.rival_claims(own, claims):
+        if rival.pnn in members:
+            return compare.describe_rival(own, rival)
     return None
+
+
+def _ask_to_release(connection: Connection, rivals: list[int], nodes: Sequence[NodeEntry]) -> bool:
+    """Ask these nodes to give up their claims if they do not serve. Returns whether one has done so."""
+    flags = {each.pnn: each.flags for each in nodes}
+    if flags[connection.pnn] & NodeFlag.PERMANENTLY_DISABLED:
+        return False
+    arguments = {"is_needed": all(flags[pnn] for pnn in rivals)}
+    answers, _ = node_actions.ask_nodes(connection, rivals, RELEASE_ACTION, arguments, _RELEASE_TIMEOUT_S)
+    return any(answers.values())

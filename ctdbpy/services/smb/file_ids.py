@@ -1,19 +1,12 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The file ids that smbd computes, and what can be wrong with them.
-
-Samba finds a file's locks by its device and inode number. A node's kernel picks the device number of a
-network or FUSE file system at each mount. The VFS module `fileid` replaces it by one that all nodes share:
-a hash of the mount's source (the algorithm `fsname`), or the `f_fsid` of statfs(2) (`fsid`).
-
-Source: Samba's source3/modules/vfs_fileid.c.
-"""
+"""Observes the file ids that smbd computes on this host. `facts.file_ids` explains them."""
 
 from __future__ import annotations
 
 import os
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from itertools import permutations
 from typing import Final
 
@@ -22,40 +15,49 @@ from ctdbpy.conditions.condition import Condition
 from ctdbpy.config.schema import mounts
 from ctdbpy.config.schema.storage import CEPHFS
 from ctdbpy.errors import ServiceError
-from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.services.facts.file_ids import ALGORITHMS, DEVICE, PARAMETER, FileIds, FileSystems
 from ctdbpy.services.smb.smb_conf import FILEID, MODULES, SambaConfiguration, split_list
-from ctdbpy.services.storage import locations, space
+from ctdbpy.services.storage import locations
 
-#: The first one survives a change of the mount's source.
-ALGORITHMS: Final = ("fsid", "fsname")
-PARAMETER: Final = f"{FILEID}:algorithm"
 #: Their source names servers or a device.
 _VARYING_SOURCES: Final = ("ceph", "fuse.glusterfs", "gfs2", "ocfs2")
 
 
 @dataclass(frozen=True, slots=True)
-class FileSystems:
-    """How some mounts relate, by their mount points.
+class ExposedShares:
+    """The shares of one file system whose locks depend on its device number. directory: that of the first."""
 
-    shares: by mount point and algorithm, the names of the shares that use it.
-    twins: pairs that may show the same files. colliding: an algorithm, and a pair that it would confuse.
-    """
-
-    shares: dict[tuple[str, str], list[str]] = field(default_factory=dict)
-    twins: set[tuple[str, str]] = field(default_factory=set)
-    colliding: set[tuple[str, str, str]] = field(default_factory=set)
+    mount: mounts.Mount
+    directory: str
+    names: list[str]
 
 
-def find_unshared_locks(event: ScriptEvent, configuration: SambaConfiguration) -> Iterator[Condition]:
-    """One condition for each file system that has another device number on another node. It may hang."""
-    exposed = _exposed(configuration)
-    paths = [shares[0][1] for shares in exposed.values()]
-    elsewhere = space.ask_peers(event, event.state_dir("samba") / "devices", paths)
-    for shares, path in zip(exposed.values(), paths, strict=True):
-        devices = {each["device"] for each in elsewhere[path] if "device" in each}
-        if devices and devices != {space.read_space(path)["device"]}:
-            more = f"(and {len(shares) - 1} more)" if len(shares) > 1 else ""
-            yield codes.SHARE_LOCKS_UNSHARED(share=shares[0][0], more=more)
+def observe(configuration: SambaConfiguration) -> FileIds:
+    """The ids of the shares that use `fileid`. It may hang, and raises OSError."""
+    ids: FileIds = {}
+    for mount, algorithm in in_use(configuration):
+        ids.setdefault(mount.mount_point, {})[algorithm] = compute(mount, algorithm)
+    return ids
+
+
+def observe_devices(exposed: Iterable[ExposedShares]) -> FileIds:
+    """The ids of the shares without `fileid`. It may hang."""
+    ids: FileIds = {}
+    for each in exposed:
+        with suppress(OSError):  # The check of the directories reports a missing one.
+            ids[each.mount.mount_point] = {DEVICE: str(os.stat(each.directory).st_dev)}
+    return ids
+
+
+def find_exposed(configuration: SambaConfiguration) -> list[ExposedShares]:
+    """The shares without `fileid`, for each shared file system that has some."""
+    found: dict[mounts.Mount, ExposedShares] = {}
+    table = mounts.read_mounts()
+    for name, directory in configuration.without_fileid().items():
+        mount = _mount_of(directory, table)
+        if mount is not None and not mount.is_disk:
+            found.setdefault(mount, ExposedShares(mount, directory, [])).names.append(name)
+    return list(found.values())
 
 
 def in_use(configuration: SambaConfiguration) -> dict[tuple[mounts.Mount, str], list[str]]:
@@ -63,15 +65,17 @@ def in_use(configuration: SambaConfiguration) -> dict[tuple[mounts.Mount, str], 
     found: dict[tuple[mounts.Mount, str], list[str]] = {}
     table = mounts.read_mounts()
     for name in configuration.sections:
-        if FILEID in split_list(configuration.text(name, MODULES)) and (
-            share := configuration.directory_of(name)
-        ):
-            mount = _mount_of(share.directory, table)
-            chosen = configuration.value(name, PARAMETER) or configuration.value(name, f"{FILEID}:mapping")
-            algorithm = (chosen or "fsname").partition("_")[0]
-            # A branch cache has locks of its own.
-            if mount and not mount.is_local and mount.kind != "fuse.ctdbpy-cache" and algorithm in ALGORITHMS:
-                found.setdefault((mount, algorithm), []).append(name)
+        share = configuration.directory_of(name)
+        if share is None or FILEID not in split_list(configuration.text(name, MODULES)):
+            continue
+        mount = _mount_of(share.directory, table)
+        # A branch cache has locks of its own.
+        if mount is None or mount.is_local or mount.kind == "fuse.ctdbpy-cache":
+            continue
+        chosen = configuration.value(name, PARAMETER) or configuration.value(name, f"{FILEID}:mapping")
+        algorithm = (chosen or "fsname").partition("_")[0]
+        if algorithm in ALGORITHMS:
+            found.setdefault((mount, algorithm), []).append(name)
     return found
 
 
@@ -81,7 +85,7 @@ def compute(mount: mounts.Mount, algorithm: str) -> str:
 
 
 def compare(configuration: SambaConfiguration, further: Iterable[mounts.Mount] = ()) -> FileSystems:
-    """Compare the file systems of the shares, and these. It may hang."""
+    """Find out how the file systems of this host's shares, and these, relate to each other. It may hang."""
     used = in_use(configuration)
     found = FileSystems({(mount.mount_point, algorithm): names for (mount, algorithm), names in used.items()})
     for one, other in permutations({*further, *(mount for mount, _ in used)}, 2):
@@ -96,9 +100,9 @@ def compare(configuration: SambaConfiguration, further: Iterable[mounts.Mount] =
 
 def risks(configuration: SambaConfiguration) -> Iterator[Condition]:
     """File ids that can differ after the next mount, or that two file systems have. It may hang."""
-    for mount, shares in _exposed(configuration).items():
-        if mount.device.startswith("0:"):
-            yield codes.FILE_ID_MISSING(share=shares[0][0], mount_point=mount.mount_point)
+    for exposed in find_exposed(configuration):
+        if exposed.mount.device.startswith("0:"):
+            yield codes.FILE_ID_MISSING(share=exposed.names[0], mount_point=exposed.mount.mount_point)
     for mount, algorithm in in_use(configuration):
         if algorithm == "fsname" and mount.kind in _VARYING_SOURCES:
             yield codes.FILE_ID_UNSTABLE(mount_point=mount.mount_point)
@@ -122,16 +126,6 @@ def _are_distinct(one: mounts.Mount, other: mounts.Mount) -> bool:
         pools = {os.getxattr(each.mount_point, "ceph.dir.layout.pool") for each in (one, other)}
         return first.path == second.path and len(pools) > 1
     return False
-
-
-def _exposed(configuration: SambaConfiguration) -> dict[mounts.Mount, list[tuple[str, str]]]:
-    """By shared file system, the names and directories of its shares without `fileid`."""
-    found: dict[mounts.Mount, list[tuple[str, str]]] = {}
-    table = mounts.read_mounts()
-    for name, directory in configuration.without_fileid().items():
-        if (mount := _mount_of(directory, table)) is not None and not mount.is_disk:
-            found.setdefault(mount, []).append((name, directory))
-    return found
 
 
 def _mount_of(directory: str, table: dict[str, mounts.Mount]) -> mounts.Mount | None:

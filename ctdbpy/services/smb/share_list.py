@@ -9,8 +9,9 @@ from typing import NotRequired, TypedDict
 
 from ctdbpy.config.schema.storage import CEPHFS
 from ctdbpy.errors import ServiceError
-from ctdbpy.services.runtime import addresses, state
+from ctdbpy.services.runtime import addresses
 from ctdbpy.services.runtime.actions import action
+from ctdbpy.services.runtime.domain_state import member_name
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.smb import configuration_cache, direct_shares, smbd
 from ctdbpy.services.smb.setup import SCRIPT, read_configuration
@@ -57,7 +58,7 @@ def list_(event: ScriptEvent, *, cached: bool = False) -> list[ShareEntry]:
     configuration = known or read_configuration()
     problem = "" if smbd.is_running(event) else "smbd does not run"
     findings = direct_shares.last_findings(event)
-    member = state.read_dict(state.persistent_path(event, state.DOMAIN_FILE)).get("member")
+    member = member_name(event)
     server = member or next((e for e in addresses.public(event) if ":" not in e), socket.gethostname())
     return [
         {**_describe(configuration, name, problem, findings.get(name)), "server": server}

@@ -5,9 +5,9 @@ from __future__ import annotations
 
 import socket
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
@@ -25,12 +25,12 @@ from ctdbpy.services.runtime import (
     configured,
     ctdb_tool,
     service_control,
-    state,
     supervisor,
 )
 from ctdbpy.services.runtime.actions import action
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.service_control import Daemon
+from ctdbpy.services.runtime.state import Lifetime, StateFile
 from ctdbpy.services.runtime.supervisor import SupervisedService
 from ctdbpy.services.smb import (
     agreement,
@@ -38,7 +38,6 @@ from ctdbpy.services.smb import (
     defaults,
     direct_shares,
     file_id_claims,
-    file_ids,
     probe,
 )
 from ctdbpy.services.smb.smb_conf import PERSISTENT, SambaConfiguration
@@ -57,22 +56,25 @@ _PORT_MAX: Final = 65535
 _NETBIOS_PORT: Final = 139
 
 
+@dataclass(frozen=True, slots=True)
+class _Needs:
+    """The part of the reconciler's file that the health check reads: the directories that have a quota."""
+
+    quotas: list[str]
+
+
+_NEEDS: Final = StateFile("needs.json", _Needs, Lifetime.LASTING)
+#: Whether smbd has started with these settings, which a reload cannot change.
+_PERSISTENT_HANDLES: Final = StateFile("samba/persistent-handles", bool)
+_LOCAL_OPEN_IDS: Final = StateFile("samba/local-open-ids", bool)
+
+
 def run(event: ScriptEvent) -> None:
     """Handle an event. Raises ServiceError on failure."""
     smbd = _smbd(event)
     match event.name:
         case "startup":
-            configuration_cache.invalidate(event)
-            _write_interfaces(event)
-            with checks.tolerate_check_errors(event):
-                defaults.write(event, configuration_cache.read_now(event))
-            shares.before_start(event, _file_server(event, smbd))
-            # Restart: an smbd that runs already has lost its cluster daemon, and its locks with it.
-            service_control.restart(event, smbd)
-            with suppress(CheckError):
-                used = configuration_cache.load(event) or SambaConfiguration.parse("")
-                state.write(_persistent_handles_file(event), used.value("global", PERSISTENT) == "yes")
-                state.write(_local_open_ids_file(event), used.has_local_open_ids)
+            _start(event, smbd)
         case "shutdown":
             service_control.stop(event, smbd)
         case "reload":
@@ -109,8 +111,9 @@ def reconfigure(
     event: ScriptEvent, *, needs_persistent_handles: bool = False, local_open_ids: bool | None = None
 ) -> None:
     """Have smbd use a changed configuration, if it runs. Raises ServiceError."""
-    restarts = needs_persistent_handles and not state.read(_persistent_handles_file(event))
-    restarts |= local_open_ids not in (None, bool(state.read(_local_open_ids_file(event))))
+    lacks_handles = needs_persistent_handles and not _PERSISTENT_HANDLES.read(event)
+    has_other_open_ids = local_open_ids is not None and local_open_ids != bool(_LOCAL_OPEN_IDS.read(event))
+    restarts = lacks_handles or has_other_open_ids
     if is_running(event):
         # A health check waits for this lock, so it does not run during the restart.
         with checks.locked(event.state_dir("monitor") / "samba"):
@@ -163,19 +166,22 @@ def is_running(event: ScriptEvent) -> bool:
     return service_control.is_running(event, _smbd(event))
 
 
-def _persistent_handles_file(event: ScriptEvent) -> Path:
-    """Records whether smbd started with `persistent handles`, which a reload cannot turn on."""
-    return event.state_dir("samba") / "persistent-handles"
-
-
-def _local_open_ids_file(event: ScriptEvent) -> Path:
-    """The same for local open ids, which a reload cannot turn on or off."""
-    return event.state_dir("samba") / "local-open-ids"
-
-
 def _smbd(event: ScriptEvent) -> Daemon:
     name = event.option("CTDB_SERVICE_SMB")
     return replace(SMBD, units=(name,)) if name else SMBD
+
+
+def _start(event: ScriptEvent, smbd: Daemon) -> None:
+    configuration_cache.invalidate(event)
+    _write_interfaces(event)
+    with checks.tolerate_check_errors(event):
+        defaults.write(event, configuration_cache.read_now(event))
+    shares.before_start(event, _file_server(event, smbd))
+    # Restart: an smbd that runs already has lost its cluster daemon, and its locks with it.
+    service_control.restart(event, smbd)
+    used = configuration_cache.load(event) or SambaConfiguration.parse("")
+    _PERSISTENT_HANDLES.try_write(event, used.value("global", PERSISTENT) == "yes")
+    _LOCAL_OPEN_IDS.try_write(event, used.has_local_open_ids)
 
 
 def _write_interfaces(event: ScriptEvent) -> None:
@@ -218,20 +224,21 @@ def _read_configuration(event: ScriptEvent) -> SambaConfiguration | None:
 
 
 def _file_server(event: ScriptEvent, smbd: Daemon) -> FileServer:
+    def configuration() -> SambaConfiguration:
+        return configuration_cache.load(event) or configuration_cache.read_now(event)
+
     return FileServer(
         "samba",
         "50.samba",
         "smbd",
         "the share directory",
         direct_shares.SKIP_OPTION,
-        shares=lambda: (configuration_cache.load(event) or configuration_cache.read_now(event)).shares(),
+        shares=lambda: configuration().shares(),
         stop=lambda: service_control.stop(event, smbd),
         restart=lambda: service_control.restart(event, smbd),
         kill=lambda: service_control.kill(event, smbd),
         refuses_missing=True,
-        direct_storage=lambda: (
-            configuration_cache.load(event) or configuration_cache.read_now(event)
-        ).direct_storage(),
+        direct_storage=lambda: configuration().direct_storage(),
         find_conflict=lambda: file_id_claims.find_conflict(
             event, is_stopped=event.name == "startup" or shares.is_stopped(event, "samba")
         ),
@@ -268,28 +275,13 @@ def _check(event: ScriptEvent, smbd: Daemon, configuration: SambaConfiguration |
     if configuration is not None:
         with checks.tolerate_check_errors(event):
             defaults.write(event, configuration)
-        event.conditions.extend(
-            codes.SHARE_NOT_SYNCED(share=name) for name in configuration.unsynced_continuous_shares()
-        )
-        if configuration.has_local_open_ids:
-            event.conditions.extend(
-                codes.SHARE_OPEN_IDS_LOCAL(share=name) for name in configuration.durable_shares()
-            )
+        event.conditions.extend(_check_handles(configuration))
         with checks.tolerate_check_errors(event):
             shares.enforce_mounts(event, file_server)
     check_alive()
     # Directories first: if a file system stalls, smbd often waits, too, and this check names the cause.
     if configuration is not None:
-        with checks.tolerate_check_errors(event):
-            if shares.check(event, file_server, watch, after_s=after_s):
-                event.conditions.extend(file_ids.find_unshared_locks(event, configuration))
-                if not file_id_claims.is_observed(event):
-                    shares.enforce_mounts(event, file_server)
-                direct_shares.check(event, configuration, watch, after_s=after_s)
-            elif limited := state.read_dict(state.persistent_path(event, "needs.json")).get("quotas"):
-                shares.check_quotas(event, file_server, limited)
-        with checks.tolerate_check_errors(event):
-            agreement.check(event)
+        _check_shares(event, file_server, configuration, watch, after_s=after_s)
     with checks.tolerate_check_errors(event):
         event.conditions.extend(_check_host_name())
     if ports:
@@ -298,6 +290,40 @@ def _check(event: ScriptEvent, smbd: Daemon, configuration: SambaConfiguration |
             checks.report_long_wait(event, lambda: codes.SERVER_HANGS(server="smbd"), watch, after_s=after_s),
         ):
             _check_negotiate(event, ports, configuration)
+
+
+def _check_handles(configuration: SambaConfiguration) -> Iterator[Condition]:
+    """Find the shares that promise durable or persistent handles, but cannot keep that promise."""
+    for name in configuration.unsynced_continuous_shares():
+        yield codes.SHARE_NOT_SYNCED(share=name)
+    if configuration.has_local_open_ids:
+        for name in configuration.durable_shares():
+            yield codes.SHARE_OPEN_IDS_LOCAL(share=name)
+
+
+def _check_shares(
+    event: ScriptEvent,
+    file_server: FileServer,
+    configuration: SambaConfiguration,
+    watch: Callable[[], None],
+    *,
+    after_s: float,
+) -> None:
+    """Check the storage of the shares, and compare this node with the others."""
+    has_storage = False
+    with checks.tolerate_check_errors(event):
+        has_storage = shares.check(event, file_server, watch, after_s=after_s)
+        if has_storage:
+            if not file_id_claims.is_observed(event):
+                # A file system was too slow to tell its id, and answers now.
+                shares.enforce_mounts(event, file_server)
+            direct_shares.check(event, configuration, watch, after_s=after_s)
+        else:
+            needs = _NEEDS.read(event)
+            if needs is not None and needs.quotas:
+                shares.check_quotas(event, file_server, needs.quotas)
+    with checks.tolerate_check_errors(event):
+        agreement.check(event, configuration, has_storage=has_storage)
 
 
 def _check_host_name() -> list[Condition]:

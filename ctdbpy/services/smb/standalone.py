@@ -19,8 +19,8 @@ from ctdbpy.client.databases import attach, list_databases
 from ctdbpy.client.transactions import Transaction
 from ctdbpy.errors import ServiceError
 from ctdbpy.host.files.atomic import rename_durably
-from ctdbpy.services.runtime import state
 from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.services.runtime.state import Lifetime, StateFile
 from ctdbpy.services.smb.smb_conf import SambaConfiguration
 from ctdbpy.store.tdb import Tdb
 from ctdbpy.wire.constants import DbFlag
@@ -41,7 +41,7 @@ _STATE: Final = {
     "domain membership": ("secrets.tdb", b"SECRETS/MACHINE_PASSWORD/"),
     "LDAP password": ("secrets.tdb", b"SECRETS/LDAP_BIND_PW/"),
 }
-_MARKER: Final = "samba-imported"
+_IMPORTED: Final = StateFile("samba-imported", bool, Lifetime.LASTING)
 REGISTRY: Final = "registry.tdb"
 
 #: Returns the records of the cluster's database with this name; none if there is no such database.
@@ -86,12 +86,12 @@ def import_databases(event: ScriptEvent, connection: Connection, configuration: 
 
 def was_imported(event: ScriptEvent) -> bool:
     """Whether the cluster's databases and this host's are of one Samba."""
-    return state.persistent_path(event, _MARKER).exists()
+    return _IMPORTED.exists(event)
 
 
 def mark_imported(event: ScriptEvent) -> None:
     """See `was_imported`."""
-    state.write(state.persistent_path(event, _MARKER), True)
+    _IMPORTED.write(event, True)
 
 
 def export_databases(event: ScriptEvent, read: DatabaseReader, configuration: SambaConfiguration) -> None:

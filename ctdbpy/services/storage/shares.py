@@ -364,7 +364,7 @@ def _ask_peers(event: ScriptEvent, state_dir: Path, read_only: list[str]) -> set
     paths = [
         each for each in read_only if (mount := mounts.mount_of(each)) and mount.kind != "fuse.ctdbpy-cache"
     ]
-    answers = space.ask_peers(event, state_dir / "peers", paths)
+    answers = space.ask_peers(event, f"shares/{state_dir.name}/peers", paths)
     return {path for path in paths if not all(each["is_read_only"] for each in answers[path])}
 
 

@@ -5,15 +5,16 @@ from __future__ import annotations
 
 import os
 import time
-from contextlib import suppress
-from pathlib import Path
+from collections.abc import Collection
+from dataclasses import dataclass
 from typing import Final, NotRequired, TypedDict
 
 from ctdbpy.config.schema import mounts
-from ctdbpy.errors import CheckError, ClientError, ServiceError
-from ctdbpy.services.runtime import configured, directories, state
+from ctdbpy.errors import ClientError, ServiceError
+from ctdbpy.services.runtime import configured, directories
 from ctdbpy.services.runtime.actions import action
 from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.services.runtime.state import StateFile
 from ctdbpy.services.storage import quotas
 
 _TIMEOUT_S: Final = 5.0
@@ -41,6 +42,18 @@ class Space(TypedDict):
     error: str
     device: NotRequired[int]
     has_quota: NotRequired[bool]
+
+
+@dataclass(frozen=True, slots=True)
+class _Answers:
+    """What the other nodes have measured: for each node, one item for each path."""
+
+    paths: list[str]
+    at_s: float
+    answers: list[list[Space]]
+
+
+_ANSWERS: Final = StateFile("{}", _Answers)
 
 
 @action("space.measure", script="00.ctdb", needs_trust=False)
@@ -75,24 +88,31 @@ def write_error(space: Space) -> str:
     return "its quota is used up" if space.get("has_quota") else "its file system is full"
 
 
-def ask_peers(event: ScriptEvent, cache_file: Path, paths: list[str]) -> dict[str, list[Space]]:
-    """By directory, how the other nodes see it that have it mounted and answer. The answer is cached."""
-    cached, now_s = state.read_dict(cache_file), time.monotonic()
-    if paths and (cached.get("paths") != paths or not 0 <= now_s - cached["at_s"] < _ASK_PEERS_INTERVAL_S):
-        cached = {"paths": paths, "at_s": now_s, "answers": _measure_on_peers(event, paths)}
-        with suppress(CheckError):  # The node's own disk may be full.
-            state.write(cache_file, cached)
-    return {
-        path: [
-            each[index]
-            for each in cached["answers"]
-            if not (each[index]["error"] or each[index]["is_on_root"])
-        ]
-        for index, path in enumerate(paths)
-    }
+def ask_peers(
+    event: ScriptEvent, asker: str, paths: list[str], *, only: Collection[int] | None = None
+) -> dict[str, list[Space]]:
+    """By directory, how the other active nodes see it that have it mounted and answer.
+
+    asker: the name of the state file that keeps the answers for a minute. only: no other nodes are asked.
+    """
+    found: dict[str, list[Space]] = {path: [] for path in paths}
+    if not paths or (only is not None and not only):
+        return found
+    last, now_s = _ANSWERS.of(asker).read(event), time.monotonic()
+    if last is None or last.paths != paths or not 0 <= now_s - last.at_s < _ASK_PEERS_INTERVAL_S:
+        last = _Answers(paths, now_s, _measure_on_peers(event, paths, only))
+        _ANSWERS.of(asker).try_write(event, last)
+
+    for answer in last.answers:
+        for path, space in zip(paths, answer, strict=True):
+            if not space["error"] and not space["is_on_root"]:
+                found[path].append(space)
+    return found
 
 
-def _measure_on_peers(event: ScriptEvent, paths: list[str]) -> list[list[Space]]:
+def _measure_on_peers(
+    event: ScriptEvent, paths: list[str], only: Collection[int] | None
+) -> list[list[Space]]:
     # Imported here, because few health checks need them.
     from ctdbpy.client.connection import Connection
     from ctdbpy.client.nodes import Cluster, active
@@ -101,6 +121,8 @@ def _measure_on_peers(event: ScriptEvent, paths: list[str]) -> list[list[Space]]
     try:
         with Connection(configured.daemon_socket(event), timeout_s=_TIMEOUT_S) as connection:
             peers = active(Cluster(connection).nodes(), without=connection.pnn)
+            if only is not None:
+                peers = [pnn for pnn in peers if pnn in only]
             answers = ask_nodes(connection, peers, measure.name, {"paths": paths}, _TIMEOUT_S)[0]
     except ClientError:
         return []

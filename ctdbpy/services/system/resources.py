@@ -19,8 +19,9 @@ from ctdbpy.conditions import codes
 from ctdbpy.config.schema import script_variables
 from ctdbpy.config.schema.script_variables import LOAD_MAX, PERCENT_MAX, read_directory_limits
 from ctdbpy.errors import ServiceError
-from ctdbpy.services.runtime import checks, configured, directories, state
+from ctdbpy.services.runtime import checks, configured, directories
 from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.services.runtime.state import StateFile
 from ctdbpy.store.disk_errors import usable_bytes
 
 FILE_SYSTEMS: Final = "CTDB_MONITOR_FILESYSTEM_USAGE"
@@ -55,6 +56,10 @@ class Usage:
     path: str = ""
 
 
+#: The resources whose high usage the log has mentioned already.
+_WARNED: Final = StateFile("system/warned.json", set[str])
+
+
 def run(event: ScriptEvent) -> None:
     """Handle an event. Raises ServiceError if the node should become unhealthy."""
     if event.name != "monitor":
@@ -62,10 +67,7 @@ def run(event: ScriptEvent) -> None:
     # First, because the other checks write to that disk.
     with checks.tolerate_check_errors(event):
         _check_database_space(event)
-    state_dir = event.state_dir("system")
-    state_file = state_dir / "warned.json"
-    saved = state.read(state_file)
-    before = set(saved) if isinstance(saved, list) else set()
+    before = _WARNED.read(event) or set()
     warned: set[str] = set()
     errors: list[str] = []
     for usage in _usages(event, errors):
@@ -94,7 +96,7 @@ def run(event: ScriptEvent) -> None:
         warned.add(usage.resource)
     if warned != before:
         with checks.tolerate_check_errors(event):
-            state.write(state_file, sorted(warned))
+            _WARNED.write(event, warned)
     if errors:
         raise ServiceError(codes.RESOURCES_EXHAUSTED(errors="; ".join(errors)))
 

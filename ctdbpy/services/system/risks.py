@@ -21,12 +21,13 @@ from ctdbpy.services.runtime import configured, jobs
 from ctdbpy.services.runtime.actions import action
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.jobs import Job
+from ctdbpy.services.runtime.script_database import Record
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.records import db_id_of
 
 #: Logins and containers keep mounting there.
 _BUSY_PLACES: Final = ("/run/", "/var/", "/tmp/")
-_MUTES_KEY: Final = b"ctdbpy muted risks"
+_MUTES: Final = Record("ctdbpy muted risks", Mute)
 _DAEMON_TIMEOUT_S, _SURVEY_TIMEOUT_S = 5.0, 45.0
 
 
@@ -78,23 +79,20 @@ def exchange(event: ScriptEvent, *, pnn: int, risks: list[str]) -> list[str]:
 @action("risks.mute", script="00.ctdb")
 def mute(event: ScriptEvent, *, code: str, subjects: list[str], reason: str) -> None:
     """Mute these risks in the cluster's database. Without a reason, unmute them."""
-    from ctdbpy.services.runtime import script_database
 
     def change(mutes: list[Mute]) -> list[Mute]:
         others = [each for each in mutes if each["code"] != code or each["subject"] not in subjects]
         return others + [Mute(code=code, subject=each, reason=reason) for each in subjects if reason]
 
     with connect(event) as connection:
-        script_database.update(connection, _MUTES_KEY, change)
+        _MUTES.update(connection, change)
 
 
 @action("risks.copy_mutes", script="00.ctdb", needs_trust=False)
 def copy_mutes(event: ScriptEvent) -> None:
     """Copy the mutes from the database to this node's file."""
-    from ctdbpy.services.runtime import script_database
-
     with connect(event) as connection:
-        RiskFiles(connection).store_mutes(script_database.read(connection, _MUTES_KEY))
+        RiskFiles(connection).store_mutes(_MUTES.read(connection))
 
 
 def connect(event: ScriptEvent) -> Connection:

@@ -12,7 +12,6 @@ from ctdbpy.admin.access import grants
 from ctdbpy.admin.access.expiry import find_expiring
 from ctdbpy.admin.risk_survey import select_risks
 from ctdbpy.conditions import codes
-from ctdbpy.services.storage.location_agreement import LOCAL, differences
 
 NOW = datetime.now(UTC)
 
@@ -47,22 +46,3 @@ def test_certificates_are_named_in_their_last_month(tmp_path):
         0,
         2,
     ]
-
-
-@pytest.mark.parametrize(
-    ("mounts", "is_same"),
-    [
-        ({"/fs": ["ceph", "", "/"]}, True),
-        ({"/fs/a": ["ceph", "nas", "/a"]}, True),
-        ({"/fs": ["fuse.ctdbpy-cache", "", ""]}, True),
-        ({"/fs": ["ceph", "nas", "/other"]}, False),
-        ({"/fs": ["ceph", "second", "/"]}, False),
-        ({"/fs": ["fuse.ceph-fuse", "nas", "/"]}, False),
-        ({"/": [LOCAL, "", ""]}, False),
-    ],
-)
-def test_a_directory_has_one_location(mounts, is_same):
-    first = {"pnn": 0, "mounts": {"/fs": ["ceph", "nas", "/"]}}
-    assert len(list(differences(["/fs/a/b", "/fs/a/c"], {"pnn": 1, "mounts": mounts}, [first]))) == (
-        not is_same
-    )

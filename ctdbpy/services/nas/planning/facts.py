@@ -6,10 +6,10 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
+from ctdbpy.services.facts.file_ids import FileSystems
 from ctdbpy.services.facts.locations import Location
 from ctdbpy.services.nas.inspection import NodeCheck
 from ctdbpy.services.nas.steps import Permissions
-from ctdbpy.services.smb.file_ids import FileSystems
 from ctdbpy.services.smb.setup import SambaState
 from ctdbpy.services.smb.smb_conf import SambaConfiguration
 from ctdbpy.services.storage.shared_directory import DirectoryView

@@ -3,14 +3,13 @@
 
 from __future__ import annotations
 
-import os
-
 from ctdbpy.errors import ServiceError
+from ctdbpy.services.facts import compare
+from ctdbpy.services.facts.file_ids import ALGORITHMS, DEVICE, PARAMETER, FileSystems, is_block_device
 from ctdbpy.services.nas import entries
 from ctdbpy.services.nas.entries import Share
 from ctdbpy.services.nas.planning.plan import Plan, blaming
 from ctdbpy.services.nas.planning.served import ServedDirectories
-from ctdbpy.services.smb.file_ids import ALGORITHMS, PARAMETER
 from ctdbpy.services.smb.smb_conf import FILEID
 
 
@@ -30,33 +29,26 @@ def require_changeable(plan: Plan) -> None:
     changed = {key: e for key, e in plan.wanted(Share).items() if e.has_other_file_ids(plan.document.find(e))}
     if not changed:
         return
-    names = {each.identity for each in changed.values()}
-    staying = {
-        use: kept
-        for use, users in found.shares.items()
-        if (kept := [e for e in users if entries.canonical(e) not in names])
-    }
-    others = {
-        each: ServedDirectories(
-            facts.configuration, [n for use in staying if use[1] != each for n in staying[use]]
-        )
-        for each in ALGORITHMS
-    }
+    staying = _unchanged_shares(found, {each.identity for each in changed.values()})
+    # By algorithm, the shares that keep another one.
+    others = {}
+    for algorithm in ALGORITHMS:
+        names = [name for (_, kept), shares in staying.items() if kept != algorithm for name in shares]
+        others[algorithm] = ServedDirectories(facts.configuration, names)
+
     used = set(staying)
     for key, share in changed.items():
-        mount, algorithm = facts.directories[share.path].mount, (share.fileid or {})[PARAMETER]
-        twins = (
-            staying[at, each][0] for at, each in staying if each != algorithm and (mount, at) in found.twins
-        )
-        if (
-            len({each["file_ids"][share.path][algorithm] for each in facts.nodes.values() if each["samba"]})
-            > 1
-        ):
+        mount = facts.directories[share.path].mount
+        algorithm = (share.fileid or {})[PARAMETER]
+        nodes = [each["file_ids"][share.path] for each in facts.nodes.values() if each["samba"]]
+        overlapping = others[algorithm].overlapping(share.path) or _on_twin(found, staying, mount, algorithm)
+        colliding = _colliding(plan, used, mount, algorithm)
+        if not compare.agree_on(algorithm, nodes):
             reason = "that differs between the nodes"
-        elif other := others[algorithm].overlapping(share.path) or next(twins, None):
-            reason = f"the share {other!r} would have some of its files with other ids"
-        elif other := _colliding(plan, used, mount, algorithm):
-            reason = f"'{other}' has the same; give the path of one file system"
+        elif overlapping:
+            reason = f"the share {overlapping!r} would have some of its files with other ids"
+        elif colliding:
+            reason = f"'{colliding}' has the same; give the path of one file system"
         else:
             used.add((mount, algorithm))
             continue
@@ -66,33 +58,51 @@ def require_changeable(plan: Plan) -> None:
             )
 
 
+def _unchanged_shares(found: FileSystems, changed: set[str]) -> dict[tuple[str, str], list[str]]:
+    """`FileSystems.shares` without the shares that get another algorithm."""
+    staying = {}
+    for use, names in found.shares.items():
+        kept = [name for name in names if entries.canonical(name) not in changed]
+        if kept:
+            staying[use] = kept
+    return staying
+
+
+def _on_twin(found: FileSystems, shares: dict[tuple[str, str], list[str]], mount: str, algorithm: str) -> str:
+    """A share with another algorithm on a mount that may show the same files as this one, or ""."""
+    for (other_mount, other_algorithm), names in shares.items():
+        if other_algorithm != algorithm and (mount, other_mount) in found.twins:
+            return names[0]
+    return ""
+
+
 def _for_file_system(plan: Plan, share: Share) -> dict[str, str] | None:
     facts, mount = plan.facts, plan.facts.directories[share.path].mount
     views = list(facts.views[entries.key_of(share), share.path].values())
     has_module = all(each["has_fileid_module"] for each in facts.sambas)
-    if possible := [
-        each for each in ALGORITHMS if has_module and len({view.get(each) for view in views}) == 1
-    ]:
-        used = {*facts.file_systems.shares, *plan.algorithms}
-        # A file system keeps its algorithm, because a later share may have the files of two earlier ones.
-        own = {each for at, each in used if at == mount or (mount, at) in facts.file_systems.twins}
-        algorithm = min(
-            possible, key=lambda each: (each not in own, bool(_colliding(plan, used, mount, each)))
-        )
-        if other := _colliding(plan, used, mount, algorithm):
-            plan.warn(
-                f"'{mount}' and '{other}' have the same file ids: see 'ctdbctl explain file_ids_collide'"
-            )
-        plan.algorithms.add((mount, algorithm))
-        return {PARAMETER: algorithm}
+    possible = [each for each in ALGORITHMS if compare.agree_on(each, views)]
+    if has_module and possible:
+        return {PARAMETER: _choose_algorithm(plan, mount, possible)}
     # Without a block device, the kernel picks a number at each mount. Equal numbers are then a coincidence.
-    if len({view["device"] for view in views}) == 1 and os.major(views[0]["device"]):
+    if compare.agree_on(DEVICE, views) and is_block_device(views[0]["device"]):
         return None
     repair = "mount it from the same source" if has_module else "install samba-vfs-modules"
     raise ServiceError(
         f"cannot share {share.path!r}: its device number can differ between the nodes, "
         f"so they would not see each other's locks; {repair} on all nodes"
     )
+
+
+def _choose_algorithm(plan: Plan, mount: str, possible: list[str]) -> str:
+    found = plan.facts.file_systems
+    used = {*found.shares, *plan.algorithms}
+    # A file system keeps its algorithm, because a later share may have the files of two earlier ones.
+    own = {each for at, each in used if at == mount or (mount, at) in found.twins}
+    algorithm = min(possible, key=lambda each: (each not in own, bool(_colliding(plan, used, mount, each))))
+    if other := _colliding(plan, used, mount, algorithm):
+        plan.warn(f"'{mount}' and '{other}' have the same file ids: see 'ctdbctl explain file_ids_collide'")
+    plan.algorithms.add((mount, algorithm))
+    return algorithm
 
 
 def _colliding(plan: Plan, used: set[tuple[str, str]], mount: str, algorithm: str) -> str:

@@ -15,7 +15,8 @@ from ctdbpy.host.ip.announcements import pack_address
 from ctdbpy.host.ip.connections import RawSender
 from ctdbpy.services.nfs import nsm
 from ctdbpy.services.nfs.handover.core.effects import Notify
-from ctdbpy.services.runtime import addresses, log, state
+from ctdbpy.services.runtime import addresses, log
+from ctdbpy.services.runtime.domain_state import member_name
 from ctdbpy.services.runtime.event import ScriptEvent
 
 TIMEOUT_S: Final = 60.0
@@ -38,7 +39,7 @@ def send(event: ScriptEvent, job: Notify, lock_port: int, connections: Iterable[
 def server_names(event: ScriptEvent) -> list[str]:
     """The names by which clients may have mounted: those of the option, and the cluster's in its domain."""
     names = list(event.option_list("CTDB_NFS_SERVER_NAMES"))
-    if name := state.read_dict(state.persistent_path(event, state.DOMAIN_FILE)).get("member"):
+    if name := member_name(event):
         names += [name, name.partition(".")[0]]
     return list(dict.fromkeys(names))
 
