@@ -584,7 +584,7 @@ class _Daemon:
             ),
             debug_script=settings.event_debug_script,
             notify_script=paths.notify_script,
-            log_script=lambda line: log.log(script_level, "%s", line),
+            log_script=lambda level, line: log.log(min(level, script_level), "%s", line),
             log_error=log.error,
             spawn=tasks.spawn,
         )

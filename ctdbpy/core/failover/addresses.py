@@ -263,6 +263,8 @@ class LocalAddresses:
         request_serial = self._next_serial(entry)
         if pnn != NOBODY:
             self._state.log(LogLevel.NOTICE, f"releases {cidr(entry)}: node {pnn} takes it over")
+        elif entry.is_deleted:
+            self._state.log(LogLevel.NOTICE, f"releases {cidr(entry)}: it is deleted")
         else:
             self._state.log(LogLevel.ERROR, f"releases {cidr(entry)}: no node will serve it")
         interface = entry.interface

@@ -374,7 +374,9 @@ class TakeoverRun:
             source = " and ".join(f"node {pnn}" for pnn in transfer.holders) or "nowhere"
             target = "nowhere" if transfer.target is None else f"node {transfer.target}"
             text = f"{transfer.request.address.host} goes from {source} to {target}: {transfer.reason}"
-            state.log(LogLevel.ERROR if transfer.target is None else LogLevel.NOTICE, text)
+            # A healthy node gives up an address that is deleted. If it has another reason, it logs an error.
+            is_lost = transfer.target is None and any(state.nodes[pnn].flags for pnn in transfer.holders)
+            state.log(LogLevel.ERROR if is_lost else LogLevel.NOTICE, text)
             if number < HISTORY_MAX:
                 subject = (
                     transfer.target

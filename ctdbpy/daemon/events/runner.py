@@ -22,7 +22,7 @@ import ctdbpy
 from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition, Level
 from ctdbpy.config.parsing.loglevels import LOG_LEVELS
-from ctdbpy.daemon.events import storage_lost
+from ctdbpy.daemon.events import output_levels, storage_lost
 from ctdbpy.daemon.events.script_starts import STARTUP, StartupTracker, merge_result
 from ctdbpy.errors import HostError
 from ctdbpy.host import interface_script
@@ -125,7 +125,8 @@ class EventRun:
 class EventRunner:
     """Runs the events of all script directories below `directory`, and keeps their last results.
 
-    log_script(line): logs the scripts' output. log_error(line): logs problems for the administrator.
+    log_script(level, line): logs the scripts' output.
+    log_error(line): logs problems for the administrator.
     """
 
     def __init__(
@@ -136,7 +137,7 @@ class EventRunner:
         environ: Mapping[str, str],
         debug_script: Path | None,
         notify_script: Path,
-        log_script: Callable[[str], None],
+        log_script: Callable[[int, str], None],
         log_error: Callable[[str], None],
         spawn: Callable[[str, Coroutine[Any, Any, None]], asyncio.Task[None]],
     ) -> None:
@@ -377,7 +378,7 @@ class EventRunner:
                 return
             self._last_output[result.name] = result.output
         for line in result.output.decode(errors="replace").splitlines():
-            self._log_script(f"{result.name}: {line}")
+            self._log_script(output_levels.level_of(result, line), f"{result.name}: {line}")
 
     async def _terminate_hung(self, event: str, child: Child) -> None:
         """Log the stack of a hung script, then terminate it and its children."""

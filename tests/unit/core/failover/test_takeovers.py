@@ -560,7 +560,7 @@ def test_new_addresses_of_a_node_are_served() -> None:
     assert cluster.counts() == [4, 4, 4]
 
 
-def test_an_address_deleted_on_all_nodes_is_on_none() -> None:
+def test_an_address_deleted_on_all_nodes_is_on_none_and_that_is_no_error() -> None:
     cluster = Addressed()
     gone = AddrInfo(SockAddr(ADDRESSES[0])).pack()
     for pnn in range(3):
@@ -569,6 +569,7 @@ def test_an_address_deleted_on_all_nodes_is_on_none() -> None:
     assert ADDRESSES[0] not in cluster.holders()
     for harness in cluster.nodes:
         assert ADDRESSES[0] not in harness.node.components.addresses.table.entries
+        assert [each.text for each in of_kind(harness.effects, Log) if each.level is LogLevel.ERROR] == []
 
 
 def test_a_node_that_shuts_down_hands_its_addresses_over_first() -> None:

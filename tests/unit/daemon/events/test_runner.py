@@ -58,7 +58,7 @@ class Place:
             environ=dict(os.environ),
             debug_script=base / "debug.sh" if (base / "debug.sh").exists() else None,
             notify_script=base / "notify.sh",
-            log_script=self.said.append,
+            log_script=lambda _level, line: self.said.append(line),
             log_error=self._report,
             spawn=self._spawn,
         )
