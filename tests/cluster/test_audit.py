@@ -8,6 +8,7 @@ import json
 import pytest
 
 from ctdbpy.lab.bed import Bed
+from tests.cluster.api_server import LIMIT_S, check_screens, login_link, open_page, see, spawn_api, submit
 
 pytestmark = pytest.mark.release
 
@@ -62,3 +63,20 @@ def test_changes_reach_a_node_that_was_away_and_outlast_a_restore_and_a_restart(
         bed.on_all_nodes(bed.start_daemon)
         bed.wait_balanced()
         assert changes(bed, "n0") == changes(bed, "n1") == known
+
+
+def test_the_web_ui_and_a_watching_command_show_changes_as_they_come():
+    with Bed(1, []) as bed:
+        lab = bed.lab
+        sudo(bed, "alice", "group add early")
+        lab.spawn("n0", ["ctdbctl", "events", "--watch"], lab.path("n0", "/tmp/watched"))
+        spawn_api(lab, "n0")
+        lab.wait_for("n0", "test -S /run/ctdb/page.socket", timeout_s=LIMIT_S)
+        with login_link(lab.path("n0", "/run/ctdb/ctdbd.socket")) as link, open_page(link) as browser:
+            see(browser, "#change-list", "group 'early' added by 'alice'")
+            browser.click("[data-form=group-add]")
+            submit(browser, group="late")
+            see(browser, "#change-list", "group 'late' added by", "with the web UI")
+            check_screens(browser, "changes")
+        lab.wait_for("n0", "grep 'with the web UI' /tmp/watched", timeout_s=LIMIT_S)
+        assert lab.shell("n0", "cat /tmp/watched").count(" change: ") == 2

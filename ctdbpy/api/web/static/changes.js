@@ -6,14 +6,15 @@ import { byId, cardTable, h, note, show, timeElement } from "./dom.js";
 const UNFOLDED_MAX = 5;
 const COLUMNS = ["Time", "Node", "Change"];
 
-// The newest first.
-let events = [];
+// The newest first. Null until the server has read them.
+let events = null;
 
 export function setChanges(data) {
   events = [...data.events].reverse();
 }
 
 export function showChanges() {
+  if (!events) return show(byId("change-list"), note("Asking for the changes…"));
   const rows = events.map((event) => ({
     key: `change ${event.number}`,
     cells: [timeElement(event.at), event.name ?? `node ${event.node}`, event.text],
