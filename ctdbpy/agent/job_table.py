@@ -17,6 +17,7 @@ from ctdbpy.services.network import address_conflict
 from ctdbpy.services.runtime import configured, supervisor
 from ctdbpy.services.runtime.event import SERVICES, ScriptEvent
 from ctdbpy.services.runtime.jobs import Job
+from ctdbpy.services.smb import configuration_cache
 from ctdbpy.services.storage import shares
 from ctdbpy.services.system import backup, maintenance, risks
 
@@ -40,6 +41,7 @@ JOBS: Final[dict[Job, JobFunction]] = {
     node.RECONCILE: node.reconcile,
     node.HAND_OVER_EXPORTS: node.hand_over_exports,
     previous_versions.JOB: previous_versions.follow_schedules,
+    configuration_cache.JOB: configuration_cache.refresh,
     risks.JOB: risk_survey.survey,
     health.JOB: health.check_in_background,
     keytabs.JOB: keytabs.update,

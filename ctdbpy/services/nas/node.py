@@ -6,7 +6,7 @@ Except at `startup` it is a job of the agent, because any other event cancels `m
 
 from __future__ import annotations
 
-import zlib
+from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
@@ -39,7 +39,7 @@ def _inputs(event: ScriptEvent) -> dict[str, object]:
     return {
         "databases": databases,
         "leader": leader,
-        "samba": zlib.crc32(configuration_cache.text(event).encode()),
+        "samba": configuration_cache.checksum(event),
         "scripts": reconciler.enabled_scripts(event),
         "skipped": event.option("CTDB_SKIP_SERVICES"),
         "accounts": [Path("/etc", name).stat().st_ctime_ns for name in ("passwd", "group")],
@@ -95,9 +95,9 @@ def lock_file(event: ScriptEvent) -> Path:
 
 
 def _monitor(event: ScriptEvent) -> None:
-    if not event.is_enabled("50.samba") and configuration_cache.text(event):
-        with checks.tolerate_check_errors(event):
-            configuration_cache.refresh(event)
+    if not event.is_enabled("50.samba"):
+        # The reconciler still follows Samba's configuration, but a fault in that is not this node's trouble.
+        configuration_cache.follow(replace(event, conditions=[]))
     jobs.follow(event, RECONCILE)
     event.conditions.extend(account_notices.conditions(event))
     jobs.follow(event, previous_versions.JOB)

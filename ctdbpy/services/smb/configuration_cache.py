@@ -2,7 +2,7 @@
 """Keeps the output of testparm between events, together with checksums of what it was made from.
 
 testparm takes seconds for thousands of shares, and hangs with the registry or with a file on a cluster file
-system. So a health check uses the cached output, and has it renewed in the background.
+system. So a health check uses the cached output, and has `JOB` renew it for the next check.
 
     load       the last configuration that loaded; never waits
     current    the same if it is provably new, and otherwise `read_now`
@@ -11,11 +11,13 @@ system. So a health check uses the cached output, and has it renewed in the back
 
 from __future__ import annotations
 
+import errno
 import os
 import re
+import socket
 import time
 import zlib
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import lru_cache
@@ -23,9 +25,13 @@ from pathlib import Path
 from typing import Final
 
 from ctdbpy.client.connection import Connection
+from ctdbpy.conditions import codes
+from ctdbpy.config.schema import mounts
 from ctdbpy.errors import CheckError, ClientError, ServiceError
-from ctdbpy.services.runtime import commands, configured
+from ctdbpy.services.runtime import checks, configured, jobs
+from ctdbpy.services.runtime.agent_files import AgentFiles
 from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.services.runtime.jobs import Job, Outcome
 from ctdbpy.services.runtime.state import StateFile
 from ctdbpy.services.smb import testparm
 from ctdbpy.services.smb.smb_conf import SambaConfiguration
@@ -34,47 +40,25 @@ from ctdbpy.wire.records import db_id_of
 
 _DAEMON_TIMEOUT_S: Final = 2
 #: The checksums miss some includes: those with a variable, and all but the last of a section in the registry.
-#: So `current` trusts them only for about as long as one command takes.
+#: So `current` trusts them only for about as long as one command takes, and the job for an hour.
 _CURRENT_FOR_S: Final = 5
+_AGE_MAX_S: Final = 3600
+#: A health check reads at most so many files itself, and leaves more to the job.
+_QUICK_FILES_MAX: Final = 20
+#: An agent that starts answers sooner.
+_AGENT_ABSENT_AFTER_S: Final = 10
 _INCLUDE: Final = re.compile(r"(?im)^[ \t]*(?:include|config *file)[ \t]*=[ \t]*(/.*\S)")
-# $1: the cache file. $2: the registry's sequence number. If another refresh runs, this one exits at once.
-# testparm takes seconds for thousands of shares, so it runs only if a file or the registry has changed, and
-# once an hour for an include that was missed. The shell writes the file, because testparm does not notice a
-# full disk.
-_REFRESH_SCRIPT: Final = rf"""
-exec 9>"$1.lock"
-flock -n 9 || exit 0
-includes() {{
-    tr -d '\r' <"$1" | sed -nE 's,^\s*(include|config *file)\s*=\s*(/.*\S)\s*$,\2,Ip' | sort -u |
-        while read -r file; do echo "$file"; [ -z "$2" ] || includes "$file" "${{2#.}}"; done
-}}
-stamp() {{
-    main=$(sed -n 's/^Load smb config files from //p' "$1.said")
-    {{ echo "$main"; includes "$main" ...; includes "$1" ...; }} | sort -u |
-        xargs -d '\n' stat -Lc '%n %i %s %z'
-    echo "$2 $(date +%H)"
-}}
-now=$(stamp "$@" 2>&1)
-if [ -s "$1" ] && [ -s "$1.said" ] && [ "$now" = "$(cat "$1.stamp")" ]; then exit 0; fi
-if output=$(timeout -k 1 {testparm.TIMEOUT_S} testparm -v -s 2>"$1.said"); then
-    printf '%s\n' "$output" >"$1.new" && mv "$1.new" "$1" && rm -f "$1.trouble" &&
-        printf %s "$now" >"$1.stamp"
-else
-    echo "exit status $?" >>"$1.said"
-    mv "$1.said" "$1.trouble"
-fi
-"""
 
 
 @dataclass(frozen=True, slots=True)
 class _Sources:
     """What testparm reads.
 
-    files: by path, a checksum; None for a file that cannot be read.
+    files: by path, a checksum.
     registry: the sequence number of registry.tdb; None if the daemon does not answer.
     """
 
-    files: dict[str, int | None]
+    files: dict[str, int]
     registry: int | None
 
 
@@ -90,6 +74,12 @@ class _Origin:
     roots: list[str]
     sources: _Sources
     read_at_s: float
+
+    @property
+    def is_complete(self) -> bool:
+        """Whether all sources are known. The first run of testparm only finds out which files there are."""
+        has_all_files = all(path and path in self.sources.files for path in self.roots)
+        return has_all_files and self.sources.registry is not None
 
 
 _ORIGIN: Final = StateFile("samba/smb.conf.origin", _Origin)
@@ -116,7 +106,7 @@ def checksum(event: ScriptEvent) -> int:
 
 def current(event: ScriptEvent) -> SambaConfiguration:
     """The configuration as it is now. The steps of a command share one run of testparm. Raises CheckError."""
-    cached = load(event) if _is_up_to_date(event, _CURRENT_FOR_S) else None
+    cached = load(event) if _is_up_to_date(event, _ORIGIN.read(event), _CURRENT_FOR_S) else None
     # A Samba that is not clustered has its own registry, of whose changes the daemon knows nothing.
     if cached is not None and cached.value("global", "clustering") == "yes":
         return cached
@@ -135,7 +125,6 @@ def read_now(event: ScriptEvent) -> SambaConfiguration:
     output = dump.text.strip()
     if output != text(event):
         _store(event, dump.text)
-    _file(event).with_name("smb.conf.trouble").unlink(missing_ok=True)
     roots = sorted({dump.main_file, *_INCLUDE.findall(output)})
     _ORIGIN.try_write(event, _Origin(zlib.crc32(output.encode()), roots, sources, time.monotonic()))
     return _parse(output)
@@ -146,47 +135,87 @@ def invalidate(event: ScriptEvent) -> None:
     _file(event).unlink(missing_ok=True)
 
 
-def refresh(event: ScriptEvent) -> None:
-    """In the background, run testparm for the next event if the configuration may have changed."""
-    seqnum = _registry_seqnum(event)
-    number = time.time() if seqnum is None else seqnum
-    commands.spawn_detached(["sh", "-c", _REFRESH_SCRIPT, "sh", str(_file(event)), str(number)])
+# -- keeping it up to date ---------------------------------------------------------------------
 
 
-def refresh_error(event: ScriptEvent) -> str | None:
-    """Why the last refresh failed; None if it succeeded."""
-    try:
-        output = _file(event).with_name("smb.conf.trouble").read_text(encoding="utf-8", errors="replace")
-    except FileNotFoundError:
-        return None
-    return "; ".join(output.split("\n")[-3:-1])
+def follow(event: ScriptEvent) -> None:
+    """For `monitor`: have the cached output renewed if it may be old, and report why that fails.
+
+    This waits for testparm only if no job would run, as for a script that is run by hand without a daemon.
+    """
+    if not text(event):
+        return
+    with checks.tolerate_check_errors(event):
+        if not _has_agent(event):
+            event.conditions.extend(refresh(event).conditions)
+    jobs.follow(event, JOB)
 
 
-def _is_up_to_date(event: ScriptEvent, age_max_s: float) -> bool:
-    """Whether testparm would print the cached output again. This may hang in a file system."""
+def refresh(event: ScriptEvent) -> Outcome:
+    """The function of `JOB`: run testparm unless its sources are unchanged."""
+    if not _is_up_to_date(event, _ORIGIN.read(event), _AGE_MAX_S):
+        try:
+            read_now(event)
+        except (CheckError, OSError) as error:
+            return Outcome([codes.SAMBA_CONFIGURATION_STALE(error=error)])
+    return Outcome()
+
+
+def _job_inputs(event: ScriptEvent) -> float | None:
+    """None if the host's own disk proves the cached output to be current. Else the time, so the job runs."""
     origin = _ORIGIN.read(event)
-    if origin is None or origin.checksum != checksum(event) or origin.sources.registry is None:
+    if origin and _are_quick_to_read(origin.sources.files) and _is_up_to_date(event, origin, _AGE_MAX_S):
+        return None
+    return time.monotonic()
+
+
+JOB: Final = Job("testparm", timeout_s=3 * testparm.TIMEOUT_S, inputs=_job_inputs)
+
+
+def _has_agent(event: ScriptEvent) -> bool:
+    files = AgentFiles.of(event)
+    if not files.has_daemon or files.unanswered_s > _AGENT_ABSENT_AFTER_S:
+        return False
+    # A daemon that was killed has left its socket behind.
+    with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK) as probe:
+        return probe.connect_ex(str(files.daemon_socket)) != errno.ECONNREFUSED
+
+
+def _are_quick_to_read(paths: Collection[str]) -> bool:
+    if len(paths) > _QUICK_FILES_MAX:
+        return False
+    return all(mount is not None and mount.is_disk for mount in map(mounts.mount_of, paths))
+
+
+def _is_up_to_date(event: ScriptEvent, origin: _Origin | None, age_max_s: float) -> bool:
+    """Whether testparm would print the cached output again. This reads only the files of the origin."""
+    if origin is None or not origin.is_complete or origin.checksum != checksum(event):
         return False
     if not 0 <= time.monotonic() - origin.read_at_s < age_max_s:
         return False
-    return origin.sources == _Sources(_read_files(origin.roots), _registry_seqnum(event))
+    files = {path: zlib.crc32(_content(path)) for path in origin.sources.files}
+    return origin.sources == _Sources(files, _registry_seqnum(event))
 
 
-def _read_files(roots: Iterable[str]) -> dict[str, int | None]:
+def _read_files(roots: Iterable[str]) -> dict[str, int]:
     """The checksums of these files, and of all that they include."""
-    checksums: dict[str, int | None] = {}
+    checksums: dict[str, int] = {}
     pending = list(roots)
     while pending:
         path = pending.pop()
-        if path in checksums:
-            continue
-        checksums[path] = None
-        if os.path.isfile(path):
-            with suppress(OSError):
-                content = Path(path).read_bytes()
-                checksums[path] = zlib.crc32(content)
-                pending += _INCLUDE.findall(os.fsdecode(content))
+        if path not in checksums:
+            content = _content(path)
+            checksums[path] = zlib.crc32(content)
+            pending += _INCLUDE.findall(os.fsdecode(content))
     return checksums
+
+
+def _content(path: str) -> bytes:
+    """Read a file. To Samba, a missing include is an empty one."""
+    with suppress(OSError):
+        if os.path.isfile(path):
+            return Path(path).read_bytes()
+    return b""
 
 
 def _registry_seqnum(event: ScriptEvent) -> int | None:

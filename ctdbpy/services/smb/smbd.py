@@ -200,6 +200,7 @@ def _write_interfaces(event: ScriptEvent) -> None:
 
 
 def _monitor(event: ScriptEvent, smbd: Daemon) -> None:
+    configuration_cache.follow(event)
     configuration = configuration_cache.load(event)
     try:
         _check(event, smbd, configuration or _read_configuration(event))
@@ -209,10 +210,6 @@ def _monitor(event: ScriptEvent, smbd: Daemon) -> None:
         if fresh is None or fresh == configuration:
             raise
         _check(event, smbd, fresh)
-    if configuration is not None:
-        if refresh_error := configuration_cache.refresh_error(event):
-            event.conditions.append(codes.SAMBA_CONFIGURATION_STALE(error=refresh_error))
-        configuration_cache.refresh(event)
 
 
 def _read_configuration(event: ScriptEvent) -> SambaConfiguration | None:

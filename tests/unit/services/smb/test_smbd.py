@@ -3,9 +3,7 @@
 
 from __future__ import annotations
 
-import os
 import socket
-import subprocess
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -14,9 +12,7 @@ from pathlib import Path
 import pytest
 
 from ctdbpy.config.schema.mounts import mount_of
-from ctdbpy.lab import wait_until
 from ctdbpy.services.facts.locations import Share
-from ctdbpy.services.smb import configuration_cache
 from ctdbpy.services.smb.smb_conf import SambaConfiguration
 from tests.unit.services.stage import Stage
 
@@ -254,20 +250,10 @@ def test_a_share_removed_from_the_configuration_is_not_missed(stage: Stage, volu
 # -- testparm --------------------------------------------------------------------------------------
 
 
-def test_only_without_a_copy_of_the_configuration_the_event_waits_for_testparm(stage: Stage) -> None:
+def test_without_a_daemon_the_check_uses_the_configuration_as_it_is_now(stage: Stage) -> None:
     assert monitor_without_session(stage) == (0, "")
     assert stage.asked() == ["testparm -v -s"]
-    # From now on, a testparm that hangs does not block the event.
-    fifo = stage.home / "go"
-    stage.stub("testparm", f"read line <{fifo}; cat {stage.home}/smb.conf")
-    os.mkfifo(fifo)
-    assert monitor_without_session(stage) == (0, "")
-    with (stage.home / "smb.conf").open("a") as configuration:
-        configuration.write("[new]\n\tpath = /nowhere\n")
-    fifo.write_text("go\n")
-    copy = stage.state / "samba" / "smb.conf"
-    wait_until("the copy is new", lambda: "[new]" in copy.read_text(), timeout_s=30)
-    stage.stub("testparm", f"cat {stage.home}/smb.conf")
+    configure(stage, "[new]\n\tpath = /nowhere\n")
     assert "'/nowhere'" in monitor_without_session(stage)[1]
 
 
@@ -279,31 +265,15 @@ def test_an_unreadable_configuration_is_reported(stage: Stage) -> None:
     assert run(stage, "monitor") == (1, f"{said}cannot reach smbd: it does not run\n")
 
 
-def test_a_full_disk_leaves_the_older_copy_whole(stage: Stage) -> None:
-    (stage.home / "smb.conf.new").symlink_to("/dev/full")
-    before = (stage.home / "smb.conf").read_text()
-    subprocess.run(
-        ["sh", "-c", configuration_cache._REFRESH_SCRIPT, "sh", stage.home / "smb.conf"], check=False
-    )
-    assert (stage.home / "smb.conf.new").is_symlink() and (stage.home / "smb.conf").read_text() == before
-
-
 @pytest.mark.release
 def test_an_older_copy_is_used_and_reported(stage: Stage) -> None:
     assert monitor_without_session(stage) == (0, "")
     stage.stub("testparm", "echo 'Unknown parameter' >&2; exit 1")
-    trouble = stage.state / "samba" / "smb.conf.trouble"
-    assert monitor_without_session(stage) == (0, "")
-    wait_until("testparm has failed", trouble.exists, timeout_s=30)
     said = "TROUBLE: cannot read Samba's configuration, an older copy is used: "
-    said += "Unknown parameter; exit status 1\n"
-    before = trouble.stat().st_ino
+    said += "cannot run 'testparm -v -s': exit status 1: Unknown parameter\n"
     assert monitor_without_session(stage) == (0, said)
-    wait_until("it has failed again", lambda: trouble.stat().st_ino != before, timeout_s=30)
     configure(stage)
-    assert run(stage, "reload", CTDB_SERVICE_SMB="mysmb") == (0, "")
-    for _ in range(2):
-        assert monitor_without_session(stage) == (0, "")
+    assert monitor_without_session(stage) == (0, "")
 
 
 @pytest.mark.parametrize(
@@ -376,25 +346,3 @@ def test_a_configuration_without_ports_is_reported(stage: Stage) -> None:
     configure(stage, ports="")
     said = "cannot check smbd: 'smb ports' of its configuration names none; set CTDB_SAMBA_CHECK_PORTS\n"
     assert run(stage, "monitor") == (0, f"TROUBLE: {said}")
-
-
-def test_testparm_runs_again_only_after_a_change_of_a_file_or_the_registry(tmp_path: Path) -> None:
-    main, included, runs = tmp_path / "smb.conf", tmp_path / "more.conf", tmp_path / "runs"
-    main.write_text(f"[global]\r\n Include = {included}\r\n")
-    for name, script in {
-        "testparm": f"echo >>{runs}; echo Load smb config files from {main} >&2; echo '[global]'",
-        "date": "echo 12",
-    }.items():
-        (tmp_path / name).write_text(f"#!/bin/sh\n{script}\n")
-        (tmp_path / name).chmod(0o755)
-
-    def refresh(registry: int) -> int:
-        runs.write_text("")
-        argv = ["sh", "-c", configuration_cache._REFRESH_SCRIPT, "sh", tmp_path / "cache", str(registry)]
-        subprocess.run(argv, env={"PATH": f"{tmp_path}:{os.defpath}"}, check=True, timeout=60)
-        return len(runs.read_text())
-
-    # The first run only finds out which files there are.
-    assert [refresh(each) for each in (1, 1, 1, 2, 2)] == [1, 1, 0, 1, 0]
-    included.write_text("[a]\n")
-    assert [refresh(2), refresh(2)] == [1, 0]
