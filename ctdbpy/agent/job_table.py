@@ -18,7 +18,7 @@ from ctdbpy.services.runtime import configured, supervisor
 from ctdbpy.services.runtime.event import SERVICES, ScriptEvent
 from ctdbpy.services.runtime.jobs import Job
 from ctdbpy.services.smb import configuration_cache
-from ctdbpy.services.storage import shares
+from ctdbpy.services.storage import mount_guard
 from ctdbpy.services.system import backup, maintenance, risks
 
 
@@ -50,6 +50,6 @@ JOBS: Final[dict[Job, JobFunction]] = {
     supervisor.JOB: supervisor.run_exit_event,
     # Watchers.
     alerts.JOB: watcher.watch,
-    shares.WATCH_JOB: _watch_mounts,
+    mount_guard.WATCH_JOB: _watch_mounts,
     address_conflict.JOB: address_conflict.watch,
 }

@@ -17,8 +17,8 @@ from ctdbpy.services.nfs.servers.selection import configured_server, custom_call
 from ctdbpy.services.runtime import addresses, supervisor
 from ctdbpy.services.runtime.checks import tolerate_check_errors
 from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.storage import shares
-from ctdbpy.services.storage.shares import FileServer
+from ctdbpy.services.storage import mount_guard, shares
+from ctdbpy.services.storage.file_server import FileServer
 from ctdbpy.wire.script_reports import format_advice
 
 _PORT: Final = 2049
@@ -52,10 +52,10 @@ def run(event: ScriptEvent) -> None:
             supervisor.monitor(event, service, lambda: _monitor(event, configured_server(event)))
         case "monitor":
             _monitor(event, configured_server(event))
-        case shares.LOST_EVENT:
-            shares.on_storage_lost(event, _file_server(configured_server(event)))
-        case shares.WATCH_EVENT:
-            shares.watch_mounts(event, _file_server(configured_server(event)))
+        case mount_guard.LOST_EVENT:
+            mount_guard.on_storage_lost(event, _file_server(configured_server(event)))
+        case mount_guard.WATCH_EVENT:
+            mount_guard.watch_mounts(event, _file_server(configured_server(event)))
         case _:
             pass  # other events are ignored
 
@@ -72,7 +72,7 @@ def _start(event: ScriptEvent, server: NfsServer) -> None:
     with tolerate_check_errors(event):
         kerberos.update(event, registers=False)
     managed_exports.write_file(event, server)  # The mapping of users depends on whose keys there are.
-    shares.before_start(event, _file_server(server))
+    mount_guard.before_start(event, _file_server(server))
     server.stop()
     server.start()
 
@@ -141,7 +141,7 @@ def _supervised(event: ScriptEvent) -> supervisor.SupervisedService | None:
         return None
 
     def start() -> None:
-        shares.start_if_mounted(event, _file_server(server), server.start_nfs)
+        mount_guard.start_if_mounted(event, _file_server(server), server.start_nfs)
 
     def check_ready() -> None:
         if not addresses.listeners(server.profile().port):
@@ -166,7 +166,7 @@ def _monitor(event: ScriptEvent, server: NfsServer) -> None:
     # Before the checks, so that an export that was removed cannot fail them.
     managed_exports.write_file(event, server)
     with tolerate_check_errors(event):
-        shares.enforce_mounts(event, file_server)
+        mount_guard.enforce_mounts(event, file_server)
     if limited := managed_exports.with_quotas(event, without_mounted=check_exports()):
         with tolerate_check_errors(event):
             shares.check_quotas(event, file_server, limited)

@@ -41,8 +41,8 @@ from ctdbpy.services.smb import (
     probe,
 )
 from ctdbpy.services.smb.smb_conf import PERSISTENT, SambaConfiguration
-from ctdbpy.services.storage import shares
-from ctdbpy.services.storage.shares import FileServer
+from ctdbpy.services.storage import mount_guard, shares
+from ctdbpy.services.storage.file_server import FileServer
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.controls import Control
 
@@ -84,10 +84,10 @@ def run(event: ScriptEvent) -> None:
             supervisor.monitor(event, _supervised(event, smbd), lambda: _monitor(event, smbd))
         case supervisor.EXIT_EVENT:
             supervisor.handle_exit(event, _supervised(event, smbd))
-        case shares.LOST_EVENT:
-            shares.on_storage_lost(event, _file_server(event, smbd))
-        case shares.WATCH_EVENT:
-            shares.watch_mounts(event, _file_server(event, smbd))
+        case mount_guard.LOST_EVENT:
+            mount_guard.on_storage_lost(event, _file_server(event, smbd))
+        case mount_guard.WATCH_EVENT:
+            mount_guard.watch_mounts(event, _file_server(event, smbd))
         case _:
             pass  # other events are ignored
 
@@ -145,7 +145,7 @@ def release_file_ids(event: ScriptEvent, *, is_needed: bool) -> bool:
         is_due = time.time() - connection.ask(Control.UPTIME).start.time_s > _START_S
         has_failed = is_due and not is_running(event)
         if is_needed and (has_failed or flags & NodeFlag.PERMANENTLY_DISABLED):
-            with shares.stopped(event, _file_server(event, _smbd(event))):
+            with mount_guard.stopped(event, _file_server(event, _smbd(event))):
                 file_id_claims.release(connection)
             connection.tell(Control.CHECK_HEALTH)  # Without smbd, this node must not count as healthy.
             return True
@@ -176,7 +176,7 @@ def _start(event: ScriptEvent, smbd: Daemon) -> None:
     _write_interfaces(event)
     with checks.tolerate_check_errors(event):
         defaults.write(event, configuration_cache.read_now(event))
-    shares.before_start(event, _file_server(event, smbd))
+    mount_guard.before_start(event, _file_server(event, smbd))
     # Restart: an smbd that runs already has lost its cluster daemon, and its locks with it.
     service_control.restart(event, smbd)
     used = configuration_cache.load(event) or SambaConfiguration.parse("")
@@ -237,14 +237,16 @@ def _file_server(event: ScriptEvent, smbd: Daemon) -> FileServer:
         refuses_missing=True,
         direct_storage=lambda: configuration().direct_storage(),
         find_conflict=lambda: file_id_claims.find_conflict(
-            event, is_stopped=event.name == "startup" or shares.is_stopped(event, "samba")
+            event, is_stopped=event.name == "startup" or mount_guard.is_stopped(event, "samba")
         ),
     )
 
 
 def _supervised(event: ScriptEvent, smbd: Daemon) -> SupervisedService:
     def start() -> None:
-        shares.start_if_mounted(event, _file_server(event, smbd), lambda: service_control.start(event, smbd))
+        mount_guard.start_if_mounted(
+            event, _file_server(event, smbd), lambda: service_control.start(event, smbd)
+        )
 
     return SupervisedService("50.samba", smbd, start)
 
@@ -274,7 +276,7 @@ def _check(event: ScriptEvent, smbd: Daemon, configuration: SambaConfiguration |
             defaults.write(event, configuration)
         event.conditions.extend(_check_handles(configuration))
         with checks.tolerate_check_errors(event):
-            shares.enforce_mounts(event, file_server)
+            mount_guard.enforce_mounts(event, file_server)
     check_alive()
     # Directories first: if a file system stalls, smbd often waits, too, and this check names the cause.
     if configuration is not None:
@@ -313,7 +315,7 @@ def _check_shares(
         if has_storage:
             if not file_id_claims.is_observed(event):
                 # A file system was too slow to tell its id, and answers now.
-                shares.enforce_mounts(event, file_server)
+                mount_guard.enforce_mounts(event, file_server)
             direct_shares.check(event, configuration, watch, after_s=after_s)
         else:
             needs = _NEEDS.read(event)

@@ -21,7 +21,7 @@ from ctdbpy.services.nfs.export_table import Export
 from ctdbpy.services.runtime import commands, service_control
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.service_control import Daemon
-from ctdbpy.services.storage import shares
+from ctdbpy.services.storage import mount_guard
 
 if TYPE_CHECKING:
     from ctdbpy.services.nfs.sentinel_locks import Sentinel
@@ -166,7 +166,7 @@ class NfsServer(ABC):
             service_control.restart(self.event, self._statd)
 
     def _restart_nfs(self) -> None:
-        if not shares.is_stopped(self.event, "nfs"):
+        if not mount_guard.is_stopped(self.event, "nfs"):
             self.stop_nfs()
             self.start_nfs()
 
@@ -274,7 +274,7 @@ class NfsServer(ABC):
         """A sentinel for each session of a file system in which it holds locks. May hang."""
         from ctdbpy.services.nfs.sentinel_locks import on_mounts
 
-        if shares.is_stopped(self.event, "nfs"):
+        if mount_guard.is_stopped(self.event, "nfs"):
             raise ServiceError("a file system is not mounted")
         return on_mounts((share.directory for share in self.exports() if share.is_writable), role)
 

@@ -34,7 +34,7 @@ from ctdbpy.services.runtime import checks, commands, service_control
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.service_control import Daemon
 from ctdbpy.services.runtime.state import Lifetime, StateFile
-from ctdbpy.services.storage.shares import is_stopped
+from ctdbpy.services.storage.mount_guard import is_stopped
 
 _LOCKD: Final = Daemon((), (), "lockd")
 

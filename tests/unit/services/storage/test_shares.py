@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 from dataclasses import replace
 from pathlib import Path
@@ -15,8 +16,9 @@ from ctdbpy.errors import ServiceError
 from ctdbpy.services.facts.locations import Share
 from ctdbpy.services.runtime import state
 from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.storage import shares
-from ctdbpy.services.storage.shares import FileServer
+from ctdbpy.services.storage import mount_guard, shares
+from ctdbpy.services.storage.file_server import FileServer
+from ctdbpy.services.storage.share_probes import PROBES_MAX
 
 
 def event(home: Path, name: str = "monitor", **options: str) -> ScriptEvent:
@@ -70,14 +72,14 @@ def test_a_read_only_share_is_a_fault_only_if_it_was_writable(tmp_path: Path) ->
 
 
 def test_the_watcher_follows_an_option_that_is_set_after_its_start(tmp_path: Path) -> None:
-    sharing, watcher = sharing_of(tmp_path), event(tmp_path, shares.WATCH_EVENT)
+    sharing, watcher = sharing_of(tmp_path), event(tmp_path, mount_guard.WATCH_EVENT)
     shares.check(event(tmp_path, SKIP="yes"), sharing)
     state.write(state.persistent_path(watcher, "samba.mounts"), {str(tmp_path): False})
-    shares.enforce_mounts(watcher, sharing)
+    mount_guard.enforce_mounts(watcher, sharing)
     sharing.stop.assert_not_called()
     shares.check(event(tmp_path), sharing)
     with pytest.raises(ServiceError, match="smbd is stopped"):
-        shares.enforce_mounts(watcher, sharing)
+        mount_guard.enforce_mounts(watcher, sharing)
 
 
 @pytest.fixture
@@ -97,7 +99,7 @@ def test_a_mount_is_forgotten_when_no_share_uses_it(tmp_path, table) -> None:
     shares.check(event(tmp_path), sharing)
     shares.check(event(tmp_path), replace(sharing, shares=list))
     del table[str(projects)], table[str(projects.parent)]
-    shares.enforce_mounts(event(tmp_path), sharing)
+    mount_guard.enforce_mounts(event(tmp_path), sharing)
     sharing.stop.assert_not_called()
 
 
@@ -106,16 +108,16 @@ def test_a_server_is_stopped_only_while_a_share_lies_on_the_local_disk(tmp_path,
     sharing = replace(sharing_of(tmp_path), shares=lambda: [Share(str(projects))])
     shares.check(event(tmp_path), sharing)
     del table[str(projects)]
-    shares.enforce_mounts(event(tmp_path), sharing)
+    mount_guard.enforce_mounts(event(tmp_path), sharing)
     sharing.stop.assert_not_called()
     cluster = table.pop(str(projects.parent))
     # A check that began before the unmount must not forget the mount.
     shares.check(event(tmp_path), sharing)
     with pytest.raises(ServiceError, match="smbd is not started"):
-        shares.before_start(event(tmp_path), sharing)
+        mount_guard.before_start(event(tmp_path), sharing)
     sharing.stop.assert_called_once()
     table[cluster.mount_point] = cluster
-    shares.enforce_mounts(event(tmp_path), sharing)
+    mount_guard.enforce_mounts(event(tmp_path), sharing)
     sharing.restart.assert_called_once()
 
 
@@ -128,22 +130,22 @@ def test_a_mount_of_fstab_is_missed_below_a_bind_mount_too(tmp_path, table, dire
     (tmp_path / "fstab").write_text(f"/var/srv {tmp_path} none bind\nnas:/ {volume} ceph _netdev\n")
     sharing = replace(sharing_of(tmp_path), shares=lambda: [Share(str(tmp_path / directory))])
     with pytest.raises(ServiceError, match=f"smbd is not started: '{volume}' is not mounted"):
-        shares.before_start(event(tmp_path), sharing)
+        mount_guard.before_start(event(tmp_path), sharing)
     table[str(volume)] = mounts.Mount(str(volume), "ceph", "nas")
-    shares.before_start(event(tmp_path), sharing)
+    mount_guard.before_start(event(tmp_path), sharing)
 
 
 def test_only_the_daemons_next_event_starts_a_server_that_was_killed_for_a_dead_mount(tmp_path) -> None:
     sharing = sharing_of(tmp_path)
-    shares.on_storage_lost(event(tmp_path, shares.LOST_EVENT), sharing)
+    mount_guard.on_storage_lost(event(tmp_path, mount_guard.LOST_EVENT), sharing)
     sharing.kill.assert_called_once()
-    shares.enforce_mounts(event(tmp_path, shares.WATCH_EVENT), sharing)
+    mount_guard.enforce_mounts(event(tmp_path, mount_guard.WATCH_EVENT), sharing)
     with pytest.raises(ServiceError):
-        shares.start_if_mounted(event(tmp_path), sharing, sharing.restart)
+        mount_guard.start_if_mounted(event(tmp_path), sharing, sharing.restart)
     sharing.restart.assert_not_called()
-    shares.enforce_mounts(event(tmp_path), sharing)
+    mount_guard.enforce_mounts(event(tmp_path), sharing)
     sharing.restart.assert_called_once()
-    assert not shares.is_stopped(event(tmp_path), "samba")
+    assert not mount_guard.is_stopped(event(tmp_path), "samba")
 
 
 def test_a_rehearsal_names_an_absent_disk_and_leaves_the_server_and_the_state_alone(tmp_path):
@@ -154,3 +156,34 @@ def test_a_rehearsal_names_an_absent_disk_and_leaves_the_server_and_the_state_al
         shares.rehearse(event(tmp_path), file_server)
     assert shares.rehearse(event(tmp_path, SKIP="yes"), file_server) == ([], [])
     assert not file_server.stop.called and not (tmp_path / "state").exists()
+
+
+def test_many_shares_take_turns_and_a_missing_one_stays_in_sight(tmp_path):
+    served = [Share(str(tmp_path / f"share{number}")) for number in range(3 * PROBES_MAX)]
+    for each in served:
+        Path(each.directory).mkdir()
+    file_server = replace(sharing_of(tmp_path), shares=lambda: served)
+
+    def count_warnings():
+        monitor = event(tmp_path)
+        shares.check(monitor, file_server)
+        return len(monitor.conditions)
+
+    assert count_warnings() == 0
+    Path(served[-1].directory).rmdir()
+    assert [count_warnings() for _ in range(5)] == [0, 0, 1, 1, 1]
+
+
+def test_the_files_that_other_releases_read_keep_their_names_and_formats(tmp_path, table):
+    cluster = str(tmp_path / "cluster")
+    file_server = replace(
+        sharing_of(tmp_path), shares=lambda: [Share(cluster)], direct_storage=lambda: [("cephfs", "nas")]
+    )
+    shares.check(event(tmp_path), file_server)
+    assert {each.name: json.loads(each.read_text()) for each in tmp_path.glob("state/lasting/*")} == {
+        "samba.mounts": {cluster: False},
+        "samba.writable": [cluster],
+        "samba.served": {"directories": [cluster], "direct": [["cephfs", "nas"]]},
+    }
+    mount_guard.on_storage_lost(event(tmp_path), file_server)
+    assert {"mounts.lock", "stopped", "storagelost"} <= set(os.listdir(tmp_path / "state/shares/samba"))
