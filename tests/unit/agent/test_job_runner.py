@@ -1,0 +1,98 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Jobs that hang, fail or wait for another process, with real processes."""
+
+from __future__ import annotations
+
+import os
+import socket
+import subprocess
+import time
+from dataclasses import replace
+
+import pytest
+
+from ctdbpy.agent.job_runner import JobRunner
+from ctdbpy.conditions import codes
+from ctdbpy.services.runtime import checks, jobs
+from ctdbpy.services.runtime.agent_files import AgentFiles
+from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.services.runtime.jobs import Job, Outcome
+from ctdbpy.services.runtime.service_control import identify
+from ctdbpy.waiting import readable
+
+# pytest has threads, but the jobs take none of their locks.
+pytestmark = pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning")
+
+JOB = Job("test", timeout_s=60, retry_s=600)
+
+
+@pytest.fixture
+def event(tmp_path_factory):
+    """That of a node whose agent is this process."""
+    directory = tmp_path_factory.mktemp("a")
+    files = AgentFiles(directory / "socket")
+    files.create()
+    environ = {"CTDB_SOCKET": str(files.daemon_socket), "CTDB_LOGGING": f"file:{directory}/log"}
+    with socket.socket(socket.AF_UNIX) as daemon, checks.locked(files.pid):
+        daemon.bind(str(files.daemon_socket))
+        yield ScriptEvent("monitor", (), directory, directory, environ)
+
+
+def run_until_idle(event, function, job=JOB, daemon="1 1"):
+    runner = JobRunner(AgentFiles.of(event), {job: function}, daemon, on_report=lambda: None)
+    runner.poll(())
+    while runner.pidfds:
+        runner.poll(readable(runner.pidfds, runner.deadline_s - time.monotonic()))
+
+
+def reported(event):
+    check = replace(event, conditions=[])
+    jobs.follow(check, JOB)
+    return [each.fact("error") for each in check.conditions]
+
+
+def report_option(event):
+    return Outcome([codes.CHECK_FAILED(error=event.option("CTDB_WORD", "ran"))])
+
+
+@pytest.mark.parametrize(
+    ("function", "error"),
+    [
+        (lambda _event: os.stat("/no/such"), "[Errno 2] No such file or directory: '/no/such'"),
+        (lambda _event: {}["bug"], "KeyError('bug')"),
+        (lambda _event: os._exit(1), "its process has ended without a result"),
+    ],
+)
+def test_the_health_check_shows_why_a_job_has_failed(event, function, error):
+    jobs.trigger(event, JOB)
+    run_until_idle(event, function)
+    assert reported(event) == [error]
+
+
+def test_a_hung_job_is_killed(event):
+    jobs.trigger(event, JOB)
+    run_until_idle(event, lambda _event: readable([], 60), replace(JOB, timeout_s=0.1))
+    assert reported(event) == ["it did not finish within 0.1 s"]
+
+
+def test_a_result_lasts_as_long_as_the_daemon(event):
+    jobs.follow(replace(event, environ={**event.environ, "CTDB_WORD": "first"}), JOB)
+    for daemon, word in [("1 1", "first"), ("1 1", "first"), ("2 2", "ran")]:
+        run_until_idle(event, report_option, daemon=daemon)
+        assert reported(event) == [word]
+
+
+def test_a_server_that_has_exited_while_there_was_no_agent_triggers_its_job(event):
+    with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as server:
+        jobs.trigger_at_exit(event, JOB, process=identify(server.pid))
+    run_until_idle(event, report_option)
+    assert reported(event) == ["ran"]
+
+
+def test_the_status_names_an_agent_that_stays_away(event):
+    files = AgentFiles.of(event)
+    files.unanswered.touch()
+    os.utime(files.unanswered, (0, 0))
+    with checks.locked(files.starting):
+        jobs.follow(event, JOB)
+    assert event.conditions == [codes.AGENT_DOWN()]
