@@ -104,7 +104,10 @@ def serve(connection: socket.socket, caller: int) -> None:
     if program.mode is Mode.DETACHED:
         os.close(lifeline)
         _reply(connection, 0)
-        _run(program)
+        # As an orphan, it also survives an administrator who kills the agent with its children.
+        if os.fork() == 0:
+            os.setsid()
+            _run(program)
         return
     # The caller learns of the worker's death from the socket, so no forked probe may keep that open.
     os.register_at_fork(after_in_child=connection.close)

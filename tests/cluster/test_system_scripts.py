@@ -255,9 +255,11 @@ def test_debians_daemon_runs_our_scripts() -> None:
         for event in ("init", "setup", "startup", "ipreallocated", "monitor"):
             said = node.cluster.tool("n0", "scriptstatus", event).stdout
             assert [line.split()[1] for line in said.splitlines()] == ["OK"] * len(SCRIPTS), said
+        lab.wait_for("n0", "pgrep -x ctdbpy-agent && pgrep -f '^ctdbpy job watch-address'")
         check_a_connection_is_tickled_and_ended(node, "n0", ADDRESSES[0])
         wait_until("no address has a rule", lambda: not node.routed("n0"), timeout_s=LIMIT_S)
         node.cluster.stop("n0")
+        lab.wait_for("n0", "! pgrep -x ctdbpy-agent")
         assert GATEWAY not in node.on_host("n0")
 
 
