@@ -19,6 +19,7 @@ import importlib
 import os
 import re
 import resource
+import shutil
 import signal
 import socket
 import struct
@@ -36,6 +37,7 @@ from ctdbpy.waiting import readable
 
 _OFFER: Final = struct.Struct("ii")
 _CREDENTIALS: Final = struct.Struct("iII")
+_LAUNCHER_BYTES: Final = 1024
 #: In other ones, paths, addresses and pids mean something else.
 _NAMESPACES: Final = ("mnt", "net", "pid", "uts")
 #: A site may raise these in a script, for the servers that it starts.
@@ -83,13 +85,15 @@ def serve(connection: socket.socket, caller: int) -> None:
     """Be the worker for one connection."""
     children.copy_priority(caller)
     try:
+        if not _has_same_namespaces(caller):
+            return
+        _copy_context(caller)
         sys.argv = _command_of(caller)
         program = _find_program(sys.argv)
-        if program is None or not _has_same_namespaces(caller):
+        if program is None:
             return
         children.set_name("ctdbpy-service")
         children.set_title(" ".join(sys.argv))
-        _copy_context(caller)
         connection.send(_OFFER.pack(os.getpid(), program.mode is Mode.REPEATABLE))
         files = socket.recv_fds(connection, 1, 4)[1]
     except OSError:
@@ -117,11 +121,19 @@ def serve(connection: socket.socket, caller: int) -> None:
 
 
 def _command_of(caller: int) -> list[str]:
-    """What `sys.argv` would be. With another interpreter than this one, it fits no program."""
+    """What `sys.argv` would be. Empty for another interpreter than this one, or a foreign program."""
     words = _read_strings(caller, "cmdline")[1:]
     if words[1:3] == ["-P", "-m"] and words[0] in (sys.executable, "python3"):
         return words[3:]
-    return words
+    if words[:1] == ["ctdb"] and _is_our_tool():
+        return words
+    return []
+
+
+def _is_our_tool() -> bool:
+    """Whether `ctdb` is ctdbpy's. It may also be Samba's, or a wrapper of the site's."""
+    with open(shutil.which("ctdb") or os.devnull, "rb") as program:
+        return b"ctdbpy.cli.compat.ctdb" in program.read(_LAUNCHER_BYTES)
 
 
 def _find_program(argv: list[str]) -> Program | None:

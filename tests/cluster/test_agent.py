@@ -58,14 +58,18 @@ def without_agents(bed, signal):
 def test_an_idle_node_starts_no_interpreter(bed):
     lab = bed.lab
     last_script = lab.path("n1", "/etc/ctdb/events/legacy/99.count.script")
+    # The package's `ctdb` is a Python program. The bed has Debian's.
+    tool = lab.path("n1", "/tmp/ctdb")
+    tool.write_text(f'#!/bin/sh\nPYTHONPATH={ROOT} exec {sys.executable} -m ctdbpy.cli.compat.ctdb "$@"\n')
+    lab.shell("n1", "chmod +x /tmp/ctdb; mount --bind /tmp/ctdb $(command -v ctdb)")
     lab.path("n1", "/tmp/note.py").write_text(NOTE_START)
     lab.shell("n1", f"cp --remove-destination /tmp/note.py {SITE_CUSTOMIZE}")
     last_script.write_text('#!/bin/sh\necho "$1" >>/tmp/events\n')
     last_script.chmod(0o755)
     lab.wait_for("n1", "test $(grep -c monitor /tmp/events) -ge 3", timeout_s=120)
-    lab.shell("n1", f"ctdb pnn; : >{SITE_CUSTOMIZE}")
+    lab.shell("n1", f"ctdbctl --version; : >{SITE_CUSTOMIZE}")
     (only,) = lab.path("n1", "/tmp/interpreters").read_text().splitlines()
-    assert "'pnn'" in only
+    assert "'--version'" in only
 
 
 def test_scripts_work_by_hand(bed):
@@ -117,8 +121,8 @@ def checks_skipped(bed, host):
 
 
 def test_a_new_agent_restarts_a_server_that_the_last_one_has_watched(bed):
-    bed.lab.shell("n1", f"kill -KILL {AGENT}")
-    bed.lab.wait_for("n1", ANSWERS)
+    old = bed.lab.shell("n1", f"echo {AGENT}; kill -KILL {AGENT}").strip()
+    bed.lab.wait_for("n1", f"test {AGENT} != {old} && {ANSWERS}")
     with checks_skipped(bed, "n1"):
         bed.lab.shell("n1", "kill -KILL $(cat /run/samba/smbd.pid)")
         wait(bed, "smbd is back", lambda: serves(bed))
