@@ -40,6 +40,7 @@ _RECORD: Final = struct.Struct("=I4xII4xI")
 _LIVE_MAGIC: Final = 0x26011999
 #: A chain that changes while it is read may seem to have no end.
 _CHAIN_RECORDS_MAX: Final = 1000
+_RUN_CHAINS: Final = 1024
 _STAMP_BYTES_MAX: Final = 1 << 16
 #: The dmaster in the record's header, and the number of watchers in little-endian order.
 _WATCHED: Final = struct.Struct("=8xI12x4s")
@@ -110,8 +111,7 @@ class LockSampler:
         due_s, chains = self._walks.get(file.db_id, (0.0, set()))
         began_s = time.process_time()
         if is_due := time.monotonic() >= due_s:
-            starts = struct.unpack_from(f"={file.hash_size}I", content, skipped + HEADER_BYTES + OFFSET_BYTES)
-            chains = set(compress(range(file.hash_size), starts))
+            chains = _used_chains(content, skipped, file.hash_size)
         contended = set()
         for chain in chains:
             for key_at, data_at, end in _records(content, skipped, chain):
@@ -130,6 +130,18 @@ class LockSampler:
         if is_due:
             due_s = time.monotonic() + _PAUSE_FACTOR * (time.process_time() - began_s)
         self._walks[file.db_id] = due_s, contended
+
+
+def _used_chains(content: mmap.mmap, skipped: int, hash_size: int) -> set[int]:
+    """The chains that have a record. Most have none, so runs of empty ones are skipped at once."""
+    table_at = skipped + HEADER_BYTES + OFFSET_BYTES
+    used: set[int] = set()
+    for first in range(0, hash_size, _RUN_CHAINS):
+        run = range(first, min(first + _RUN_CHAINS, hash_size))
+        starts = content[table_at + OFFSET_BYTES * run.start : table_at + OFFSET_BYTES * run.stop]
+        if starts != bytes(len(starts)):
+            used.update(compress(run, struct.unpack(f"={len(run)}I", starts)))
+    return used
 
 
 def _records(content: mmap.mmap, skipped: int, chain: int) -> Iterator[tuple[int, int, int]]:
