@@ -5,6 +5,6 @@ from __future__ import annotations
 
 import sys
 
-from ctdbpy.cli.ctdbctl.program import main
+from ctdbpy.cli.ctdbctl.program import start
 
-sys.exit(main())
+sys.exit(start())

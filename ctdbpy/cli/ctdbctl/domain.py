@@ -11,19 +11,13 @@ from ctdbpy.admin.commands import domain as commands
 from ctdbpy.cli.ctdbctl.framework.commands import group, yes_option
 from ctdbpy.cli.ctdbctl.framework.derived import confirm, derive
 from ctdbpy.cli.ctdbctl.framework.remote import supports_api
-from ctdbpy.cli.ctdbctl.framework.secrets import read_secret
+from ctdbpy.cli.ctdbctl.framework.secrets import password_option, read_password
 from ctdbpy.cli.ctdbctl.framework.session import Session
 
 domain = group("Join or leave an Active Directory domain.")
 
 user_option = click.option(
     "--user", default="Administrator", show_default=True, help="An account that may add and delete computers."
-)
-password_option = click.option(
-    "--password-file",
-    type=click.File("rb"),
-    metavar="FILE",
-    help="Read the user's password from the first line of FILE, or with - from stdin. Default: ask.",
 )
 
 
@@ -78,8 +72,3 @@ def leave(session: Session, user: str, password_file: BinaryIO | None, force: bo
     confirm(session, commands.leave)
     password = "" if force else read_password(user, password_file)
     session.show_result(session.run(commands.leave, user=user, password=password, force=force))
-
-
-def read_password(user: str, file: BinaryIO | None) -> str:
-    """The first line of the file, or the answer to a prompt. Raises ClientError."""
-    return read_secret("password", user, file)

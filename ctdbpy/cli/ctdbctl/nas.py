@@ -9,9 +9,10 @@ import click
 
 from ctdbpy.admin.commands import nas
 from ctdbpy.admin.nas.file import require_small
-from ctdbpy.cli.ctdbctl.domain import password_option, read_password, user_option
+from ctdbpy.cli.ctdbctl.domain import user_option
 from ctdbpy.cli.ctdbctl.framework.commands import Answer, CtlCommand
 from ctdbpy.cli.ctdbctl.framework.remote import supports_api
+from ctdbpy.cli.ctdbctl.framework.secrets import password_option, read_password
 from ctdbpy.cli.ctdbctl.framework.session import Session, print_note
 from ctdbpy.config.parsing.files import decode_text
 from ctdbpy.services.nas.document import BYTES_MAX

@@ -7,7 +7,9 @@ Exit codes: 0 success, 1 failure (one line on stderr says why), 2 wrong usage.
 
 from __future__ import annotations
 
+import atexit
 import errno
+import gc
 import os
 import sys
 from collections.abc import Sequence
@@ -23,6 +25,7 @@ from ctdbpy.errors import CtdbpyError
 
 EXIT_FAILED: Final = 1
 
+_GC_THRESHOLD: Final = 50_000
 _WRITE_ERRORS: Final = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO)
 
 #: Commands and groups, as for `LazyGroup`. The help texts are here so that --help need not import modules.
@@ -155,6 +158,14 @@ def ctdbctl(
     session.socket = socket or str(Paths.from_environment(os.environ).socket)
     session.api, session.credentials = tuple(filter(None, map(str.strip, api.split(",")))), credentials
     session.timeout_s, session.as_json, session.only = timeout, as_json, only
+
+
+def start() -> int:
+    """The program's entry point."""
+    # Imports make many objects and no garbage. Collections would take a seventh of a command's CPU time.
+    gc.set_threshold(_GC_THRESHOLD)
+    atexit.register(gc.freeze)
+    return main()
 
 
 def main(argv: Sequence[str] | None = None) -> int:

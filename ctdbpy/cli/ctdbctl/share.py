@@ -5,19 +5,22 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from typing import BinaryIO
+from typing import TYPE_CHECKING, BinaryIO
 
 import click
 
-from ctdbpy.admin.commands import addresses, exports, nodes, shares
-from ctdbpy.cli.ctdbctl.domain import password_option, read_password
+from ctdbpy.admin.commands import shares
 from ctdbpy.cli.ctdbctl.framework.commands import Answer, group, yes_option
 from ctdbpy.cli.ctdbctl.framework.derived import derive
 from ctdbpy.cli.ctdbctl.framework.remote import supports_api
+from ctdbpy.cli.ctdbctl.framework.secrets import password_option, read_password
 from ctdbpy.cli.ctdbctl.framework.session import Session, print_note, terminal_width
 from ctdbpy.cli.ctdbctl.framework.tables import format_size, format_table
 from ctdbpy.errors import ClientError
 from ctdbpy.wire.text import printable
+
+if TYPE_CHECKING:
+    from ctdbpy.admin.commands import exports
 
 share = group("SMB shares.", plumbing=("setup", "undo-setup", "directories", "groups"))
 
@@ -134,6 +137,9 @@ def test(session: Session, name: str, user: str, password_file: BinaryIO | None)
     The test makes one file in the share, and deletes it. The exit code is 1 if a step fails.
     Without public addresses, it uses those of the nodes.
     """
+    # Imported here because the other commands do not need them.
+    from ctdbpy.admin.commands import addresses, nodes
+
     try:
         from ctdbpy.admin.nas import smb_probe
     except ModuleNotFoundError as error:

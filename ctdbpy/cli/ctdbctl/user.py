@@ -7,14 +7,12 @@ from typing import Any, BinaryIO
 
 import click
 
-from ctdbpy.admin.bootstrap import account_adoption
 from ctdbpy.admin.commands import users
-from ctdbpy.cli.ctdbctl.domain import password_option
 from ctdbpy.cli.ctdbctl.framework import commands
 from ctdbpy.cli.ctdbctl.framework.commands import Answer
 from ctdbpy.cli.ctdbctl.framework.derived import derive
 from ctdbpy.cli.ctdbctl.framework.remote import supports_api
-from ctdbpy.cli.ctdbctl.framework.secrets import read_secret
+from ctdbpy.cli.ctdbctl.framework.secrets import password_option, read_secret
 from ctdbpy.cli.ctdbctl.framework.session import Session, terminal_width
 from ctdbpy.cli.ctdbctl.framework.tables import format_table
 
@@ -82,6 +80,9 @@ def adopt_users(session: Session, names: tuple[str, ...], takes_all: bool) -> No
     They keep their ids and passwords. A host that has such an account keeps its shell and its system groups.
     The other nodes make it without these.
     """
+    # Imported here because the other commands do not read the host's accounts.
+    from ctdbpy.admin.bootstrap import account_adoption
+
     if bool(names) == takes_all:
         raise click.UsageError("give users, or --all")
     found = account_adoption.samba_accounts() if takes_all else (names, ())
@@ -107,4 +108,6 @@ derive(group, users.remove_group, "remove")
 @click.pass_obj
 def adopt_groups(session: Session, names: tuple[str, ...]) -> None:
     """Make groups of this host the cluster's. They keep their ids and members."""
+    from ctdbpy.admin.bootstrap import account_adoption
+
     session.show_result(session.run(account_adoption.adopt, groups=names))

@@ -10,7 +10,8 @@ import pytest
 from ctdbpy.admin.commands import domain as commands
 from ctdbpy.admin.commands.definition import loggable
 from ctdbpy.admin.commands.domain import join
-from ctdbpy.cli.ctdbctl.domain import domain, read_password
+from ctdbpy.cli.ctdbctl.domain import domain
+from ctdbpy.cli.ctdbctl.framework.secrets import read_password
 from ctdbpy.errors import InvalidArgument
 from tests.tidy.tree import ROOT
 

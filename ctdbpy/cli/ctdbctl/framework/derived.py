@@ -17,7 +17,6 @@ import click
 
 from ctdbpy.admin.commands import definition
 from ctdbpy.admin.commands.answers import Answer
-from ctdbpy.admin.commands.confirmation import build_question, ok_to_stop
 from ctdbpy.admin.commands.definition import DEFINITIONS, REQUIRED, Command, Parameter
 from ctdbpy.cli.ctdbctl.framework import completers
 from ctdbpy.cli.ctdbctl.framework.commands import NODE, node_argument, wait_option, watch_option, yes_option
@@ -96,6 +95,9 @@ def confirm(session: Session, function: Command, /, **arguments: object) -> None
     """Ask for the command's confirmation, if it has one."""
     if not DEFINITIONS[function].confirmation or session.assume_yes:
         return
+    # Imported here because most commands ask nothing.
+    from ctdbpy.admin.commands.confirmation import build_question, ok_to_stop
+
     question = build_question(partial(session.run, ok_to_stop), function, arguments)
     session.confirm(str(question.text))
 

@@ -13,6 +13,18 @@ from ctdbpy.errors import ClientError
 
 _BYTES_MAX: Final = 4096
 
+password_option = click.option(
+    "--password-file",
+    type=click.File("rb"),
+    metavar="FILE",
+    help="Read the user's password from the first line of FILE, or with - from stdin. Default: ask.",
+)
+
+
+def read_password(user: str, file: BinaryIO | None) -> str:
+    """The first line of the file, or the answer to a prompt. Raises ClientError."""
+    return read_secret("password", user, file)
+
 
 def read_secret(what: str, owner: str, file: BinaryIO | None, *, is_repeated: bool = False) -> str:
     """The first line of the option --WHAT-file, or the answer to a prompt. Raises ClientError."""
