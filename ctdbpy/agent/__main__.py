@@ -17,7 +17,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.agent import children
+from ctdbpy.agent import calls, children, modules
 from ctdbpy.services.runtime import log as node_log
 from ctdbpy.services.runtime.agent_files import AgentFiles
 from ctdbpy.waiting import attempts
@@ -37,12 +37,22 @@ def main() -> int:
     node_log.start("agent")
     try:
         with socket.socket(socket.AF_UNIX) as daemon:
-            if daemon.connect_ex(daemon_socket) == 0 and _take_over(files):
+            if daemon.connect_ex(daemon_socket) == 0 and _is_beside(daemon) and _take_over(files):
                 _serve(files, daemon, int(starting_lock))
     except Exception:
         log.exception("the agent has failed; the next health check starts another")
         return 1
     return 0
+
+
+def _is_beside(daemon: socket.socket) -> bool:
+    """False in a login or a container in which a script was run by hand. No job must run there."""
+    pid, _uid = calls.peer_of(daemon)
+    try:
+        has_same_cgroup = Path(f"/proc/{pid}/cgroup").read_bytes() == Path("/proc/self/cgroup").read_bytes()
+        return has_same_cgroup and children.has_namespaces_of(pid)
+    except OSError:
+        return pid != 0  # The kernel gives 0 for a process outside of this pid namespace.
 
 
 def _take_over(files: AgentFiles) -> bool:
@@ -67,13 +77,13 @@ def _take_over(files: AgentFiles) -> bool:
 
 def _serve(files: AgentFiles, daemon: socket.socket, starting_lock: int) -> None:
     children.set_name("ctdbpy-agent")
+    version = modules.installed_version()
     # Imported here, because that takes a second, and is wasted if the other agent works.
     from ctdbpy.agent.job_table import JOBS
     from ctdbpy.agent.loop import Agent
-    from ctdbpy.agent.modules import LoadedModules
 
-    agent = Agent(files, daemon, JOBS, LoadedModules().are_outdated)
-    files.unanswered.unlink(missing_ok=True)
+    modules.load()
+    agent = Agent(files, daemon, JOBS, is_outdated=lambda: modules.installed_version() != version)
     os.close(starting_lock)
     log.info("the agent has started")
     agent.run()

@@ -38,8 +38,6 @@ from ctdbpy.waiting import readable
 _OFFER: Final = struct.Struct("ii")
 _CREDENTIALS: Final = struct.Struct("iII")
 _LAUNCHER_BYTES: Final = 1024
-#: In other ones, paths, addresses and pids mean something else.
-_NAMESPACES: Final = ("mnt", "net", "pid", "uts")
 #: A site may raise these in a script, for the servers that it starts.
 _LIMITS: Final = (resource.RLIMIT_NOFILE, resource.RLIMIT_CORE, resource.RLIMIT_NPROC)
 
@@ -85,7 +83,7 @@ def serve(connection: socket.socket, caller: int) -> None:
     """Be the worker for one connection."""
     children.copy_priority(caller)
     try:
-        if not _has_same_namespaces(caller):
+        if not children.has_namespaces_of(caller):
             return
         _copy_context(caller)
         sys.argv = _command_of(caller)
@@ -143,10 +141,6 @@ def _find_program(argv: list[str]) -> Program | None:
     return None
 
 
-def _has_same_namespaces(caller: int) -> bool:
-    return all(os.path.samefile(f"/proc/{caller}/ns/{e}", f"/proc/self/ns/{e}") for e in _NAMESPACES)
-
-
 def _copy_context(caller: int) -> None:
     """Take over what a child of the caller would inherit."""
     environ = {}
@@ -186,6 +180,8 @@ def _run(program: Program) -> int:
     try:
         main = getattr(importlib.import_module(program.module), program.function)
         return int(main() or 0)
+    except SystemExit as request:
+        return request.code if isinstance(request.code, int) else int(request.code is not None)
     except Exception:
         traceback.print_exc()
         return 1

@@ -76,6 +76,12 @@ def set_title(title: str) -> None:
         ctypes.memmove(start, os.fsencode(title)[: size - 1].ljust(size, b"\0"), size)
 
 
+def has_namespaces_of(pid: int) -> bool:
+    """Whether paths, addresses and pids mean the same to another process. Raises OSError."""
+    kinds = ("mnt", "net", "pid", "uts")
+    return all(os.path.samefile(f"/proc/{pid}/ns/{each}", f"/proc/self/ns/{each}") for each in kinds)
+
+
 def copy_priority(pid: int) -> None:
     """Give this session the share of the CPU that the session of another process has.
 

@@ -9,49 +9,67 @@ from __future__ import annotations
 import json
 import logging
 import os
+import signal
 import time
 from collections.abc import Callable
 from pathlib import Path
+from typing import Final
 
 from ctdbpy.agent import children
 from ctdbpy.agent.core.scheduler import Crashed, Finished
 from ctdbpy.conditions import codes, encoding
 from ctdbpy.errors import CtdbpyError
+from ctdbpy.services.runtime import checks
 from ctdbpy.services.runtime import log as node_log
+from ctdbpy.services.runtime.agent_files import AgentFiles
 from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.runtime.jobs import JobRequest, Outcome
+from ctdbpy.services.runtime.jobs import Job, JobRequest, Outcome
 
 log = logging.getLogger(__name__)
 
 #: The event has the job's name and arguments. None means that all is well.
 JobFunction = Callable[[ScriptEvent], Outcome | None]
 
+#: So long after its timeout, a job ends by itself. There may be no agent that kills it.
+_OWN_TIMEOUT_MARGIN_S: Final = 60
 
-def run(function: JobFunction, request: JobRequest, outcome_file: Path, gate: int) -> None:
+
+def run_forked(job: Job, function: JobFunction, request: JobRequest, gate: int) -> None:
     """Be the job's process. gate: a pipe that gets a byte when the agent has recorded this process."""
-    children.set_name("ctdbpy-job")
-    children.set_title(f"ctdbpy job {request.key}")
     if not os.read(gate, 1):
-        return  # The next agent would not know of this run, and start a second one.
+        return  # The next agent would not know of this run.
     os.close(gate)
     children.set_environment(request.environ)
-    node_log.start(request.key)
-
+    event = ScriptEvent.from_environment(job.name, request.arguments, os.environ)
     began_s = time.monotonic()
-    event = ScriptEvent.from_environment(request.name, request.arguments, os.environ)
-    try:
-        outcome = function(event) or Outcome()
-    except (CtdbpyError, OSError) as error:
-        outcome = Outcome([codes.JOB_FAILED(job=request.key, error=error)], needs_retry=True)
-    except Exception as error:
-        log.exception("this job has a bug")
-        outcome = Outcome([codes.JOB_FAILED(job=request.key, error=repr(error))], needs_retry=True)
+    outcome = run(job, function, event)
+
+    conditions = None
+    if outcome.conditions is not None:
+        conditions = [encoding.encode(each) for each in dict.fromkeys(outcome.conditions)]
+    data = {"began_s": began_s, "conditions": conditions, "needs_retry": outcome.needs_retry}
+    AgentFiles.of(event).outcome(request.key).write_text(json.dumps(data), encoding="ascii")
+
+
+def run(job: Job, function: JobFunction, event: ScriptEvent, *, may_wait: bool = True) -> Outcome:
+    """Run a job in this process. Raises BlockingIOError if another one runs it, unless `may_wait`."""
+    key = " ".join([job.name, *event.arguments])
+    children.set_name("ctdbpy-job")
+    children.set_title(f"ctdbpy job {key}")
+    node_log.start(key)
+    if job.timeout_s is not None:
+        signal.alarm(int(job.timeout_s) + _OWN_TIMEOUT_MARGIN_S)
+    with checks.locked(AgentFiles.of(event).lock(key), blocking=may_wait):
+        try:
+            outcome = function(event) or Outcome()
+        except (CtdbpyError, OSError) as error:
+            outcome = Outcome([codes.JOB_FAILED(job=key, error=error)], needs_retry=True)
+        except Exception as error:
+            log.exception("this job has a bug")
+            outcome = Outcome([codes.JOB_FAILED(job=key, error=repr(error))], needs_retry=True)
     for line in event.warnings:
         log.warning("%s", line.removeprefix("WARNING: "))
-
-    conditions = [encoding.encode(each) for each in dict.fromkeys(outcome.conditions)]
-    data = {"began_s": began_s, "conditions": conditions, "needs_retry": outcome.needs_retry}
-    outcome_file.write_text(json.dumps(data), encoding="ascii")
+    return outcome
 
 
 def read_outcome(key: str, outcome_file: Path) -> Finished | Crashed:
@@ -60,4 +78,6 @@ def read_outcome(key: str, outcome_file: Path) -> Finished | Crashed:
         data = json.loads(outcome_file.read_bytes())
     except (OSError, ValueError):
         return Crashed(key, "its process has ended without a result")
+    if data["conditions"] is None:
+        return Finished(key, None, data["needs_retry"])
     return Finished(key, tuple(map(encoding.decode, data["conditions"])), data["needs_retry"])

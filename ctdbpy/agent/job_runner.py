@@ -48,7 +48,10 @@ class JobRunner:
         self._table = table
         self._by_name = {job.name: job for job in table}
         self._on_report = on_report
-        self._jobs = job_store.load(files, daemon)
+        self._jobs = job_store.load(files, self._by_name)
+        if self._jobs.daemon != daemon:
+            _end_runs(self._jobs)
+            self._jobs = job_store.Jobs(daemon)
         #: By process, for those that run a job or are awaited.
         self._pidfds: dict[str, int] = {}
         self._save()
@@ -153,17 +156,18 @@ class JobRunner:
         # Most offers change nothing, and the next health check repeats them anyway.
         if effects or not isinstance(event, Offered | Woken):
             self._save()
-        if any(isinstance(each, Report) for each in effects):
+        if any(isinstance(each, Report) and each.is_urgent for each in effects):
             self._on_report()
 
     def _start(self, key: str) -> None:
         request = self._jobs.requests[key]
-        function = self._table[self._by_name[request.name]]
-        outcome_file = self._files.outcome(key)
-        outcome_file.unlink(missing_ok=True)
+        job = self._by_name[request.name]
+        self._files.outcome(key).unlink(missing_ok=True)
         gate, opener = os.pipe()
         try:
-            pid = children.fork(partial(job_process.run, function, request, outcome_file, gate), keep=gate)
+            pid = children.fork(
+                partial(job_process.run_forked, job, self._table[job], request, gate), keep=gate
+            )
         except OSError as error:
             self._step(Crashed(key, f"cannot start its process: {error.strerror}"))
         else:
@@ -176,6 +180,14 @@ class JobRunner:
 
     def _save(self) -> None:
         job_store.save(self._files, self._jobs)
+
+
+def _end_runs(jobs: job_store.Jobs) -> None:
+    """Kill the runs that an earlier daemon has left. Its watchers know themselves when to end."""
+    for key, process in jobs.running.items():
+        is_alive = identify(int(process.split()[0])) == process
+        if is_alive and not jobs.scheduler.jobs[key].is_watcher:
+            _kill_group(process)
 
 
 def _keys_of(processes: Mapping[str, str], process: str) -> list[str]:

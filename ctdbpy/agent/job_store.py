@@ -1,10 +1,11 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""What an agent leaves for the next one, and for the health checks. It lasts until the host restarts."""
+"""What an agent leaves for the next one, and for the health checks. It counts as long as the daemon runs."""
 
 from __future__ import annotations
 
 import json
 import logging
+from collections.abc import Container
 from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 from typing import Any
@@ -33,24 +34,29 @@ class Jobs:
     awaited: dict[str, str] = field(default_factory=dict)
 
 
-def load(files: AgentFiles, daemon: str) -> Jobs:
-    """The jobs as the last agent has left them. If that cannot be read, each job runs at its next offer."""
+def load(files: AgentFiles, known: Container[str]) -> Jobs:
+    """The jobs as the last agent has left them. If that cannot be read, each job runs at its next offer.
+
+    known: the names of this release's jobs. Those of another release are left out.
+    """
     try:
         data = json.loads(files.jobs.read_bytes())
-        jobs = Jobs(daemon, running=dict(data["running"]))
+        jobs = Jobs(data["daemon"])
         for key, fields in data["requests"].items():
+            if fields["name"] not in known:
+                continue
             jobs.requests[key] = JobRequest(**fields)
-        for key, fields in data["states"].items():
-            jobs.scheduler.jobs[key] = _decode_state(fields)
-        if data["daemon"] == daemon:
-            jobs.awaited = dict(data["awaited"])
-        else:
-            _forget_results(jobs)
+            if key in data["states"]:
+                jobs.scheduler.jobs[key] = _decode_state(data["states"][key])
+            if key in data["running"]:
+                jobs.running[key] = data["running"][key]
+            if key in data["awaited"]:
+                jobs.awaited[key] = data["awaited"][key]
     except FileNotFoundError:
-        return Jobs(daemon)
+        return Jobs(daemon="")
     except (OSError, ValueError, KeyError, TypeError, AttributeError, ProtocolError) as error:
         log.warning("cannot read '%s', so all jobs run again: %r", files.jobs, error)
-        return Jobs(daemon)
+        return Jobs(daemon="")
     return jobs
 
 
@@ -69,15 +75,6 @@ def save(files: AgentFiles, jobs: Jobs) -> None:
         _replace(files.jobs, data)
     except OSError as error:
         log.warning("cannot write to '%s': %s", files.directory, error.strerror)
-
-
-def _forget_results(jobs: Jobs) -> None:
-    """A new daemon starts with empty state. Only processes that may still run matter to it."""
-    for key, state in list(jobs.scheduler.jobs.items()):
-        if key not in jobs.running:
-            del jobs.scheduler.jobs[key]
-        elif state.phase is Phase.RUNNING:
-            jobs.scheduler.jobs[key] = JobState(state.schedule, state.phase, state.since_s, failures=1)
 
 
 def _encode_state(state: JobState) -> dict[str, Any]:

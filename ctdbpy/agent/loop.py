@@ -56,10 +56,10 @@ class Agent:
         self._inbox = Inotify()
         self._inbox.watch(files.inbox)
         self._listener = _listen(files)
+        self._runner.poll(())
 
     def run(self) -> None:
         """Serve until the daemon exits or the package is replaced. Jobs that run then go on."""
-        self._runner.poll(())
         while True:
             ready = self._wait()
             if self._daemon in ready and self._has_daemon_ended():

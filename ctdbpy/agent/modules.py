@@ -7,7 +7,7 @@ import gc
 import importlib
 import os
 import pkgutil
-import sys
+from contextlib import suppress
 from typing import Final
 
 import ctdbpy.services
@@ -31,37 +31,28 @@ _ALSO_LOADED: Final = (
 )
 
 
-class LoadedModules:
-    """Creating this imports them."""
-
-    def __init__(self) -> None:
-        names = [each.module for each in PROGRAMS]
-        for module in pkgutil.walk_packages(ctdbpy.services.__path__, "ctdbpy.services."):
-            if module.name not in _NOT_LOADED:
-                names.append(module.name)
-        for name in (*names, *_ALSO_LOADED):
+def load() -> None:
+    """Import all that the agent's children usually need."""
+    names = [each.module for each in PROGRAMS]
+    for module in pkgutil.walk_packages(ctdbpy.services.__path__, "ctdbpy.services."):
+        names.append(module.name)
+    for name in (*names, *_ALSO_LOADED):
+        if name not in _NOT_LOADED:
             importlib.import_module(name)
-        self._files = _first_file_of_each_package()
-        self._versions = self._read_versions()
-        # A collection in a child would write to each of these objects, and so copy the agent's memory.
-        gc.collect()
-        gc.freeze()
-
-    def are_outdated(self) -> bool:
-        """Whether their files are replaced or gone. Scripts must not meet code of another release."""
-        try:
-            return self._read_versions() != self._versions
-        except OSError:
-            return True
-
-    def _read_versions(self) -> list[tuple[int, int]]:
-        return [(each.st_ino, each.st_mtime_ns) for each in map(os.stat, self._files)]
+    # A collection in a child would write to each of these objects, and so copy the agent's memory.
+    gc.collect()
+    gc.freeze()
 
 
-def _first_file_of_each_package() -> list[str]:
-    """dpkg, rpm and pip write all files of a release, also those that are the same as before."""
-    files = []
-    for name, module in sys.modules.items():
-        if name.startswith("ctdbpy") and hasattr(module, "__path__") and module.__file__:
-            files.append(module.__file__)
-    return files
+def installed_version() -> list[tuple[int, int]]:
+    """A value that changes when the package's files are replaced or removed.
+
+    dpkg, rpm and pip write all files of a release, also those that are the same as before. So it is enough to
+    look at one of the first, one of the last, and the agent's own.
+    """
+    version = []
+    for name in ("__init__.py", "agent/modules.py", "wire/xdr.py"):
+        with suppress(OSError):
+            status = os.stat(os.path.join(ctdbpy.__path__[0], name))
+            version.append((status.st_ino, status.st_mtime_ns))
+    return version

@@ -1229,8 +1229,8 @@ AGENT_DOWN: Final = _code(
     "agent_down",
     _WARNING,
     "the node's agent does not answer, and no new one has started",
-    "Servers, health checks and failover work without the agent. But this node applies no change of shares, "
-    "exports, LUNs or users, and takes no snapshots or backups.",
+    "Servers, health checks, changes and failover work without the agent, with more CPU time. But this node "
+    "takes no snapshots or backups, renews no keytabs, and does not check its domain or its risks.",
     "see the node's log for why the agent does not start; each health check tries again",
 )
 

@@ -139,6 +139,19 @@ def test_mounts_are_guarded_without_an_agent(bed, signal):
         lab.wait_for("n1", "pgrep -x ganesha.nfsd")
 
 
+def test_a_node_whose_run_directory_is_full_applies_changes_and_guards_its_mounts(bed):
+    lab = bed.lab
+    lab.shell("n1", "mount -o remount,size=64m /run; cat /dev/zero >/run/filler || true")
+    try:
+        for _ in range(2):  # The agent restarts a watcher once without a request.
+            lab.shell("n1", "pkill -KILL -f '^ctdbpy job watch-mounts nfs'")
+            lab.wait_for("n1", "sleep 1; pgrep -f '^ctdbpy job watch-mounts nfs'")
+        bed.ctl("group add late")
+        assert lab.shell("n1", "getent group late")
+    finally:
+        lab.shell("n1", "rm /run/filler")
+
+
 CHANGES = """
 import sys
 from ctdbpy.admin.commands import shares

@@ -26,7 +26,7 @@ API = "--api unix:/run/ctdb/api.socket"
 HOST_FILES = "cat /etc/resolv.conf /etc/nsswitch.conf; cat /etc/krb5.conf || echo none"
 SET_UP = f"{HOST_FILES} /etc/samba/smb.conf; ls /etc/ctdb/events/legacy /etc/systemd/system/*.wants"
 #: Makes the next check of the domain due, which otherwise takes a minute.
-EXPIRE = """sed -i 's/"time_s": [0-9.]*/"time_s": 0/' /var/lib/ctdb/scripts/domain/report"""
+EXPIRE = "rm -f /var/lib/ctdb/scripts/domain/report"
 
 
 @pytest.fixture(scope="module", params=["4.17", "4.22"], ids=["debian12", "debian13"])

@@ -58,10 +58,10 @@ class Triggered:
 
 @dataclass(frozen=True, slots=True)
 class Finished:
-    """The job's process has exited with a result."""
+    """The job's process has exited with a result. conditions: None if it could not check them."""
 
     job: str
-    conditions: tuple[Condition, ...] = ()
+    conditions: tuple[Condition, ...] | None = ()
     needs_retry: bool = False
 
 
@@ -102,10 +102,15 @@ class Kill:
 
 @dataclass(frozen=True, slots=True)
 class Report:
-    """The job's conditions have changed: have the node's status show these."""
+    """The job's conditions have changed: have the node's status show these.
+
+    is_urgent: a problem has come or gone, which is worth a health check now. Other words alone are not:
+    that check offers the job again, and words that differ in each run would keep both running.
+    """
 
     job: str
     conditions: tuple[Condition, ...]
+    is_urgent: bool
 
 
 Effect = Start | Kill | Report
@@ -180,7 +185,7 @@ class Scheduler:
             if now_s >= job.deadline_s:
                 effects.append(_kill(now_s, name, job))
             if job.conditions != reported.get(name, ()):
-                effects.append(Report(name, job.conditions))
+                effects.append(_report(name, job, reported.get(name, ())))
             if job.pending and job.phase is Phase.IDLE:
                 effects.append(_start(now_s, name, job))
         return effects
@@ -213,7 +218,8 @@ class Scheduler:
 
     def _on_finish(self, now_s: float, result: Finished) -> None:
         job = self.jobs[result.job]
-        job.conditions = result.conditions
+        if result.conditions is not None:
+            job.conditions = result.conditions
         job.failures = job.failures + 1 if result.needs_retry else 0
         job.phase, job.since_s = Phase.IDLE, now_s
 
@@ -253,6 +259,11 @@ def _start(now_s: float, name: str, job: JobState) -> Start:
     job.phase, job.since_s = Phase.RUNNING, now_s
     job.pending = ""
     return effect
+
+
+def _report(name: str, job: JobState, before: tuple[Condition, ...]) -> Report:
+    is_urgent = [each.code for each in job.conditions] != [each.code for each in before]
+    return Report(name, job.conditions, is_urgent)
 
 
 def _kill(now_s: float, name: str, job: JobState) -> Kill:

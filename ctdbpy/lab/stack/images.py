@@ -56,7 +56,7 @@ _BASICS: Final = (
 )
 #: The Debian package is made of these, apart from its documents.
 _PRODUCT: Final = ("ctdbpy", "eventscripts", "etc", "packaging/build", "packaging/debian", "pyproject.toml")
-_NOT_PRODUCT: Final = re.compile(r"^ctdbpy/(lab|sim)/|__pycache__|\.so$")
+_NOT_PRODUCT: Final = re.compile(r"^ctdbpy/(lab|sim)/|__pycache__|\.so$|/agent/call$")
 _DEBIAN_PACKAGES: Final = {"debian": "ctdb", "torture": "samba-testsuite"}
 _STAGING: Final = "draft"
 _STEP_TIMEOUT_S: Final = 3600.0

@@ -15,7 +15,7 @@ DATABASE: Final = "ctdbpy_alerts.tdb"
 #: In the scripts' lasting state.
 URLS_FILE, JOURNAL_FILE = "alert-urls.json", "alert-journal.json"
 #: `admin.alerts.watcher`.
-JOB: Final = Job("alerts", timeout_s=None)
+JOB: Final = Job("alerts", timeout_s=None, is_essential=True)
 
 
 def run(event: ScriptEvent) -> None:

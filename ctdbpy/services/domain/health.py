@@ -49,7 +49,9 @@ class Report(TypedDict):
 def _inputs(event: ScriptEvent) -> list[str] | None:
     """A join or a leave replaces the report, and the job's conditions then have to follow."""
     report = last_report(event)
-    return report.get("conditions") if report else None
+    if report is None:
+        return None
+    return [encoding.decode(each).code.name for each in report.get("conditions", ())]
 
 
 JOB: Final = Job("domain", timeout_s=600, interval_s=_INTERVAL_S, inputs=_inputs)

@@ -11,7 +11,6 @@ from pathlib import Path
 from typing import Final
 
 from ctdbpy.client.connection import Connection
-from ctdbpy.client.nodes import Cluster, active
 from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition
 from ctdbpy.errors import CtdbpyError
@@ -46,7 +45,7 @@ def _inputs(event: ScriptEvent) -> dict[str, object]:
     }
 
 
-RECONCILE: Final = Job("reconcile", timeout_s=1200, inputs=_inputs)
+RECONCILE: Final = Job("reconcile", timeout_s=1200, inputs=_inputs, is_essential=True)
 HAND_OVER_EXPORTS: Final = Job("exports", timeout_s=120)
 
 
@@ -75,7 +74,9 @@ def reconcile(event: ScriptEvent) -> Outcome:
     conditions: list[Condition] = []
     try:
         with checks.locked(lock_file(event)):
-            is_done = _reconcile_if_active(event, conditions)
+            if not store.is_current(event):
+                return Outcome(None, needs_retry=True)
+            is_done = _apply(event, conditions)
         if account_notices.conditions(event) != notices:
             supervisor.request_check(event)
     except (CtdbpyError, OSError) as error:
@@ -105,12 +106,10 @@ def _monitor(event: ScriptEvent) -> None:
     risks.run(event)
 
 
-def _reconcile_if_active(event: ScriptEvent, conditions: list[Condition]) -> bool:
+def _apply(event: ScriptEvent, conditions: list[Condition]) -> bool:
     """Returns False if something has to be tried again."""
     with _connect(event) as connection:
         pnn = connection.pnn
-        if pnn not in active(Cluster(connection).nodes()):
-            return False
         has_started = connection.ask(Control.GET_RUNSTATE) == RunState.RUNNING
     return reconciler.apply_and_report(event, pnn, conditions, event.warnings, has_started=has_started)
 

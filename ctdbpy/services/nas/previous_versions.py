@@ -34,14 +34,14 @@ def follow_schedules(event: ScriptEvent) -> Outcome:
     try:
         # A node that is out of service may have an old schedule, and would delete too much.
         if not store.is_current(event):
-            return Outcome(needs_retry=True)
+            return Outcome(None, needs_retry=True)
         by_path = _scheduled_entries(event)
         if not by_path:
             return Outcome()
         now = _cluster_time(event)
     except CtdbpyError:
         # The cluster recovers, or the reconciler reports why the desired state cannot be read.
-        return Outcome(needs_retry=True)
+        return Outcome(None, needs_retry=True)
 
     failed: list[Condition] = []
     in_future: list[Condition] = []

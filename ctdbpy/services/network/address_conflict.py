@@ -25,7 +25,7 @@ from ctdbpy.services.runtime.jobs import Job
 from ctdbpy.waiting import readable
 
 #: Its arguments are those of `ensure_watcher`.
-JOB: Final = Job("watch-address", timeout_s=None)
+JOB: Final = Job("watch-address", timeout_s=None, is_essential=True)
 _ETH_P_ARP: Final = 0x0806
 #: The sender's hardware address and IP address, and the target's IP address.
 _ARP: Final = struct.Struct("8x6s4s6x4s")

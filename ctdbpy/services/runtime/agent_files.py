@@ -63,6 +63,10 @@ class AgentFiles:
         """Where a job's process leaves its result."""
         return self.directory / quote(f"outcome.{job}", safe="")
 
+    def lock(self, job: str) -> Path:
+        """A job's process keeps this file locked."""
+        return self.directory / quote(f"lock.{job}", safe="")
+
     def create(self) -> None:
         """Make the directories. Raises OSError and CheckError."""
         self.directory.mkdir(mode=0o700, exist_ok=True)
@@ -87,6 +91,12 @@ def ensure_agent(files: AgentFiles) -> None:
         os.utime(lock)
         argv = [sys.executable, "-P", "-m", "ctdbpy.agent", str(files.daemon_socket), str(lock)]
         commands.spawn_detached(argv, pass_fds=[lock])
+
+
+def start_without_agent(files: AgentFiles, job: str, arguments: list[str]) -> None:
+    """Start a job in a new interpreter, unless it runs. This writes no data. Raises OSError, CheckError."""
+    if not checks.is_locked(files.lock(" ".join([job, *arguments]))):
+        commands.spawn_detached([sys.executable, "-P", "-m", "ctdbpy.agent.run_job", job, *arguments])
 
 
 def _age_s(path: Path) -> float:

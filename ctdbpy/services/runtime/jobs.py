@@ -22,12 +22,14 @@ from ctdbpy.conditions import codes, encoding
 from ctdbpy.conditions.condition import Condition
 from ctdbpy.errors import CheckError, ClientError
 from ctdbpy.services.runtime import checks
-from ctdbpy.services.runtime.agent_files import AgentFiles, ensure_agent
+from ctdbpy.services.runtime.agent_files import AgentFiles, ensure_agent, start_without_agent
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.waiting import attempts
 
 #: An agent starts, or replaces a hung one, within seconds. The status mentions only a longer absence.
 _AGENT_DOWN_AFTER_S: Final = 40
+#: Essential jobs do not wait longer for an agent.
+_ESSENTIAL_WAIT_S: Final = 10
 _POLL_INTERVAL_S: Final = 0.05
 
 
@@ -40,6 +42,7 @@ class Job:
     inputs: what its result depends on, as a value with a stable `repr`. Each health check calls this, so it
         has to be cheap, and must not touch the cluster file system.
     retry_s: the least delay of a retry. With `retry_max_s`, it grows by that much with each failure.
+    is_essential: data or access rights depend on it. So it also runs if no agent starts, or /run is full.
     """
 
     name: str
@@ -48,13 +51,17 @@ class Job:
     inputs: Callable[[ScriptEvent], object] = lambda _event: None
     retry_s: float = 2.0
     retry_max_s: float = 0.0
+    is_essential: bool = False
 
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """The result of a run. The node's status shows the conditions until the next run has ended."""
+    """The result of a run. The node's status shows the conditions until the next run has ended.
 
-    conditions: Sequence[Condition] = ()
+    conditions: None if this run could not check them. Those of the last run then stay.
+    """
+
+    conditions: Sequence[Condition] | None = ()
     needs_retry: bool = False
 
 
@@ -92,12 +99,12 @@ def follow(event: ScriptEvent, job: Job, *arguments: str) -> None:
             digest = zlib.crc32(ascii(job.inputs(event)).encode())
         except ClientError:
             return  # The daemon is busy or recovers. The next health check asks again.
-        _post(files, "offer", replace(request, inputs=str(digest)))
+        _post(files, "offer", job, replace(request, inputs=str(digest)))
 
 
 def trigger(event: ScriptEvent, job: Job, *arguments: str) -> None:
     """Have a job run now, or else after its present run. Raises CheckError."""
-    _post(AgentFiles.of(event), "trigger", _request(event, job, arguments))
+    _post(AgentFiles.of(event), "trigger", job, _request(event, job, arguments))
 
 
 def run_and_wait(event: ScriptEvent, job: Job, *, timeout_s: float) -> None:
@@ -108,33 +115,43 @@ def run_and_wait(event: ScriptEvent, job: Job, *, timeout_s: float) -> None:
     # Poll, because the agent that will run it may not have started yet.
     for _ in attempts(_POLL_INTERVAL_S, timeout_s):
         with suppress(FileNotFoundError, ValueError):
-            if json.loads(outcome_file.read_bytes())["began_s"] >= asked_s:
-                return
-    raise CheckError(f"cannot wait for the job {job.name!r}: timed out after {timeout_s:g} s")
+            outcome = json.loads(outcome_file.read_bytes())
+            if outcome["began_s"] >= asked_s:
+                break
+    else:
+        raise CheckError(f"cannot wait for the job {job.name!r}: timed out after {timeout_s:g} s")
+    for condition in map(encoding.decode, outcome["conditions"] or ()):
+        if condition.code == codes.JOB_FAILED:
+            raise CheckError(condition.text)
 
 
 def trigger_at_exit(event: ScriptEvent, job: Job, *arguments: str, process: str) -> None:
     """Have a job run when a process exits. process: from `service_control.identify`. Raises CheckError."""
     request = replace(_request(event, job, arguments), after_exit_of=process)
-    _post(AgentFiles.of(event), "exit", request)
+    _post(AgentFiles.of(event), "exit", job, request)
 
 
 def _request(event: ScriptEvent, job: Job, arguments: Sequence[str]) -> JobRequest:
     return JobRequest(job.name, list(arguments), dict(event.environ), job.interval_s)
 
 
-def _post(files: AgentFiles, kind: str, request: JobRequest) -> None:
+def _post(files: AgentFiles, kind: str, job: Job, request: JobRequest) -> None:
     """A request replaces a waiting one of its kind, so the inbox stays small without an agent."""
     if not files.has_daemon:
         return
     temporary = files.directory / f"request.{os.getpid()}"
+    will_be_read = False
     try:
         ensure_agent(files)
         temporary.write_text(json.dumps(asdict(request)), encoding="ascii")
         temporary.rename(files.inbox / quote(f"{kind}.{request.key}", safe=""))
+        will_be_read = files.unanswered_s < _ESSENTIAL_WAIT_S
     except OSError as error:
         temporary.unlink(missing_ok=True)
         raise CheckError(f"cannot request {request.key!r} in '{files.inbox}': {error.strerror}") from None
+    finally:
+        if job.is_essential and not will_be_read:
+            start_without_agent(files, job.name, request.arguments)
 
 
 def _last_conditions(files: AgentFiles, key: str) -> list[Condition]:

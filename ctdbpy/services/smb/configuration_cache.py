@@ -147,7 +147,7 @@ def follow(event: ScriptEvent) -> None:
         return
     with checks.tolerate_check_errors(event):
         if not _has_agent(event):
-            event.conditions.extend(refresh(event).conditions)
+            event.conditions.extend(refresh(event).conditions or ())
     jobs.follow(event, JOB)
 
 

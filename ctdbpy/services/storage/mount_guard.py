@@ -31,7 +31,7 @@ from ctdbpy.services.storage.file_server import FileServer
 
 #: The event of the process that watches the mounts. No daemon sends it.
 WATCH_EVENT: Final = "watch-mounts"
-WATCH_JOB: Final = Job(WATCH_EVENT, timeout_s=None)
+WATCH_JOB: Final = Job(WATCH_EVENT, timeout_s=None, is_essential=True)
 #: The daemon's event for a dead mount, which it is about to replace.
 LOST_EVENT: Final = "storagelost"
 _RETRY_MS: Final = 1000

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 from datetime import datetime
+from typing import Final
 
 import click
 
@@ -23,6 +24,8 @@ from ctdbpy.wire.constants import RunState
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.nodes import SrvidMessage
 from ctdbpy.wire.srvids import SRVID_MEM_DUMP
+
+_AGENT_NAMES: Final = ("ctdbpy-agent", "ctdbpy-job", "ctdbpy-service")
 
 
 @nodes.command("pnn")
@@ -126,13 +129,15 @@ def memory(session: Session, node: int | None, recovery: bool) -> None:
 
 
 def _processes(pid: int) -> list[Answer]:
-    """The daemon and its helpers, with their memory. Shared pages are divided between the processes (PSS)."""
+    """The daemon, the agent and their children, with their memory. Shared pages are divided (PSS)."""
     import psutil
 
     rows = []
     with suppress(psutil.Error):
         daemon = psutil.Process(pid)
-        for each in (daemon, *daemon.children(recursive=True)):
+        # By name, because the agent's children may have outlived it.
+        others = [each for each in psutil.process_iter(["name"]) if each.info["name"] in _AGENT_NAMES]
+        for each in dict.fromkeys([daemon, *daemon.children(recursive=True), *others]):
             with suppress(psutil.Error):
                 words = [word for word in each.cmdline() if word.startswith("ctdbpy.")]
                 name = words[0] if words else each.name()

@@ -150,3 +150,13 @@ def test_no_job_runs_twice_and_no_trigger_is_lost(seed):
         scheduler.validate()
         assert triggered <= running
         assert scheduler.deadline_s > now_s
+
+
+def test_only_a_problem_that_comes_or_goes_is_worth_a_health_check():
+    job = Driver()
+    for error, is_urgent in [("in process 1", True), ("in process 2", False)]:
+        (report,) = job.scheduler.step(1, Finished("job", (codes.CHECK_FAILED(error=error),)))
+        assert report.is_urgent is is_urgent
+        job.offer(1, error)
+    assert job.step(2, Finished("job", None)) == []
+    assert job.codes == [codes.CHECK_FAILED]
