@@ -141,7 +141,10 @@ def test_mounts_are_guarded_without_an_agent(bed, signal):
 
 def test_a_node_whose_run_directory_is_full_applies_changes_and_guards_its_mounts(bed):
     lab = bed.lab
-    lab.shell("n1", "mount -o remount,size=64m /run; cat /dev/zero >/run/filler || true")
+    # All hosts of the lab have their /run on one file system.
+    lab.shell("n1", f"old={AGENT}; mount -t tmpfs -o size=256k,mode=700 small {HOME}; kill -KILL $old")
+    lab.wait_for("n1", ANSWERS)
+    lab.shell("n1", f"cat /dev/zero >{HOME}/filler || true")
     try:
         for _ in range(2):  # The agent restarts a watcher once without a request.
             lab.shell("n1", "pkill -KILL -f '^ctdbpy job watch-mounts nfs'")
@@ -149,7 +152,7 @@ def test_a_node_whose_run_directory_is_full_applies_changes_and_guards_its_mount
         bed.ctl("group add late")
         assert lab.shell("n1", "getent group late")
     finally:
-        lab.shell("n1", "rm /run/filler")
+        lab.shell("n1", f"rm {HOME}/filler")
 
 
 CHANGES = """
