@@ -25,6 +25,7 @@ from ctdbpy.services.runtime import state
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.jobs import Outcome
 from ctdbpy.services.runtime.node_actions import run_on_nodes
+from ctdbpy.services.runtime.state import StateFile
 from ctdbpy.services.smb import agreement, configuration_cache
 from ctdbpy.services.storage import location_agreement
 from ctdbpy.services.system import risks
@@ -36,6 +37,8 @@ _NICE: Final = 10
 _SUBJECTS_MAX: Final = 20
 #: These appear during each change that goes from node to node. So they count only if they last.
 _BETWEEN_NODES: Final = (codes.SCRIPT_NOT_EVERYWHERE, codes.SETTINGS_DIFFER)
+#: By the words of each such finding, when a survey first had it.
+_DIFFERENT_SINCE_S: Final = StateFile("risks/differences", dict[str, float])
 
 
 def select_risks(found: Collection[Condition], earlier: Collection[Condition]) -> list[Condition]:
@@ -64,10 +67,10 @@ def survey(event: ScriptEvent) -> Outcome:
 
 def _without_new_differences(event: ScriptEvent, found: list[Condition]) -> list[Condition]:
     now_s = time.monotonic()
-    known = state.read_dict(risks.state_file(event)).get("since_s", {})
+    known = _DIFFERENT_SINCE_S.read(event) or {}
     since_s = {each.text: known.get(each.text, now_s) for each in found if each.code in _BETWEEN_NODES}
     if since_s != known:
-        state.write(risks.state_file(event), {"since_s": since_s})
+        _DIFFERENT_SINCE_S.write(event, since_s)
     new = [text for text, at_s in since_s.items() if now_s - at_s < risks.JOB.retry_s]
     return [each for each in found if each.text not in new]
 

@@ -19,7 +19,6 @@ from ctdbpy.admin.alerts.machine import END_S, INTERVAL_S
 from ctdbpy.lab import wait_until
 from ctdbpy.lab.services import PASSWORD
 from ctdbpy.lab.stack.booted import ADDRESSES
-from ctdbpy.services.alerts.node import JOURNAL_FILE
 from tests.cluster import manual
 from tests.cluster.api_server import check_screens, login_link, open_page, see, submit
 from tests.cluster.manual_hosts import PAGES, new_hosts, steps_for
@@ -138,7 +137,7 @@ def test_each_receiver_hears_once_of_each_beginning_and_each_end(lab, tmp_path):
         expect(*["Test of alerts"] * 3, "WARNING: .*quota")
 
         # n0 has sent that. If it died before it has told the others, they would rightly send it again.
-        journal = f"cat $(find /var/lib/ctdb -name {JOURNAL_FILE})"
+        journal = "cat $(find /var/lib/ctdb -name alert-journal.json)"
         wait_until("n1 knows of both", lambda: n1.shell(journal).count("used up") == 2, timeout_s=LIMIT_S)
         lab.power_off(n0)
         expect("WARNING: node 0 cannot", "WARNING: .*receiver 'dead'")

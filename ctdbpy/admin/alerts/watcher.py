@@ -22,7 +22,7 @@ from ctdbpy.client.names import node_names
 from ctdbpy.errors import CheckError, ClientError
 from ctdbpy.services.alerts import delivery, node
 from ctdbpy.services.nas.entries import LIMITS, Receiver
-from ctdbpy.services.runtime import checks, configured, state
+from ctdbpy.services.runtime import checks, configured
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.wire.constants import BROADCAST_CONNECTED
 from ctdbpy.wire.srvids import SRVID_ALERTS
@@ -54,10 +54,10 @@ def format_message(send: Send, host: str, names: dict[int, str]) -> delivery.Mes
 class _Watcher:
     def __init__(self, event: ScriptEvent, connection: Connection, pool: ThreadPoolExecutor) -> None:
         self._event, self._connection, self._pool = event, connection, pool
-        self._file = state.persistent_path(event, node.JOURNAL_FILE)
         self._journal = Journal()
-        with suppress(ValueError, TypeError):
-            self._journal.merge(state.read_dict(self._file).get("journal", ()))
+        if stored := node.DELIVERIES.read(event):
+            with suppress(ValueError, TypeError):
+                self._journal.merge(stored.journal)
         self._alerter = Alerter(connection.pnn, self._journal)
         self._deliveries: dict[Future[None], Send] = {}
         self._names: dict[int, str] = {}
@@ -95,10 +95,10 @@ class _Watcher:
 
     def _publish(self) -> None:
         self._connection.message(BROADCAST_CONNECTED, SRVID_ALERTS, self._alerter.heartbeat())
-        content = {"journal": self._journal.rows(), "failing": self._alerter.failing}
+        content = node.Deliveries(self._journal.rows(), self._alerter.failing)
         if content != self._saved:
             with suppress(CheckError):  # The disk may be full.
-                state.write(self._file, content)
+                node.DELIVERIES.write(self._event, content)
                 self._saved = content
 
 

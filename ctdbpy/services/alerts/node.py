@@ -3,19 +3,32 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 from ctdbpy.conditions import codes
-from ctdbpy.services.runtime import configured, jobs, state
+from ctdbpy.services.runtime import configured, jobs
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.jobs import Job
+from ctdbpy.services.runtime.state import Lifetime, StateFile
 
 DATABASE: Final = "ctdbpy_alerts.tdb"
-#: In the scripts' lasting state.
-URLS_FILE, JOURNAL_FILE = "alert-urls.json", "alert-journal.json"
 #: `admin.alerts.watcher`.
 JOB: Final = Job("alerts", timeout_s=None, is_essential=True)
+
+
+@dataclass(frozen=True, slots=True)
+class Deliveries:
+    """What the watcher has sent. journal: the rows of `admin.alerts.journal`. failing: see that function."""
+
+    journal: list[Any]
+    failing: list[str]
+
+
+#: URLs contain passwords, so `receivers` writes this file for root alone.
+URLS: Final = StateFile("alert-urls.json", dict[str, str], Lifetime.LASTING)
+DELIVERIES: Final = StateFile("alert-journal.json", Deliveries, Lifetime.LASTING)
 
 
 def run(event: ScriptEvent) -> None:
@@ -28,12 +41,13 @@ def run(event: ScriptEvent) -> None:
 
 def urls(event: ScriptEvent) -> dict[str, str]:
     """By name, the URL of each receiver; "" if the cluster has none."""
-    return state.read_dict(state.persistent_path(event, URLS_FILE))
+    return URLS.read(event) or {}
 
 
 def failing(event: ScriptEvent) -> list[str]:
     """The receivers to which the last delivery has failed."""
-    return list(state.read_dict(state.persistent_path(event, JOURNAL_FILE)).get("failing", ()))
+    deliveries = DELIVERIES.read(event)
+    return deliveries.failing if deliveries else []
 
 
 def lock_file(event: ScriptEvent) -> Path:

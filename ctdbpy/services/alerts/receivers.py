@@ -19,7 +19,7 @@ from ctdbpy.host.files.atomic import replace_file
 from ctdbpy.services.alerts import delivery, node
 from ctdbpy.services.audit import trail
 from ctdbpy.services.audit.model import CHANGED, HIDDEN, Change, Difference
-from ctdbpy.services.runtime import configured, jobs, state
+from ctdbpy.services.runtime import configured, jobs
 from ctdbpy.services.runtime.actions import action
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.wire.constants import DbFlag
@@ -70,13 +70,12 @@ def test(event: ScriptEvent, *, name: str) -> None:
 
 def follow(event: ScriptEvent, names: Collection[str]) -> None:
     """Bring this node's copy up to date, and start its watcher. Raises OSError, too."""
-    file = state.persistent_path(event, node.URLS_FILE)
     if not names:
-        state.delete(file)
-        state.delete(state.persistent_path(event, node.JOURNAL_FILE))
+        node.URLS.delete(event)
+        node.DELIVERIES.delete(event)
         return
     if (urls := _fetch(event, names)) != node.urls(event):
-        replace_file(file, json.dumps(urls).encode(), 0o600)
+        replace_file(node.URLS.path(event), json.dumps(urls).encode(), 0o600)
     jobs.follow(event, node.JOB)
 
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 import re
 import time
 from collections.abc import Mapping
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final, NotRequired, TypedDict
 
@@ -22,9 +22,10 @@ from ctdbpy.conditions.condition import Condition, Level
 from ctdbpy.errors import CheckError, CtdbpyError, ServiceError
 from ctdbpy.services.domain import ads, host_files, membership
 from ctdbpy.services.domain.membership import Membership
-from ctdbpy.services.runtime import checks, commands, jobs, state
+from ctdbpy.services.runtime import checks, commands, jobs
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.jobs import Job, Outcome
+from ctdbpy.services.runtime.state import StateFile
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.script_reports import format_advice
 
@@ -44,6 +45,18 @@ class Report(TypedDict):
     error: str
     warnings: list[str]
     conditions: NotRequired[list[str]]
+
+
+@dataclass(frozen=True, slots=True)
+class _Registration:
+    """The addresses that this node, as the leader, has put into DNS. day: counted from the epoch."""
+
+    addresses: list[str]
+    day: float
+
+
+_REPORT: Final = StateFile("domain/report", Report)
+_REGISTERED: Final = StateFile("domain/registered", _Registration)
 
 
 def _inputs(event: ScriptEvent) -> list[str] | None:
@@ -72,19 +85,18 @@ def check_in_background(event: ScriptEvent) -> Outcome:
 
 def last_report(event: ScriptEvent) -> Report | None:
     """None if no check has finished yet."""
-    report: Report | None = state.read(_path(event, "report"))
-    return report
+    return _REPORT.read(event)
 
 
 def discard_report(event: ScriptEvent) -> None:
     """Forget the results for an earlier membership."""
-    state.delete(_path(event, "report"))
-    state.delete(_path(event, "registered"))
+    _REPORT.delete(event)
+    _REGISTERED.delete(event)
 
 
 def check(event: ScriptEvent) -> Report:
     """Check now, and save the report."""
-    with checks.locked(_path(event, "lock")):
+    with checks.locked(event.state_dir("domain") / "lock"):
         report = Report(time_s=0.0, controller="", error="", warnings=[], conditions=[])
         try:
             if ads.configured_realm(parameters := ads.global_parameters()):
@@ -92,7 +104,7 @@ def check(event: ScriptEvent) -> Report:
         except (CtdbpyError, OSError) as error:
             _add(report, codes.CHECK_FAILED(error=f"cannot check the domain: {error}"))
         report["time_s"] = time.time()
-        state.write(_path(event, "report"), report)
+        _REPORT.write(event, report)
     return report
 
 
@@ -178,17 +190,12 @@ def _test_machine_password(parameters: Mapping[str, str]) -> None:
 
 
 def _update_dns(event: ScriptEvent, record: Membership) -> None:
-    path = _path(event, "registered")
     with membership.connect(event) as connection:
         if connection.try_ask(Control.GET_LEADER) != connection.pnn:
-            state.delete(path)  # The leader may register other addresses meanwhile.
+            _REGISTERED.delete(event)  # The leader may register other addresses meanwhile.
             return
         addresses = public_addresses(connection)
-    current = {"addresses": addresses, "day": time.time() // _DNS_REFRESH_S}
-    if addresses and state.read(path) != current:
+    current = _Registration(addresses, day=time.time() // _DNS_REFRESH_S)
+    if addresses and _REGISTERED.read(event) != current:
         ads.register(membership.dns_name(record), addresses)
-        state.write(path, current)
-
-
-def _path(event: ScriptEvent, name: str) -> Path:
-    return event.state_dir("domain") / name
+        _REGISTERED.write(event, current)

@@ -10,9 +10,10 @@ from typing import Final
 
 from ctdbpy.client.connection import Connection
 from ctdbpy.errors import ServiceError
-from ctdbpy.services.runtime import commands, configured, event_scripts, service_control, state
+from ctdbpy.services.runtime import commands, configured, event_scripts, service_control
 from ctdbpy.services.runtime.actions import action
 from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.services.runtime.state import Lifetime, StateFile
 
 #: Units by their names on Debian, and on RHEL and SLES. systemd does not call an alias "enabled".
 _NMBD: Final = ("nmbd", "nmb")
@@ -27,20 +28,26 @@ _UNITS: Final = {
 _SHOW_TARGETS: Final = ("tgtadm", "--mode", "target", "--op", "show")
 _TIMEOUT_S: Final = 30
 
+#: For each script, the units that `disable_units` has taken from systemd.
+_DISABLED_UNITS: Final = StateFile("{}.units", list[str], Lifetime.LASTING)
+_SET_UP: Final = StateFile("{}.set-up", bool, Lifetime.LASTING)
+#: Has the script's path if `disable` has stopped its service since the daemon's start.
+_STOPPED: Final = StateFile("stopped/{}", str)
+
 
 @action("script.enable", script="00.ctdb")
 def enable(event: ScriptEvent, *, script: str) -> bool:
     """Enable a script and start its service. Returns False if it was enabled already."""
-    units_file = _units_file(event, script)
+    units_file = _units_file(script)
     if event.is_enabled(script):
         return False
     with ExitStack() as undo:
-        undo.callback(_enable_units, units_file)
+        undo.callback(_enable_units, event, units_file)
         disable_units(event, script)
         # The daemon skips a second `startup` if `monitor` passes, which may tolerate some failures.
-        if path := state.read(_stopped_file(event, script)):
+        if path := _STOPPED.of(script).read(event):
             _run_event(event, path, "startup")
-            state.delete(_stopped_file(event, script))
+            _STOPPED.of(script).delete(event)
         event_scripts.enable(lambda: Connection(configured.daemon_socket(event)), script)
         undo.pop_all()
     return True
@@ -49,20 +56,20 @@ def enable(event: ScriptEvent, *, script: str) -> bool:
 @action("script.disable", script="00.ctdb")
 def disable(event: ScriptEvent, *, script: str) -> None:
     """Undo `enable`: disable the script, stop its service, and let systemd start that at boot again."""
-    units_file = _units_file(event, script)
+    units_file = _units_file(script)
     if event.is_enabled(script):
         path = event_scripts.link(script).resolve()
         event_scripts.disable(script)
-        state.write(_stopped_file(event, script), str(path))
+        _STOPPED.of(script).write(event, str(path))
         _run_event(event, str(path), "shutdown")
-    _enable_units(units_file)
+    _enable_units(event, units_file)
 
 
 def disable_units(event: ScriptEvent, script: str) -> None:
     """Keep systemd from starting a script's service at boot. Raises ServiceError."""
     units = _UNITS.get(script, ()) if service_control.is_systemd(event) else ()
     if enabled := [unit for unit in units if _systemctl("is-enabled", unit, check=False) == "enabled"]:
-        state.write(_units_file(event, script), enabled)
+        _units_file(script).write(event, enabled)
         _change_links("disable", enabled)
     for unit in enabled:
         if unit in _NMBD and not event.is_enabled("48.netbios"):
@@ -73,7 +80,7 @@ def disable_units(event: ScriptEvent, script: str) -> None:
 
 def restore_units(event: ScriptEvent, script: str) -> None:
     """Undo `disable_units` for the next boot. Raises ServiceError."""
-    _enable_units(_units_file(event, script))
+    _enable_units(event, _units_file(script))
 
 
 def enable_units(units: list[str]) -> None:
@@ -93,13 +100,13 @@ def _has_targets() -> bool:
 
 def is_set_up(event: ScriptEvent, script: str) -> bool:
     """Whether this node has ever served the cluster's shares or exports with a script. Older releases ask."""
-    return state.persistent_path(event, f"{script}.set-up").exists()
+    return _SET_UP.of(script).exists(event)
 
 
 def mark_set_up(event: ScriptEvent, script: str) -> None:
     """If a script is enabled, record that for `is_set_up`. Raises CheckError."""
     if event.is_enabled(script) and not is_set_up(event, script):
-        state.write(state.persistent_path(event, f"{script}.set-up"), True)
+        _SET_UP.of(script).write(event, True)
 
 
 def _run_event(event: ScriptEvent, path: str, name: str) -> None:
@@ -109,21 +116,16 @@ def _run_event(event: ScriptEvent, path: str, name: str) -> None:
     commands.run(argv, timeout_s=_TIMEOUT_S, title=f"{enabled_path.stem} {name}")
 
 
-def _stopped_file(event: ScriptEvent, script: str) -> Path:
-    """Has the script's path if `disable` has stopped its service since the daemon's start."""
-    return event.state_dir("stopped") / script
-
-
-def _units_file(event: ScriptEvent, script: str) -> Path:
+def _units_file(script: str) -> StateFile[list[str]]:
     if "/" in script:
         raise ServiceError(f"cannot change {script!r}: it is not the name of an event script")
-    return state.persistent_path(event, f"{script}.units")
+    return _DISABLED_UNITS.of(script)
 
 
-def _enable_units(units_file: Path) -> None:
-    if units := state.read(units_file):
+def _enable_units(event: ScriptEvent, units_file: StateFile[list[str]]) -> None:
+    if units := units_file.read(event):
         _change_links("enable", units)
-        state.delete(units_file)
+        units_file.delete(event)
 
 
 def _change_links(verb: str, units: list[str]) -> None:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import shutil
 import time
 from contextlib import suppress
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
@@ -19,10 +20,11 @@ from ctdbpy.client.nodes import Cluster, process_exists
 from ctdbpy.client.transactions import Transaction
 from ctdbpy.conditions import codes
 from ctdbpy.errors import ClientError, ServiceError
-from ctdbpy.services.runtime import configured, jobs, state
+from ctdbpy.services.runtime import configured, jobs
 from ctdbpy.services.runtime.actions import action
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.jobs import Job
+from ctdbpy.services.runtime.state import Marker, StateFile
 from ctdbpy.store.maintenance import read_maintenance
 from ctdbpy.wire.constants import DbFlag, NodeFlag
 from ctdbpy.wire.controls import Control
@@ -31,6 +33,20 @@ from ctdbpy.wire.nodes import NodeEntry
 
 _TIMEOUT_S: Final = 10.0
 FINISH_DRAIN: Final = Job("drain", timeout_s=600)
+
+
+@dataclass(frozen=True, slots=True)
+class _Drain:
+    """A drain of this node. process: the node and the pid of its command, until that has ended."""
+
+    process: list[int] | None = None
+    force: bool = False
+
+
+#: 00.ctdb.script calls this module in `monitor` only while the file exists.
+_DRAIN: Final = StateFile("maintenance/drain", _Drain)
+#: This node has stopped itself for its record once, since the daemon's start.
+_STOPPED: Final = Marker("maintenance/stopped")
 
 
 def run(event: ScriptEvent) -> None:
@@ -44,7 +60,7 @@ def run(event: ScriptEvent) -> None:
             record = find_record(connection, node)
             if event.name == "startup" and record and record.reason and _is_new(event, node, record):
                 connection.ask(Control.STOP_NODE)
-                (_directory(event) / "stopped").touch()
+                _STOPPED.set(event)
                 raise ServiceError(
                     codes.STAYS_STOPPED(because=codes.DRAINED(by=record.by, note=record.reason))
                 )
@@ -63,36 +79,35 @@ def note_start(event: ScriptEvent) -> None:
 
 def _is_new(event: ScriptEvent, node: NodeEntry, record: Maintenance) -> bool:
     """Whether the daemon has started without knowing the record, as it does on a new disk."""
-    directory = _directory(event)
-    known = read_maintenance(directory / "at-start", node.address.host)
-    return known != record and not (directory / "stopped").exists()
+    known = read_maintenance(_directory(event) / "at-start", node.address.host)
+    return known != record and not _STOPPED.exists(event)
 
 
 def _follow(event: ScriptEvent, connection: Connection, node: NodeEntry, record: Maintenance | None) -> None:
     """Finish a drain whose command has died. Delete the record when the node serves again."""
-    marker = _directory(event) / "drain"
-    process = state.read_dict(marker).get("process")
-    if process and process_exists(connection, *process):
+    drain = _DRAIN.read(event) or _Drain()
+    if drain.process and process_exists(connection, *drain.process):
         return
     if record and node.flags & OUT_OF_SERVICE:
-        state.write(marker, {"force": state.read_dict(marker).get("force", False)})
-        if process and not node.flags & NodeFlag.STOPPED:
+        _DRAIN.write(event, _Drain(force=is_forced(event)))
+        if drain.process and not node.flags & NodeFlag.STOPPED:
             jobs.trigger(event, FINISH_DRAIN)
         return
     if record:
         _store(connection, node.pnn, b"")
-    marker.unlink(missing_ok=True)
+    _DRAIN.delete(event)
 
 
 def is_draining(event: ScriptEvent, connection: Connection) -> bool:
     """Whether a drain of this node has begun, and no administrator has resumed the node since."""
     flags = Cluster(connection).node(connection.pnn).flags
-    return bool(flags & OUT_OF_SERVICE) and (_directory(event) / "drain").exists()
+    return bool(flags & OUT_OF_SERVICE) and _DRAIN.exists(event)
 
 
 def is_forced(event: ScriptEvent) -> bool:
     """Whether that drain was begun with `--force`."""
-    return bool(state.read_dict(_directory(event) / "drain").get("force"))
+    drain = _DRAIN.read(event)
+    return drain is not None and drain.force
 
 
 # These actions need no trust: a peer on a link without TLS can stop nodes and commit records anyway.
@@ -116,7 +131,7 @@ def end(event: ScriptEvent, *, node: int) -> None:
 @action("maintenance.expect", script="00.ctdb", needs_trust=False)
 def expect(event: ScriptEvent, *, process: list[int] | None, force: bool) -> None:
     """This node is being drained by the command with this node and pid. None: that command has ended."""
-    state.write(_directory(event) / "drain", {"process": process, "force": force})
+    _DRAIN.write(event, _Drain(process, force))
 
 
 def _directory(event: ScriptEvent) -> Path:

@@ -97,8 +97,3 @@ def copy_mutes(event: ScriptEvent) -> None:
 
 def connect(event: ScriptEvent) -> Connection:
     return Connection(configured.daemon_socket(event), timeout_s=_DAEMON_TIMEOUT_S)
-
-
-def state_file(event: ScriptEvent) -> Path:
-    """Has the time since which each difference between nodes has lasted."""
-    return event.state_dir("risks") / "survey"
