@@ -106,11 +106,11 @@ def watch_mounts(event: ScriptEvent, file_server: FileServer) -> None:
     """Call `enforce_mounts` at each change of the mounts, until the daemon exits.
 
     The next `monitor` event would be seconds late, and does not reach this script if an earlier one fails.
+    If the watcher of the last release still runs, this one stands by: that one can fail on upgraded modules.
     """
     script = event.base / "events" / "legacy" / f"{file_server.script}.script"
     with (
-        suppress(BlockingIOError),
-        checks.locked(file_server.state_dir(event) / WATCH_EVENT, blocking=False),
+        checks.locked(file_server.state_dir(event) / WATCH_EVENT),
         socket.socket(socket.AF_UNIX) as daemon,
         mounts.MOUNTS.open("rb") as table,
     ):
