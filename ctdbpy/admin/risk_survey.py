@@ -20,7 +20,7 @@ from ctdbpy.conditions import codes, encoding
 from ctdbpy.conditions.condition import Condition
 from ctdbpy.config.paths import Paths
 from ctdbpy.errors import CtdbpyError
-from ctdbpy.services.nas import needs
+from ctdbpy.services.nas.core import needs
 from ctdbpy.services.runtime import state
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.jobs import Outcome

@@ -21,7 +21,7 @@ from ctdbpy.lab.bed import CLIENT_NETWORK, LUN_FILE, Bed
 from ctdbpy.lab.clients import smb
 from ctdbpy.lab.services import PASSWORD
 from ctdbpy.lab.stack import StackSpec
-from ctdbpy.services.nas.share_storage import read_permissions
+from ctdbpy.services.nas.hosts.share_storage import read_permissions
 from ctdbpy.services.smb.smb_conf import SambaConfiguration
 from ctdbpy.services.storage.shared_directory import MountedDirectory
 from tests.cluster.initiators import INITIATOR, Initiator, target_of

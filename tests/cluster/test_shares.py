@@ -17,7 +17,7 @@ from ctdbpy.lab.clients import smb
 from ctdbpy.lab.logins import allow_logins
 from ctdbpy.lab.services import PASSWORD
 from ctdbpy.lab.stack import booted
-from ctdbpy.services.nas.share_storage import read_permissions
+from ctdbpy.services.nas.hosts.share_storage import read_permissions
 from ctdbpy.services.storage.shared_directory import MountedDirectory
 from tests.cluster.empty_nas import LIMIT_S, SMB_CONF, STOCK, Nas
 

@@ -21,7 +21,7 @@ from ctdbpy.client.connection import Connection, NoDaemon
 from ctdbpy.client.names import node_names
 from ctdbpy.errors import CheckError, ClientError
 from ctdbpy.services.alerts import delivery, node
-from ctdbpy.services.nas.entries import LIMITS, Receiver
+from ctdbpy.services.nas.entries import Receiver
 from ctdbpy.services.runtime import checks, configured
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.wire.constants import BROADCAST_CONNECTED
@@ -105,7 +105,7 @@ class _Watcher:
 def watch(event: ScriptEvent) -> None:
     """Send alerts, unless a watcher from before an upgrade still does."""
     with (
-        ThreadPoolExecutor(LIMITS[Receiver.KIND]) as pool,
+        ThreadPoolExecutor(Receiver.LIMIT) as pool,
         suppress(BlockingIOError, NoDaemon),
         checks.locked(node.lock_file(event), blocking=False),
         Connection(configured.daemon_socket(event)) as connection,

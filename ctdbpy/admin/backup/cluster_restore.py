@@ -23,7 +23,7 @@ from ctdbpy.config.parsing.addresses import is_local_address
 from ctdbpy.config.paths import Paths
 from ctdbpy.errors import ClientError
 from ctdbpy.services.audit import trail
-from ctdbpy.services.nas import declarations, store
+from ctdbpy.services.nas import store
 from ctdbpy.services.storage import share_database
 from ctdbpy.store.tdb import Tdb
 from ctdbpy.wire.constants import DbFlag
@@ -59,7 +59,7 @@ def remap(
 def _remap_desired_state(file: Path, new: Mapping[str, str]) -> None:
     values = _BackupValues(file)
     document = store.decode(values.fetch)
-    if declarations.replace_addresses(document, new):
+    if document.replace_addresses(new):
         for key, value in store.encode(document).items():
             values.store(key, value)
         values.save()

@@ -27,7 +27,7 @@ from ctdbpy.config.schema.settings import Settings
 from ctdbpy.config.yaml.reader import read_cluster_leniently
 from ctdbpy.errors import ConfigError, StoreError
 from ctdbpy.services.iscsi.events import MANAGED_FILE
-from ctdbpy.services.nas import needs
+from ctdbpy.services.nas.core import needs
 from ctdbpy.services.runtime import state
 from ctdbpy.services.smb.smb_conf import programs_of
 from ctdbpy.store.tdb import Tdb

@@ -14,10 +14,10 @@ from dataclasses import replace
 from ctdbpy.admin.commands.answers import Done
 from ctdbpy.admin.nas.change import change, put
 from ctdbpy.client.nodes import Cluster
-from ctdbpy.services.accounts import host
-from ctdbpy.services.accounts.model import Group, User
 from ctdbpy.services.nas.document import Document
-from ctdbpy.services.nas.entries import Value
+from ctdbpy.services.nas.entries import Value, select
+from ctdbpy.services.nas.hosts import account_files
+from ctdbpy.services.nas.kinds.account.model import Group, User
 from ctdbpy.services.smb import accounts, setup
 from ctdbpy.services.smb.smb_conf import SambaConfiguration, split_list
 
@@ -28,8 +28,8 @@ def adopt(cluster: Cluster, users: Collection[str] = (), groups: Collection[str]
     """Raises CtdbpyError."""
     outcome = change(cluster, lambda current: plan(current.document, users, groups))
     outcome.require_success("cannot adopt all accounts")
-    new = [each for key, each in outcome.changes.items() if not outcome.before.value(key)]
-    counts = {kind.KIND: sum(isinstance(each, kind) for each in new) for kind in (User, Group)}
+    new = {key: each for key, each in outcome.changes.items() if not outcome.before.value(key)}
+    counts = {kind.KIND: len(select(kind, new)) for kind in (User, Group)}
     text = " and ".join(f"{count} {name}{'s' * (count != 1)}" for name, count in counts.items())
     return Done(f"adopted {text}", warning=outcome.warning)
 
@@ -37,10 +37,10 @@ def adopt(cluster: Cluster, users: Collection[str] = (), groups: Collection[str]
 def plan(document: Document, users: Collection[str], groups: Collection[str] = ()) -> dict[str, Value | None]:
     """The change that adopts these, and the users' groups. Nobody loses a membership on this host."""
     known = {*groups, *_groups_of_shares(), *(each.name for each in document.values(Group))}
-    found = [*map(host.describe_group, groups), *host.describe_users(users, known)]
+    found = [*map(account_files.describe_group, groups), *account_files.describe_users(users, known)]
     changes = put(*(each for each in found if not document.find(each)))
-    members = {e.name: grp.getgrnam(e.name).gr_mem for e in changes.values() if isinstance(e, Group)}
-    everyone = [*document.values(User), *(each for each in changes.values() if isinstance(each, User))]
+    members = {e.name: grp.getgrnam(e.name).gr_mem for e in select(Group, changes).values()}
+    everyone = [*document.values(User), *select(User, changes).values()]
     for user in everyone:
         if joined := {name for name in members if user.name in members[name]}.difference(user.groups):
             changes |= put(replace(user, groups=sorted({*user.groups, *joined})))
@@ -49,7 +49,7 @@ def plan(document: Document, users: Collection[str], groups: Collection[str] = (
 
 def samba_accounts() -> tuple[list[str], list[str]]:
     """This host's local users and groups that its Samba needs: for logins, or because a share forces them."""
-    configuration, tables = setup.read_configuration(), host.read()
+    configuration, tables = setup.read_configuration(), account_files.read()
     forced_users, forced_groups = (
         {configuration.text(name, parameter).lstrip("@+") for name in configuration.sections}
         for parameter in ("force user", "force group")

@@ -35,8 +35,8 @@ from ctdbpy.config.schema.nodes import PORT_DEFAULT
 from ctdbpy.config.yaml.reader import read_cluster
 from ctdbpy.daemon.files import own_address
 from ctdbpy.errors import ClientError, InvalidArgument, NotFound
-from ctdbpy.services.nas import targets
 from ctdbpy.services.nas.entries import LOCK_FORWARDING, Service
+from ctdbpy.services.nas.kinds.target.kind import why_not_grow
 from ctdbpy.services.nfs.locking import nlm_forwarding
 from ctdbpy.services.runtime import event_scripts
 from ctdbpy.wire.cluster_keys import keys_text
@@ -177,7 +177,7 @@ def _require_public_targets(cluster: Cluster, file: ClusterFile, new: NewNode) -
     if sum(not each.deleted for each in file.nodes) > 1:
         return
     public = [each.address for each in file.addresses]
-    if reason := targets.why_not_grow(change.read(cluster).document, public):
+    if reason := why_not_grow(change.read(cluster).document, public):
         raise ClientError(f"cannot add {new.address}, nothing was changed: {reason}")
 
 

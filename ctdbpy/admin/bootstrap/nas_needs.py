@@ -13,14 +13,12 @@ from pathlib import Path
 from typing import Final, TypedDict
 
 from ctdbpy.errors import CtdbpyError
-from ctdbpy.services.accounts import host
-from ctdbpy.services.accounts.model import Group, User
 from ctdbpy.services.facts import compare
 from ctdbpy.services.facts.published import NO_ACCOUNT
-from ctdbpy.services.nas import declarations
-from ctdbpy.services.nas.commit import decode_changes
 from ctdbpy.services.nas.document import Document
-from ctdbpy.services.nas.entries import SAMBA, WINBIND, Fields
+from ctdbpy.services.nas.entries import SAMBA, WINBIND, Account, Fields, decode_changes, select
+from ctdbpy.services.nas.hosts import account_files
+from ctdbpy.services.nas.kinds.account.model import Group, User
 from ctdbpy.services.runtime import event_scripts
 from ctdbpy.services.smb import accounts, file_ids, setup
 from ctdbpy.services.smb.installation import build_option
@@ -58,7 +56,7 @@ def offered(document: Document, warnings: list[str], *, with_directories: bool) 
     paths = [
         # A share by hand may be meant to be local, as that of printer drivers is.
         *(each for each in by_hand if not shared_directory.mount_of(each).is_disk),
-        *declarations.collect(document).directories,
+        *document.needs().directories,
     ]
     used = {
         e.partition(":")[0]
@@ -70,7 +68,7 @@ def offered(document: Document, warnings: list[str], *, with_directories: bool) 
         directories=[],
         file_ids=_list_file_ids(configuration) if with_directories else [],
         users=accounts.describe_local(
-            [name for name in accounts.samba_users(configuration) if not document.find(User(name))]
+            [name for name in accounts.samba_users(configuration) if not document.get(User, name)]
         ),
         accounts={key: document.entries[key].wanted for key in (*document.keys(Group), *document.keys(User))},
         has_samba=event_scripts.is_enabled(SAMBA),
@@ -101,8 +99,8 @@ def find_problems(offer: Offer) -> Iterator[str]:
     if offer["has_samba"] and (found := _own_samba_state()):
         yield f"its own Samba would lose its {found}; if that is intended, set 'clustering = yes' there"
     yield from islice(_compare_users(offer["users"]), _LISTED_MAX)
-    managed = [e for e in decode_changes(offer["accounts"]).values() if isinstance(e, User | Group)]
-    for account, why in islice(host.find_obstacles(managed), _LISTED_MAX) if managed else ():
+    managed = select(Account, decode_changes(offer["accounts"])).values()
+    for account, why in islice(account_files.find_obstacles(managed), _LISTED_MAX) if managed else ():
         yield f"it cannot get {account} with the id {account.id}: {why}; change or remove that"
     if missing := sorted(set(offer["modules"]) - _installed_modules()):
         yield f"install Samba's VFS modules there: {', '.join(missing)}"

@@ -57,7 +57,7 @@ def check(paths: Paths) -> Undo | None:
     node, event = stored_node.require_single(paths), single_node.samba_event()
     undo = Undo(node, setup.read_standalone_configuration(), restores=setup.has_clustering_block())
     document = give_back.read_document(event, node.read_database)
-    has_served = document.is_on(SambaSetup()) and document.entries[entries.key_of(SambaSetup())].is_settled
+    has_served = document.is_on(SambaSetup()) and document.entries[SambaSetup().key].is_settled
     if not (undo.restores or paths.undo_marker.exists()):
         undo.restores = has_served or _was_left_empty(document, undo.configuration)
         if undo.restores:

@@ -27,9 +27,11 @@ from ctdbpy.config.paths import Paths
 from ctdbpy.daemon.files.own_address import LOOPBACK
 from ctdbpy.errors import CheckError, ClientError, ServiceError
 from ctdbpy.host.files.atomic import replace_file
+from ctdbpy.services.facts.directories import overlaps
 from ctdbpy.services.nas import adoption, give_back, reach, samba_daemons, survey
 from ctdbpy.services.nas.document import Document
-from ctdbpy.services.nas.entries import HOMES, SAMBA, Share
+from ctdbpy.services.nas.entries import SAMBA, Share
+from ctdbpy.services.nas.kinds.share.model import HOMES
 from ctdbpy.services.runtime import checks
 from ctdbpy.services.runtime.actions import script_options
 from ctdbpy.services.runtime.event import ScriptEvent
@@ -253,7 +255,7 @@ def _find_share(configuration: SambaConfiguration, folder: Folder) -> str:
         if place == folder.path and folder.name.lower() in ("", name.lower()):
             return name
     for name, place in places.items():
-        if shared_directory.overlaps(folder.path, place):
+        if overlaps(folder.path, place):
             raise ClientError(
                 f"cannot share {folder.path!r}: it has files of the share {name!r}, whose restrictions would "
                 "not hold there; leave the folder out, and use 'ctdbctl share add' afterwards"

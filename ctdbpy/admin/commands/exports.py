@@ -28,15 +28,16 @@ from ctdbpy.admin.nas.file import parse_quota
 from ctdbpy.admin.nas.usage import Usage, measure
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.errors import ClientError, InvalidArgument, NotFound
+from ctdbpy.services.facts.directories import normalize
+from ctdbpy.services.facts.nfs_servers import ConfiguredExport
 from ctdbpy.services.nas import export_adoption, previous_versions
-from ctdbpy.services.nas.document import Document, EntryError
-from ctdbpy.services.nas.entries import NFS, Export
+from ctdbpy.services.nas.core.refusal import EntryError
+from ctdbpy.services.nas.document import Document
+from ctdbpy.services.nas.entries import NFS, Export, select
 from ctdbpy.services.nfs import export_table, managed_exports
 from ctdbpy.services.nfs.client_rules import normalize_clients, normalize_sec
-from ctdbpy.services.nfs.servers.base import ConfiguredExport
 from ctdbpy.services.runtime.node_actions import run_on_node
 from ctdbpy.services.storage import snapshot_schedule
-from ctdbpy.services.storage.shared_directory import normalize
 
 
 @dataclass(frozen=True, slots=True)
@@ -288,9 +289,9 @@ def _import(cluster: Cluster, text: str, source: str) -> Done:
     file, left_out = export_import.parse(text, source)
 
     def edit(current: Current) -> Changes:
-        for key, new in file.values.items():
-            old = current.document.value(key)
-            if isinstance(old, Export) and isinstance(new, Export) and old.rules != new.rules:
+        for key, new in select(Export, file.values).items():
+            old = current.document.find(new)
+            if old is not None and old.rules != new.rules:
                 raise EntryError(key, f"{old} exists, with other rules")
         return {key: new for key, new in file.values.items() if not current.document.value(key)}
 
@@ -339,7 +340,7 @@ def _warn_of_own_options(outcome: Outcome, export: Export, **settings: object) -
 
 
 def _find_managed(cluster: Cluster, current: Current, path: str) -> Export:
-    if export := current.document.find(Export(path, [])):
+    if export := current.document.get(Export, path):
         return export
     if any(
         Path(each["path"]) == Path(path) for each in run_here(cluster, managed_exports.inspect)["by_hand"]

@@ -16,10 +16,11 @@ from ctdbpy.config.parsing.quantities import parse_quantity
 from ctdbpy.config.parsing.values import InvalidValue
 from ctdbpy.config.services.iscsi_targets import admits_several
 from ctdbpy.errors import InvalidArgument, NotFound
-from ctdbpy.services.iscsi.portal_addresses import ANY_IPV4
+from ctdbpy.services.facts.directories import normalize
+from ctdbpy.services.facts.portals import ANY_IPV4
 from ctdbpy.services.nas import inspection
-from ctdbpy.services.nas.entries import BLOCK_BYTES, ISCSI, Lun, Target
-from ctdbpy.services.storage.shared_directory import normalize
+from ctdbpy.services.nas.entries import ISCSI, Lun, Target
+from ctdbpy.services.nas.kinds.target.model import BLOCK_BYTES
 
 _RESERVATIONS: Final = (
     "the target admits several initiators, and a failover loses their persistent reservations"
@@ -204,7 +205,7 @@ def _default_address(cluster: Cluster, target: Target) -> str:
 
 
 def _find_managed(current: Current, target: str, number: int) -> Target:
-    found = current.document.find(Target(target, "", [], []))
+    found = current.document.get(Target, target)
     if found is None or all(each.number != number for each in found.luns):
         raise NotFound(
             f"cannot find LUN {number} of {target!r} among those of ctdbctl; see 'ctdbctl lun list'"

@@ -6,7 +6,6 @@ from __future__ import annotations
 import difflib
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
-from typing import Final
 
 from ctdbpy.admin.commands import domain as domain_commands
 from ctdbpy.admin.commands.alerts import require_usable
@@ -17,14 +16,13 @@ from ctdbpy.admin.nas.change import Current, EntryRefused, Outcome
 from ctdbpy.admin.nas.file import Domain, NasFile, format_file, format_value, parse
 from ctdbpy.client.nodes import Cluster, active
 from ctdbpy.errors import ClientError, InvalidArgument
-from ctdbpy.services.accounts.model import Account, Group, NextId, User
 from ctdbpy.services.alerts import receivers
 from ctdbpy.services.domain import steps
-from ctdbpy.services.nas import declarations, entries, inspection, store
-from ctdbpy.services.nas.document import Document, EntryError
+from ctdbpy.services.nas import entries, inspection, store
+from ctdbpy.services.nas.core.refusal import EntryError
+from ctdbpy.services.nas.document import Document
 from ctdbpy.services.nas.entries import (
     Continuous,
-    Export,
     LocalOpenIds,
     Receiver,
     Service,
@@ -32,10 +30,8 @@ from ctdbpy.services.nas.entries import (
     Target,
     Value,
 )
-from ctdbpy.services.nas.registry_shares import inherit_options
+from ctdbpy.services.nas.kinds.account.model import NextId
 from ctdbpy.services.nfs import managed_exports
-
-_RESTRICTIONS: Final = frozenset({"hosts allow", "hosts deny", "invalid users", "read list"})
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,8 +74,7 @@ def dump(cluster: Cluster) -> NasText:
         "shares": [
             name
             for name in current.sections
-            if name.lower() not in ("global", "homes", "printers", "print$")
-            and not document.find(Share(name, ""))
+            if name.lower() not in ("global", "homes", "printers", "print$") and not document.get(Share, name)
         ],
         "exports": [each["path"] for each in change.run_here(cluster, managed_exports.inspect)["by_hand"]],
         "targets": [
@@ -93,13 +88,11 @@ def dump(cluster: Cluster) -> NasText:
         for kind, names in by_hand.items()
         if names
     ]
-    if changed := [
-        each.name for key in current.changed_by_hand if isinstance(each := document.value(key), Share)
-    ]:
+    if changed := [each.name for each in document.values(Share) if each.key in current.changed_by_hand]:
         warnings.append(f"what was changed by hand in these shares is left out: {_enumerate(changed)}")
     if names := [each.name for each in document.values(Receiver)]:
         warnings.append(f"the URLs of these receivers are secret, and left out: {_enumerate(names)}")
-    needs = declarations.collect(document)
+    needs = document.needs()
     if files := [*needs.files, *needs.secrets]:
         warnings.append(f"each node also needs these files: {_enumerate(files)}")
     return NasText(format_file(document, _domain_of(cluster)), tuple(warnings))
@@ -139,7 +132,10 @@ def apply(
     joined = _join(cluster, file, domain, user, password, is_dry_run=dry_run)
 
     def edit(current: Current) -> change.Changes:
-        changes = dict(_differences(file, current, prune=prune, is_member=is_member))
+        changes = _differences(file, current, prune=prune)
+        changes.update(_ended_continuous(file, current.document, prune=prune))
+        if prune:
+            changes.update(_pruned(file, current.document, is_member=is_member))
         if not force:
             _refuse_if_incomplete(file, current.document, changes)
         return changes
@@ -171,7 +167,7 @@ def apply(
 def _store_urls(cluster: Cluster, file: NasFile, outcome: Outcome, *, is_dry_run: bool) -> list[str]:
     """Store the file's URLs, and delete those of removed receivers. Returns lines of the changes."""
     before = outcome.before.values(Receiver)
-    removed = [each.identity for each in before if outcome.changes.get(entries.key_of(each), each) is None]
+    removed = [each.identity for each in before if outcome.changes.get(each.key, each) is None]
     if not (urls := dict.fromkeys(removed, "") | file.urls):
         return []
     changed = change.run_here(cluster, receivers.store, urls=urls, is_dry_run=is_dry_run)
@@ -206,7 +202,7 @@ def _join(
             )
         # The join cannot be part of the transaction, so the file's own errors have to show before it.
         try:
-            Document().propose({key: _with_derived(each, None) for key, each in file.values.items()})
+            Document().propose({key: each.completed(None) for key, each in file.values.items()})
         except EntryError as error:
             raise InvalidArgument(
                 f"cannot apply '{file.place(error.key)}', nothing was changed: {error}"
@@ -224,41 +220,53 @@ def _join(
     return [f"join the domain {realm}"]
 
 
-def _differences(
-    file: NasFile, current: Current, *, prune: bool, is_member: bool
-) -> Iterator[tuple[str, Value | None]]:
+def _differences(file: NasFile, current: Current, *, prune: bool) -> dict[str, Value | None]:
+    """The file's values that the cluster does not have, or whose share was changed by hand."""
     document = current.document
-    paths = {path for each in file.values.values() for path in entries.paths_of(each)}
-    for key, value in file.values.items():
-        value = _with_derived(value, old := document.value(key))
-        if isinstance(value, Target) and isinstance(old, Target) and not prune:
-            numbers = {each.number for each in value.luns}
-            kept = [each for each in old.luns if each.number not in numbers and each.file not in paths]
-            value = replace(value, luns=sorted([*value.luns, *kept], key=lambda each: each.number))
-        share_key = entries.key_of(Share(value.share, "")) if isinstance(value, Continuous) else key
-        if value != old or share_key in current.changed_by_hand:
-            yield key, value
-    needed = {each.script for each in file.values.values()} | (
-        {entries.SAMBA, entries.WINBIND} if is_member else set()
-    )
+    values = {key: value.completed(document.find(value)) for key, value in file.values.items()}
+    paths = {path for value in values.values() for path in value.paths}
+    for key, target in entries.select(Target, values).items():
+        old = document.find(target)
+        if old is not None and not prune:
+            values[key] = target.with_luns_of(old, paths)
+    drifted = set(current.changed_by_hand)
+    for key, continuous in entries.select(Continuous, values).items():
+        if Share.key_for(continuous.share) in drifted:
+            drifted.add(key)
+    return {key: value for key, value in values.items() if value != document.value(key) or key in drifted}
+
+
+def _ended_continuous(
+    file: NasFile, document: Document, *, prune: bool
+) -> Iterator[tuple[str, Value | None]]:
+    """The changes for shares that the file does not call continuous."""
+    for continuous in document.values(Continuous):
+        if continuous.key in file.values:
+            continue
+        share_key = Share.key_for(continuous.share)
+        if prune and share_key in document.entries and share_key not in file.values:
+            yield continuous.key, None
+        elif continuous.is_on and (prune or share_key in file.values):
+            yield continuous.key, replace(continuous, is_on=False)
+
+
+def _pruned(file: NasFile, document: Document, *, is_member: bool) -> Iterator[tuple[str, Value | None]]:
+    """The changes that remove or turn off what the file neither has nor needs."""
+    lacking = {each.key: each for each in document.values(Value) if each.key not in file.values}
+    for key, value in lacking.items():
+        if value.IS_LISTED:
+            yield key, None
+    if LocalOpenIds() in lacking.values():
+        yield LocalOpenIds().key, LocalOpenIds(is_on=False)
+
+    needed = {each.script for each in file.values.values()}
+    if is_member:
+        needed |= {entries.SAMBA, entries.WINBIND}
     if entries.NFS in needed:
         needed.add(entries.LOCK_FORWARDING)
-    for key in document.entries.keys() - file.values.keys():
-        match present := document.value(key):
-            case Continuous(share, is_on):
-                share_key = entries.key_of(Share(share, ""))
-                if prune and share_key in document.entries and share_key not in file.values:
-                    yield key, None
-                elif is_on and (prune or share_key in file.values):
-                    yield key, replace(present, is_on=False)
-            case Service(script, is_on) if prune and is_on and script not in needed:
-                yield key, replace(present, is_on=False)
-            case LocalOpenIds(is_on=True) if prune:
-                yield key, LocalOpenIds(is_on=False)
-            case Share() | Export() | Target() | Account() | Receiver() if prune:
-                yield key, None
-            case _:
-                pass
+    for key, service in entries.select(Service, lacking).items():
+        if service.is_on and service.script not in needed:
+            yield key, replace(service, is_on=False)
 
 
 def _refuse_if_incomplete(file: NasFile, document: Document, changes: change.Changes) -> None:
@@ -267,62 +275,26 @@ def _refuse_if_incomplete(file: NasFile, document: Document, changes: change.Cha
     kinds = {each.KIND for each in file.values.values()}
     for key, new in sorted(changes.items()):
         old = document.value(key)
-        if isinstance(new, Share) and isinstance(old, Share):
-            if old.valid_users and not new.valid_users:
-                raise EntryError(key, f"{old} would admit all users; {advice}")
-            if lost := _RESTRICTIONS.intersection(old.options or ()).difference(new.options or ()):
-                raise EntryError(key, f"{old} would lose its option {min(lost)!r}; {advice}")
-        if isinstance(new, Export) and isinstance(old, Export) and "krb5" in old.sec and not new.sec:
-            raise EntryError(key, f"{old} would no longer need Kerberos; {advice}")
-        if isinstance(new, Target) and isinstance(old, Target) and old.user and not new.user:
-            raise EntryError(key, f"{old} would need no password; {advice}")
-        if isinstance(old, Share | Export | Target | Account | Receiver) and old.KIND not in kinds:
+        if old is None:
+            continue
+        loss = new and new.lost_protection(old)
+        if loss:
+            raise EntryError(key, f"{old} {loss}; {advice}")
+        if old.IS_LISTED and old.KIND not in kinds:
             raise EntryError(key, f"it has no {old.KIND}s, so all would be removed; {advice}")
     if changes and not kinds and not file.domain:
         raise EntryError("", f"it has no entries, so all services would stop; {advice}")
 
 
-def _with_derived(value: Value, old: Value | None) -> Value:
-    """Add what the cluster has found out, and the file need not say."""
-    if isinstance(value, Share) and isinstance(old, Share):
-        # A file that was written before shares had ACLs does not turn them on.
-        acls = old.acls if value.acls in (None, bool(old.acls)) else value.acls
-        value = replace(value, name=old.name, fileid=old.fileid, admins=old.admins, acls=acls)
-        value = replace(value, primary_group=old.primary_group, replaces_section=old.replaces_section)
-        return inherit_options(value, old) if value.options is None else value
-    if isinstance(value, User | Group) and isinstance(old, Account):
-        return replace(value, name=old.name, id=value.id or old.id, adopted=old.adopted)
-    if isinstance(value, NextId) and isinstance(old, NextId):
-        return NextId(max(value.id, old.id))
-    if isinstance(value, Export) and isinstance(old, Export):
-        is_privileged = old.privileged_port if value.privileged_port is None else value.privileged_port
-        options = old.options if value.options is None else value.options
-        manage_gids = old.manage_gids if value.manage_gids is None else value.manage_gids
-        value = replace(value, adopted=old.adopted, options=options, manage_gids=manage_gids)
-        return replace(value, id=value.id or old.id, fsal=old.fsal, privileged_port=is_privileged)
-    if isinstance(value, Export) and value.privileged_port is None and not value.id:
-        # One with an id comes from a dump, and keeps the clients that it had.
-        return replace(value, privileged_port=True)
-    if isinstance(value, Target) and isinstance(old, Target):
-        known = {each.file: each for each in old.luns}
-        luns = [(each, known.get(each.file, each)) for each in value.luns]
-        return replace(
-            value,
-            luns=[
-                replace(a, size=a.size or b.size, identifier=a.identifier or b.identifier) for a, b in luns
-            ],
-        )
-    return old if isinstance(old, Continuous) and old.is_on else value
-
-
 def _report(file: NasFile, outcome: Outcome, further: list[str], *, is_dry_run: bool) -> NasApplied:
     changes, diff = list(further), []
+    switches = entries.select(entries.Switch, outcome.changes)
     for key, new in sorted(outcome.changes.items()):
         old = outcome.before.value(key)
-        if isinstance(new, NextId) and len(outcome.changes) > 1:
+        if key == NextId().key and len(outcome.changes) > 1:
             continue
-        if isinstance(new, entries.Switch):
-            verb = "enable" if new.is_on else "disable"
+        if key in switches:
+            verb = "enable" if switches[key].is_on else "disable"
         else:
             verb = (
                 "add" if old is None else "remove" if new is None else "restore" if new == old else "change"

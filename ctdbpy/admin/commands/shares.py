@@ -19,12 +19,12 @@ from ctdbpy.admin.nas.usage import Usage, measure
 from ctdbpy.client.nodes import Cluster, absent, active
 from ctdbpy.errors import ClientError, InvalidArgument, NotFound
 from ctdbpy.services.domain import steps as domain_steps
+from ctdbpy.services.facts.directories import normalize
 from ctdbpy.services.facts.file_ids import ALGORITHMS, PARAMETER
 from ctdbpy.services.facts.locations import direct_module
 from ctdbpy.services.nas import adoption, inspection, previous_versions
 from ctdbpy.services.nas.document import Document
 from ctdbpy.services.nas.entries import (
-    HOMES,
     SAMBA,
     WINBIND,
     Continuous,
@@ -32,17 +32,13 @@ from ctdbpy.services.nas.entries import (
     SambaSetup,
     Service,
     Share,
-    key_of,
-    option_name,
 )
-from ctdbpy.services.nas.registry_shares import inherit_options
+from ctdbpy.services.nas.kinds.share.model import HOMES, inherit_options, option_name
 from ctdbpy.services.runtime.node_actions import require_all, run_on_node, run_on_nodes
 from ctdbpy.services.smb import setup as samba
 from ctdbpy.services.smb import share_list
 from ctdbpy.services.storage import snapshot_schedule
-from ctdbpy.services.storage import snapshots as snapshot_files
 from ctdbpy.services.storage.acls import Access
-from ctdbpy.services.storage.shared_directory import normalize
 
 
 @dataclass(frozen=True, slots=True)
@@ -135,7 +131,8 @@ def list_(cluster: Cluster) -> SmbShares:
     rows = []
     for each in sorted(entries, key=lambda each: each["share"].casefold()):
         usage = usages.get(_directory(each)) or _last_usage(each)
-        wanted = document.find(Share(each["share"], "")) or Share("", "")
+        # A share that was made by hand has only what Samba says of it.
+        wanted = document.get(Share, each["share"]) or Share(each["share"], each["path"])
         purposes = ("homes", "macos", "time_machine", "audit")
         rows.append(
             SmbShare(
@@ -259,7 +256,7 @@ def add(
         raise InvalidArgument(f"cannot add {share!r}: guests have no home")
 
     def edit(current: Current) -> Changes:
-        if current.document.find(new) or (new.identity != HOMES and current.is_made_by_hand(new)):
+        if current.document.find(new) or (new.identity != HOMES and current.is_made_by_hand(share)):
             raise InvalidArgument(f"cannot add {share!r}: a share with this name exists")
         return put(new)
 
@@ -352,7 +349,7 @@ def set_(
         "snapshots": snapshots and snapshot_schedule.normalize(snapshots),
     }
     settings = {name: value for name, value in settings.items() if value is not None}
-    key = key_of(Share(share, ""))
+    key = Share.key_for(share)
     added, removed = _parse_options(option, hosts_allow), set(map(option_name, remove_option))
     if (
         not (settings or added or removed or guest is not None)
@@ -379,7 +376,7 @@ def set_(
     old = Current(outcome.before).managed_share(share)
     outcome.require_success(f"cannot change {old.name!r}, it keeps its settings")
     if old.snapshots and settings.get("snapshots") == "":
-        outcome.notes.append(f"its snapshots stay in '{old.path}/{snapshot_files.DIRECTORY}'")
+        outcome.notes.append(f"its snapshots stay in '{old.path}/{snapshot_schedule.DIRECTORY}'")
     new = replace(old, **settings)
     if guest is not None:
         outcome.warnings += grants.set_guest_access(cluster, new, is_on=guest).warnings
@@ -447,7 +444,7 @@ def remove(cluster: Cluster, *, share: str) -> Done:
     """Remove a share from all nodes, and disconnect its clients. No file is deleted."""
 
     def edit(current: Current) -> Changes:
-        continuous = current.document.find(Continuous(share))
+        continuous = current.document.get(Continuous, share)
         return drop(current.managed_share(share), *filter(None, [continuous]))
 
     outcome = change(cluster, edit, with_shares=True)
@@ -550,7 +547,7 @@ def file_ids(cluster: Cluster, *, path: str = "/", algorithm: str = "fsid") -> D
             )
         due = [each for each in below if each.fileid is not None and each.fileid.get(PARAMETER) != algorithm]
         for each in due:
-            if key_of(each) in current.changed_by_hand or PARAMETER in (each.options or ()):
+            if each.key in current.changed_by_hand or PARAMETER in (each.options or ()):
                 raise ClientError(f"cannot change the file ids of {each}: it was changed by hand")
         return put(*(replace(each, fileid=(each.fileid or {}) | {PARAMETER: algorithm}) for each in due))
 

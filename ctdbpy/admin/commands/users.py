@@ -13,12 +13,13 @@ from ctdbpy.admin.commands.serving import find_serving_node
 from ctdbpy.admin.nas.change import Changes, Current, change, drop, put, read, require_ready, run_here
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.errors import ClientError, InvalidArgument, NotFound
-from ctdbpy.services.accounts import passwords
-from ctdbpy.services.accounts.model import USERS, Group, User
-from ctdbpy.services.nas import accounts, share_lists
+from ctdbpy.services.nas import accounts
 from ctdbpy.services.nas.document import Document
-from ctdbpy.services.nas.entries import SAMBA, SambaSetup, Share, Value, key_of
+from ctdbpy.services.nas.entries import SAMBA, Account, SambaSetup, Share, select
+from ctdbpy.services.nas.kinds.account.model import USERS, Group, User
+from ctdbpy.services.nas.kinds.share import lists
 from ctdbpy.services.runtime.node_actions import run_on_node
+from ctdbpy.services.smb import passwords
 
 _A = TypeVar("_A", bound=User | Group)
 
@@ -103,7 +104,7 @@ def add(
         _require_new(current.document, new)
         return put(replace(new, groups=sorted(_group_names(current.document, group) - {USERS})))
 
-    outcome = change(cluster, edit, scripts=[SAMBA] * (password is not None))
+    outcome = change(cluster, edit, scripts=[] if password is None else [SAMBA])
     outcome.require_success(f"cannot add {new}")
     if password is not None:
         try:
@@ -112,7 +113,7 @@ def add(
             raise ClientError(
                 f"{new} is added, but has no password; see 'ctdbctl user password': {error}"
             ) from None
-    return Done(outcome.describe(_added(outcome.changes[key_of(new)])), warning=outcome.warning)
+    return Done(outcome.describe(_added(outcome.changes, new.key)), warning=outcome.warning)
 
 
 @command("Users", Role.ADMINISTER)
@@ -193,7 +194,7 @@ def add_group(cluster: Cluster, *, group: str, gid: int = 0) -> Done:
 
     outcome = change(cluster, edit)
     outcome.require_success(f"cannot add {new}")
-    return Done(_added(outcome.changes[key_of(new)]), warning=outcome.warning)
+    return Done(_added(outcome.changes, new.key), warning=outcome.warning)
 
 
 @command(
@@ -209,20 +210,20 @@ def remove_group(cluster: Cluster, *, group: str) -> Done:
 
 def _remove(cluster: Cluster, asked: User | Group) -> Done:
     def naming(document: Document) -> list[Share]:
-        return [each for each in document.values(Share) if share_lists.names(each, asked.list_entry)]
+        return [each for each in document.values(Share) if lists.names(each, asked.list_entry)]
 
     def edit(current: Current) -> Changes:
         document = current.document
         old = _find(document, asked)
-        members = [e for e in document.values(User) if isinstance(old, Group) and old.name in e.groups]
+        members = [e for e in document.values(User) if old.key in map(Group.key_for, e.groups)]
         return (
             drop(old)
             | put(*(replace(each, groups=sorted({*each.groups} - {old.name})) for each in members))
-            | put(*(share_lists.without(each, old.list_entry) for each in naming(document)))
+            | put(*(lists.without(each, old.list_entry) for each in naming(document)))
         )
 
     require_ready(cluster)
-    keys = list(map(key_of, naming(read(cluster).document)))
+    keys = [share.key for share in naming(read(cluster).document)]
     outcome = change(cluster, edit, with_shares=bool(keys), keep=keys)
     old = _find(outcome.before, asked)
     outcome.require_success(f"{old} is removed, but not from all lists")
@@ -254,6 +255,6 @@ def _require_new(document: Document, account: User | Group) -> None:
         raise InvalidArgument(f"cannot add {account}: it exists")
 
 
-def _added(account: Value | None) -> str:
-    assert isinstance(account, User | Group)
+def _added(changes: Changes, key: str) -> str:
+    account = select(Account, changes)[key]
     return f"{account} is added, with the id {account.id}"

@@ -21,7 +21,7 @@ from ctdbpy.services.domain import health, node, steps
 from ctdbpy.services.domain.ads import Login
 from ctdbpy.services.domain.membership import Membership, completed, dns_name
 from ctdbpy.services.nas import domain
-from ctdbpy.services.nas.entries import WINBIND, SambaSetup, Service
+from ctdbpy.services.nas.entries import WINBIND, SambaSetup, Service, select
 from ctdbpy.services.runtime.actions import Action
 from ctdbpy.services.runtime.node_actions import require_all, run_on_node, run_on_nodes
 
@@ -134,7 +134,7 @@ class MembershipChange:
         """A stand-alone Samba brings its databases along. That comes before the join adds to them."""
         cluster = Cluster(self._cluster.connection, limit_s=self._limit_s, progress=self._cluster.progress)
         set_up = partial(change.change, cluster, lambda _current: {}, scripts=[SambaSetup.script])
-        if any(isinstance(e, SambaSetup) and e.imports for e in set_up(is_dry_run=True).changes.values()):
+        if any(each.imports for each in select(SambaSetup, set_up(is_dry_run=True).changes).values()):
             set_up().require_success("cannot set up Samba")
 
     def _discover(self, record: Membership) -> dict[int, steps.Discovery]:

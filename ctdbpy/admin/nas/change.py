@@ -17,11 +17,11 @@ from ctdbpy.client.names import format_pnns
 from ctdbpy.client.nodes import Cluster, active
 from ctdbpy.client.quorum import profiles_of
 from ctdbpy.errors import ClientError, NotFound
-from ctdbpy.services.accounts.model import Account, Group, User
-from ctdbpy.services.nas import commit, entries, inspection, store, survey
-from ctdbpy.services.nas.commit import Refusal
-from ctdbpy.services.nas.document import Document, EntryError
-from ctdbpy.services.nas.entries import Receiver, SambaSetup, Service, Share, Value
+from ctdbpy.services.nas import commit, entries, inspection, planner, store, survey
+from ctdbpy.services.nas.core.refusal import EntryError, Refusal
+from ctdbpy.services.nas.document import Document
+from ctdbpy.services.nas.entries import Share, Value, decode_changes
+from ctdbpy.services.nas.kinds.account.model import USERS, Account, Group, User
 from ctdbpy.services.runtime.actions import Action
 from ctdbpy.services.runtime.node_actions import run_on_nodes
 from ctdbpy.wire.profiles import PLANNED_CHANGES
@@ -55,16 +55,16 @@ class Current:
     sections: Collection[str] = ()
     changed_by_hand: Collection[str] = ()
 
-    def is_made_by_hand(self, share: Share) -> bool:
-        """False for a share that is being removed, although Samba still has its section."""
-        is_entry = entries.key_of(share) in self.document.entries
-        return not is_entry and share.identity in map(entries.canonical, self.sections)
+    def is_made_by_hand(self, name: str) -> bool:
+        """Whether Samba has a share with this name that is no entry, nor one that is being removed."""
+        key = Share.key_for(name)
+        return key not in self.document.entries and key in map(Share.key_for, self.sections)
 
     def managed_share(self, name: str) -> Share:
-        """Raises ClientError."""
-        if share := self.document.find(Share(name, "")):
+        """The share with this name. Raises ClientError."""
+        if share := self.document.get(Share, name):
             return share
-        if self.is_made_by_hand(Share(name, "")):
+        if self.is_made_by_hand(name):
             raise ClientError(f"cannot change {name!r}: it was made by hand; see 'ctdbctl share adopt'")
         raise NotFound(f"cannot find the share {name!r}; see 'ctdbctl share list'")
 
@@ -87,8 +87,10 @@ class Outcome:
     @property
     def warning(self) -> str | None:
         """The first warnings as one text."""
-        more = len(self.warnings) - _WARNINGS_MAX
-        return "; ".join(self.warnings[:_WARNINGS_MAX] + [f"and {more} more"] * (more > 0)) or None
+        shown = self.warnings[:_WARNINGS_MAX]
+        if len(self.warnings) > len(shown):
+            shown.append(f"and {len(self.warnings) - len(shown)} more")
+        return "; ".join(shown) or None
 
     def require_success(self, what: str) -> None:
         """Raise ClientError with the first failure."""
@@ -102,12 +104,12 @@ class Outcome:
 
 def put(*values: Value) -> dict[str, Value | None]:
     """The change that stores these values."""
-    return {entries.key_of(each): each for each in values}
+    return {each.key: each for each in values}
 
 
 def drop(*values: Value) -> dict[str, Value | None]:
     """The change that removes the entries of these values."""
-    return dict.fromkeys(map(entries.key_of, values))
+    return dict.fromkeys(put(*values))
 
 
 def read(
@@ -149,10 +151,7 @@ def change(
     is not known, or after Ctrl-C; the text says which.
     """
     deadline_s = time.monotonic() + cluster.limit_s
-    basis = [
-        *map(entries.key_of, map(Service, scripts)),
-        *(put(SambaSetup()) if entries.SAMBA in scripts else ()),
-    ]
+    basis = planner.basis_of(scripts)
     revision = None
     try:
         require_ready(cluster)
@@ -162,11 +161,9 @@ def change(
             )
             document, changes = current.document, edit(current)
             _require_root_for_adoption(cluster, document, changes)
-            involved = {*basis, *(key for key, value in changes.items() if value)}
-            if busy := [
-                each for key, each in document.entries.items() if key in involved and not each.is_settled
-            ]:
-                _wait_for_other(cluster, busy[0].revision, deadline_s)
+            blocking = document.blocking_revision(changes, basis)
+            if blocking is not None:
+                _wait_for_other(cluster, blocking, deadline_s)
                 continue
             if changes:
                 # This finds the errors that need no node, and so refuses quickly.
@@ -223,12 +220,14 @@ def _require_root_for_adoption(cluster: Cluster, document: Document, changes: Ch
     if not cluster.requester:
         return
     system = {each.name for each in document.values(Group) if each.is_system}
-    for key, value in changes.items():
-        if isinstance(value, Account) and value.adopted and not document.value(key):
-            raise EntryError(key, f"cannot adopt {value} through the API: only root on a node may")
-        if isinstance(value, User):
-            for name in system & value.all_groups - (document.find(value) or User("")).all_groups:
-                raise EntryError(key, f"cannot put {value} into {name!r} through the API: it is the system's")
+    for key, account in entries.select(Account, changes).items():
+        if account.adopted and not document.value(key):
+            raise EntryError(key, f"cannot adopt {account} through the API: only root on a node may")
+    for key, user in entries.select(User, changes).items():
+        old = document.find(user)
+        had = old.all_groups if old else {USERS}
+        for name in system & (user.all_groups - had):
+            raise EntryError(key, f"cannot put {user} into {name!r} through the API: it is the system's")
 
 
 def _plan(
@@ -236,14 +235,18 @@ def _plan(
 ) -> survey.Planned:
     """Have the change planned, and fill in the outcome."""
     outcome.changes = dict(changes)
-    if not scripts and all(each is None or isinstance(each, Receiver) for each in changes.values()):
+    if not planner.needs_survey(changes, scripts):
         return survey.Planned(used_ids=[], steps={})
     cluster.progress("all nodes have checked the change")
     result = run_here(
-        cluster, survey.plan, changes=_encode(changes), scripts=sorted(scripts), is_strict=is_strict
+        cluster,
+        survey.plan,
+        changes=entries.encode_changes(changes),
+        scripts=sorted(scripts),
+        is_strict=is_strict,
     )
     _raise_refusal(result.get("refusal"))
-    outcome.changes = commit.decode_changes(result["changes"])
+    outcome.changes = decode_changes(result["changes"])
     outcome.notes, outcome.directory_notes = result["notes"], result["directory_notes"]
     outcome.handles, outcome.warnings = result["handles"], result["warnings"]
     return result
@@ -256,7 +259,7 @@ def _commit(
         result = run_here(
             cluster,
             commit.commit,
-            changes=_encode(changes),
+            changes=entries.encode_changes(changes),
             expected=expected,
             used_ids=planned["used_ids"],
             steps=planned["steps"],
@@ -304,10 +307,6 @@ def _wait_for_other(cluster: Cluster, revision: int, deadline_s: float) -> None:
             f"cannot commit, nothing was changed: node {format_pnns(waits_for or [cluster.connection.pnn])} "
             "has not applied an earlier change of the same yet; see 'ctdbctl status'"
         )
-
-
-def _encode(changes: Changes) -> dict[str, entries.Fields | None]:
-    return {key: entries.encode(each) if each else None for key, each in changes.items()}
 
 
 def _raise_refusal(refusal: Refusal | None) -> None:

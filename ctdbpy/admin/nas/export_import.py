@@ -10,11 +10,10 @@ from typing import Final
 
 from ctdbpy.admin.nas.file import NasFile, require_small
 from ctdbpy.errors import InvalidArgument
-from ctdbpy.services.nas import entries
+from ctdbpy.services.facts.directories import normalize
 from ctdbpy.services.nas.entries import Export
 from ctdbpy.services.nfs.client_rules import Rule, lift_sec, normalize_clients
 from ctdbpy.services.nfs.servers import exports_file
-from ctdbpy.services.storage.shared_directory import normalize
 
 #: The cluster decides these itself. Without them, clients find the same files with the same rights.
 _REPLACED: Final = ("async", "fsid", "mountpoint", "no_wdelay", "subtree_check")
@@ -29,10 +28,10 @@ def parse(text: str, source: str) -> tuple[NasFile, list[str]]:
         with _blaming(f"{source}:{line.number}"):
             path, rules = normalize(line.path), line.rules()
             clients.setdefault(path, []).extend(map(_for_new_export, rules))
-            if len(clients) > (limit := entries.LIMITS[Export.KIND]):
+            if len(clients) > (limit := Export.LIMIT):
                 raise InvalidArgument(f"the most is {limit} exports")
         left_out.update(*(each.further for each in rules))
-        file.lines.setdefault(entries.key_of(Export(path, [])), line.number)
+        file.lines.setdefault(Export.key_for(path), line.number)
     if not clients:
         raise InvalidArgument(f"cannot adopt '{source}': it has no export")
     for key, (path, given) in zip(file.lines, clients.items(), strict=True):

@@ -17,7 +17,7 @@ from ctdbpy.config.parsing.values import InvalidValue
 from ctdbpy.config.yaml.parser import Mapping, Scalar, Sequence, Tree, describe_value, parse_yaml
 from ctdbpy.config.yaml.writer import quoted
 from ctdbpy.errors import ConfigError, InvalidArgument
-from ctdbpy.services.accounts.model import Group, NextId, User
+from ctdbpy.services.facts.directories import normalize
 from ctdbpy.services.nas import entries
 from ctdbpy.services.nas.document import BYTES_MAX, Document
 from ctdbpy.services.nas.entries import (
@@ -31,9 +31,11 @@ from ctdbpy.services.nas.entries import (
     Target,
     Value,
 )
+from ctdbpy.services.nas.kinds.account.model import Group, NextId, User
+from ctdbpy.services.nas.kinds.share.model import option_name
+from ctdbpy.services.nas.kinds.target.model import BLOCK_BYTES
 from ctdbpy.services.nfs.client_rules import normalize_clients, normalize_sec
 from ctdbpy.services.storage import snapshot_schedule
-from ctdbpy.services.storage.shared_directory import normalize
 
 _HEADING: Final = "# The shares, exports, LUNs and services of the cluster. 'ctdbctl apply FILE' makes it so."
 _LISTS: Final[dict[str, type[Value]]] = {
@@ -107,18 +109,21 @@ def format_file(document: Document, domain: Domain | None) -> str:
     by_hand = [each.share for each in document.values(Continuous) if each.is_on]
     for name, items in (
         ("services", [each for each in services if not (domain and each == entries.WINBIND)]),
-        ("continuous shares", [each for each in by_hand if not document.find(Share(each, ""))]),
+        ("continuous shares", [each for each in by_hand if not document.get(Share, each)]),
     ):
         lines += [f"{name}: [{', '.join(map(quoted, items))}]"] if items else []
-    lines += ["local open ids: yes"] * document.is_on(LocalOpenIds())
+    if document.is_on(LocalOpenIds()):
+        lines.append("local open ids: yes")
+    continuous = set(map(Share.key_for, by_hand))
     lines += [f"next id: {each.id}" for each in document.values(NextId)]
     for name, kind in _LISTS.items():
         values: list[Any] = document.values(kind)
         lines += [f"{name}:"] if values else []
         for value in values:
             first, *rest = format_value(value)
-            is_continuous = isinstance(value, Share) and document.is_on(Continuous(value.name))
-            lines += [f"  - {first}", *(f"    {each}" for each in rest + ["continuous: yes"] * is_continuous)]
+            if value.key in continuous:
+                rest.append("continuous: yes")
+            lines += [f"  - {first}", *(f"    {each}" for each in rest)]
     return "".join(f"{_escaped(line)}\n" for line in lines)
 
 
@@ -185,8 +190,8 @@ def _read(file: NasFile, tree: Tree) -> None:
     for item in _items(top.get("continuous shares")):
         _add(file, Continuous(_text(item, "a share")), item)
     for name, kind in _LISTS.items():
-        if len(items := _items(top.get(name))) > entries.LIMITS[kind.KIND]:
-            raise _Invalid(top[name], f"it has {len(items)} {name}; the most is {entries.LIMITS[kind.KIND]}")
+        if len(items := _items(top.get(name))) > kind.LIMIT:
+            raise _Invalid(top[name], f"it has {len(items)} {name}; the most is {kind.LIMIT}")
         for item in items:
             extra: dict[str, Tree | None] = dict.fromkeys(_EXTRAS.get(name, ()))
             value = _record(kind, item, extra)
@@ -202,7 +207,7 @@ def _add(file: NasFile, value: Value, tree: Tree) -> None:
         value = _normalized(value)
     except InvalidArgument as error:
         raise _Invalid(tree, error) from None
-    if (key := entries.key_of(value)) in file.values:
+    if (key := value.key) in file.values:
         raise _Invalid(tree, f"{value} is on line {file.lines[key]} already")
     file.values[key], file.lines[key] = value, tree.line
 
@@ -266,7 +271,7 @@ def _convert(hint: Any, name: str, tree: Tree) -> Any:
         if hint in (bool, bool | None):
             return parse_bool(text)
         if name in ("size", "quota"):
-            return parse_quantity(text, "bytes", multiple_of=entries.BLOCK_BYTES if name == "size" else 1)
+            return parse_quantity(text, "bytes", multiple_of=BLOCK_BYTES if name == "size" else 1)
         return parse_quantity(text) if hint is int else text
     except InvalidValue as error:
         raise _Invalid(tree, f"{text!r} cannot be used for '{name}'; {error}") from None
@@ -279,7 +284,7 @@ def _options(tree: Tree) -> dict[str, str]:
         )
     found = {}
     for key, value in tree:
-        if (name := entries.option_name(key.text)) in found:
+        if (name := option_name(key.text)) in found:
             raise _Invalid(key, f"'options' has {name!r} twice")
         if isinstance(value, Scalar) and value.is_null:
             raise _Invalid(key, f"{name!r} has no value; write '' for an empty one")

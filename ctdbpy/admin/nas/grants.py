@@ -9,9 +9,10 @@ from dataclasses import replace
 from ctdbpy.admin.nas.change import Changes, Current, Outcome, change, put, require_ready, run_here
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.errors import ClientError, InvalidArgument
-from ctdbpy.services.nas import grants, reach, share_lists
-from ctdbpy.services.nas.entries import Share, key_of
-from ctdbpy.services.nas.planning.shares import needs_grant
+from ctdbpy.services.nas import grants, reach
+from ctdbpy.services.nas.entries import Share
+from ctdbpy.services.nas.kinds.share import lists
+from ctdbpy.services.nas.kinds.share.planning import needs_grant
 from ctdbpy.services.storage.acls import Access
 from ctdbpy.services.storage.tree_permissions import Result
 
@@ -19,7 +20,10 @@ from ctdbpy.services.storage.tree_permissions import Result
 def set_access(
     cluster: Cluster, share: str, name: str, access: Access | None, options: dict[str, str] | None = None
 ) -> Outcome:
-    """access: None revokes it. options: are set together with the lists. Raises ClientError."""
+    """Change the access of a user or @group. Raises ClientError.
+
+    access: None revokes it. options: are set together with the lists.
+    """
     require_ready(cluster)
     # A name that was deleted from its domain can still be taken out of the lists.
     why_unknown = run_here(cluster, grants.check, name=name)
@@ -28,22 +32,22 @@ def set_access(
         old = current.managed_share(share)
         if old.homes:
             raise InvalidArgument(f"cannot change the permissions of {old}: each home belongs to its user")
-        if why_unknown and (access or not share_lists.names(old, name)):
+        if why_unknown and (access or not lists.names(old, name)):
             raise InvalidArgument(why_unknown)
         if access:
-            new = share_lists.with_grant(old, name, may_write=access != Access.READ)
+            new = lists.with_grant(old, name, may_write=access != Access.READ)
         else:
-            new = share_lists.without(old, name)
+            new = lists.without(old, name)
         return put(replace(new, options=(new.options or {}) | options) if options else new)
 
-    outcome = change(cluster, edit, with_shares=True, keep=[key_of(Share(share, ""))])
+    outcome = change(cluster, edit, with_shares=True, keep=[Share.key_for(share)])
     old = Current(outcome.before).managed_share(share)
     outcome.require_success(f"cannot change {old}")
     outcome.directory_notes = []
     outcome.warnings = [each for each in outcome.warnings if each != needs_grant(old, [name])]
     if not why_unknown:
         _pass_down(cluster, old, name, access, outcome)
-    if not (access or options or (old.valid_users and share_lists.names(old, name))):
+    if not (access or options or (old.valid_users and lists.names(old, name))):
         how = "may admit it through a group" if old.valid_users else "admits all users"
         outcome.warnings.append(f"'{name}' may still have access, because {old} {how}")
     return outcome

@@ -15,6 +15,7 @@ from ctdbpy.config.paths import ISCSI_FILE
 from ctdbpy.config.schema import mounts
 from ctdbpy.config.services.iscsi_model import IscsiConfig, Target
 from ctdbpy.errors import ConfigError, ServiceError
+from ctdbpy.services.facts.portals import WILDCARDS
 from ctdbpy.services.iscsi import health, launch, portal_addresses, supervisor_client
 from ctdbpy.services.iscsi.stgt import PORT
 from ctdbpy.services.runtime import addresses, checks, configured, directories, state
@@ -227,7 +228,7 @@ def _check_portal(
                 raise ServiceError(
                     f"cannot serve '{address}' reliably: its tgtd failed {portal['failures']} times in a row"
                 )
-            health.discover(portal_addresses.WILDCARDS.get(address, address), PORT, timeout_s=timeout_s)
+            health.discover(WILDCARDS.get(address, address), PORT, timeout_s=timeout_s)
             if portal["reason"]:
                 event.warnings.append(portal["reason"])  # A new LUN could not be added yet.
             # Supervisors of earlier releases report no lockers: their tgtd has all locks.
@@ -416,7 +417,7 @@ def _check_programs() -> None:
             raise ServiceError(
                 f"cannot serve iSCSI: there is no program '{program}'; install the package tgt"
             )
-    wildcards = portal_addresses.WILDCARDS.keys() & set(addresses.listeners(PORT))
+    wildcards = WILDCARDS.keys() & set(addresses.listeners(PORT))
     if wildcards:
         raise ServiceError(
             f"cannot serve iSCSI: another program has port {PORT} of every address; disable tgt.service"

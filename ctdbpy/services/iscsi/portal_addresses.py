@@ -7,15 +7,9 @@ node of a cluster may also use an address of its host, or a wildcard, which outl
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from typing import Final
-
+from ctdbpy.services.facts.portals import WILDCARDS
 from ctdbpy.services.runtime import addresses, configured
 from ctdbpy.services.runtime.event import ScriptEvent
-
-ANY_IPV4: Final = "0.0.0.0"
-#: Each with the address at which this host reaches a server that listens there.
-WILDCARDS: Final = {ANY_IPV4: "127.0.0.1", "::": "::1"}
 
 
 def is_only_node(event: ScriptEvent) -> bool:
@@ -29,12 +23,3 @@ def of_host(event: ScriptEvent) -> list[str]:
     if not is_only_node(event):
         return []
     return sorted({*WILDCARDS, *addresses.local()}.difference(addresses.public(event)))
-
-
-def why_port_is_taken(address: str, others: Iterable[str]) -> str:
-    """Why a tgtd cannot listen at an address beside those of the other addresses, or ""."""
-    for other in others:
-        is_same_family = (":" in address) == (":" in other)
-        if other != address and is_same_family and (address in WILDCARDS or other in WILDCARDS):
-            return f"another target is at {other}; either all targets listen at every address, or none does"
-    return ""

@@ -46,8 +46,8 @@ from ctdbpy.host.ip.connections import FAMILY as SOCKET_FAMILY
 from ctdbpy.host.ip.connections import list_sockets
 from ctdbpy.host.ip.netlink import Netlink
 from ctdbpy.host.process.children import Children
+from ctdbpy.services.facts.portals import WILDCARDS
 from ctdbpy.services.iscsi.portal import Phase, Portal
-from ctdbpy.services.iscsi.portal_addresses import WILDCARDS
 from ctdbpy.services.iscsi.stgt import PORT
 from ctdbpy.services.iscsi.supervisor_client import FAILURES_MAX
 from ctdbpy.services.runtime import log

@@ -5,20 +5,23 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
-from pathlib import Path
 from typing import Final, TypedDict
 
 from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition
-from ctdbpy.services.runtime import state
+from ctdbpy.services.nas.core.ports import Drift
 from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.services.runtime.state import StateFile
 
 LIFETIME_S: Final = 3600
 _NOTICES_MAX: Final = 5
 
 
 class Notice(TypedDict):
-    """key, revision: of the account's entry. at_s: monotonic, because no boot keeps the file."""
+    """A `Drift` that the status names.
+
+    key, revision: of the account's entry. at_s: monotonic, because no boot keeps the file.
+    """
 
     key: str
     revision: int | None
@@ -26,6 +29,21 @@ class Notice(TypedDict):
     account: str
     how: str
     command: str
+
+
+_NOTICES: Final = StateFile("nas/undone", list[Notice])
+
+
+def of_drift(drift: Drift, revision: int | None) -> Notice:
+    """The notice for a change that was undone just now."""
+    return Notice(
+        key=drift.key,
+        revision=revision,
+        at_s=time.monotonic(),
+        account=drift.account,
+        how=drift.how,
+        command=drift.command,
+    )
 
 
 def conditions(event: ScriptEvent) -> list[Condition]:
@@ -44,13 +62,9 @@ def update(event: ScriptEvent, new: list[Notice], revision_of: Callable[[str], i
     }
     notices = list(by_command.values())[-_NOTICES_MAX:]
     if notices != old:
-        state.write(_file(event), notices)
+        _NOTICES.write(event, notices)
 
 
 def _read(event: ScriptEvent) -> list[Notice]:
-    stored: list[Notice] = state.read(_file(event)) or []
+    stored = _NOTICES.read(event) or []
     return [each for each in stored if time.monotonic() - each["at_s"] < LIFETIME_S]
-
-
-def _file(event: ScriptEvent) -> Path:
-    return event.state_dir("nas") / "undone"

@@ -8,11 +8,12 @@ from typing import Any, Final, TypedDict
 
 from ctdbpy.client.connection import TimeUp
 from ctdbpy.client.nodes import Cluster, active
-from ctdbpy.errors import CtdbpyError, InvalidArgument
-from ctdbpy.services.nas import entries, store
-from ctdbpy.services.nas.document import Document, EntryError
-from ctdbpy.services.nas.entries import Fields, Value
-from ctdbpy.services.nas.steps import Step
+from ctdbpy.errors import CtdbpyError
+from ctdbpy.services.nas import store
+from ctdbpy.services.nas.core.refusal import Refusal, to_refusal
+from ctdbpy.services.nas.core.steps import Step
+from ctdbpy.services.nas.document import Document
+from ctdbpy.services.nas.entries import Fields, Value, decode_changes
 from ctdbpy.services.runtime.actions import action
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.storage import share_database, shared_directory
@@ -25,23 +26,21 @@ _WAIT_S: Final = 10.0
 _POLL_S: Final = 0.03
 
 
-class Refusal(TypedDict):
-    """Why nothing was committed. key: the entry that is to blame, or ""."""
-
-    key: str
-    text: str
-    is_invalid: bool
-
-
 class Committed(TypedDict):
-    """revision: None if nothing was committed. Without a refusal, another change was in the way."""
+    """The result of `commit`.
+
+    revision: None if nothing was committed. Without a refusal, another change was in the way.
+    """
 
     revision: int | None
     refusal: Refusal | None
 
 
 class Convergence(TypedDict):
-    """waits_for: the nodes that have not applied a change yet. failures: key, node and error of each."""
+    """The result of `wait`.
+
+    waits_for: the nodes that have not applied a change yet. failures: key, node and error of each.
+    """
 
     waits_for: list[int]
     failures: list[tuple[str, int, str]]
@@ -68,7 +67,7 @@ def commit(
         values = decode_changes(changes)
         _check_paths(values, store.read(event))
         with store.transaction(event) as document:
-            if all(document.revision_of(key) == each for key, each in expected.items()):
+            if document.has_revisions(expected):
                 revision = document.propose(values, used_ids, steps)
     except CtdbpyError as error:
         if revision is not None:
@@ -86,49 +85,28 @@ def wait(event: ScriptEvent, *, revision: int) -> Convergence:
 
         def is_settled() -> bool | None:
             nonlocal document, seen
-            if (
-                number := connection.try_ask(Control.GET_DB_SEQNUM, db_id_of(share_database.DATABASE))
-            ) != seen:
+            number = connection.try_ask(Control.GET_DB_SEQNUM, db_id_of(share_database.DATABASE))
+            if number != seen:
                 document, seen = store.read(event), number
-            return not _waits_for(document, revision, cluster) or None
+            return not document.waits_for(revision, active(cluster.nodes())) or None
 
         with suppress(TimeUp):
             cluster.until("it has settled", is_settled, _POLL_S)
-        waits_for = _waits_for(document, revision, cluster)
+        waits_for = document.waits_for(revision, active(cluster.nodes()))
         store.notify(connection, waits_for)
         if not waits_for and document.unsettled(revision):
             # The node that it was waiting for has left.
             with store.transaction(event) as document:
                 pass
-            waits_for = _waits_for(document, revision, cluster)
+            waits_for = document.waits_for(revision, active(cluster.nodes()))
     failures = [(key, each.node, each.error) for each in document.failures_of(revision) for key in each.keys]
     return Convergence(waits_for=waits_for, failures=failures)
 
 
-def decode_changes(changes: dict[str, Fields | None]) -> dict[str, Value | None]:
-    """The values of a request. Raises InvalidArgument."""
-    values = {key: entries.decode(key, each) for key, each in changes.items()}
-    for key, value in values.items():
-        if changes[key] is not None and (value is None or entries.key_of(value) != key):
-            raise InvalidArgument(f"cannot change {key!r}: this node's release does not know such an entry")
-    return values
-
-
-def to_refusal(error: Exception) -> Refusal:
-    """An error as data."""
-    key = error.key if isinstance(error, EntryError) else ""
-    return Refusal(key=key, text=str(error), is_invalid=isinstance(error, InvalidArgument))
-
-
 def _check_paths(values: dict[str, Value | None], document: Document) -> None:
-    """The API has no privileges, and must not get them by sharing the node's own files."""
-    for key, value in values.items():
-        for path in set(entries.paths_of(value)).difference(entries.paths_of(document.value(key))):
-            shared_directory.require_servable(path)
-
-
-def _waits_for(document: Document, revision: int, cluster: Cluster) -> list[int]:
-    nodes = active(cluster.nodes())
-    return sorted(
-        {pnn for each in document.unsettled(revision) for pnn in nodes if pnn not in each.applied_by}
-    )
+    """Refuse the node's own files. The API has no privileges, and must not get them by sharing those."""
+    for value in filter(None, values.values()):
+        old = document.find(value)
+        for path in value.paths:
+            if old is None or path not in old.paths:
+                shared_directory.require_servable(path)

@@ -22,6 +22,7 @@ from ctdbpy.conditions.condition import Condition
 from ctdbpy.config.schema.storage import CEPHFS
 from ctdbpy.errors import CheckError, ServiceError
 from ctdbpy.services.facts.locations import DirectLocation
+from ctdbpy.services.nas.kinds.share.handles import PERSISTENT_KIND
 from ctdbpy.services.nfs import overlap
 from ctdbpy.services.nfs.servers.selection import configured_server
 from ctdbpy.services.runtime import checks, commands, configured
@@ -43,6 +44,7 @@ from ctdbpy.services.smb.smb_conf import (
     CONTINUOUS,
     CONTINUOUS_SHARE,
     DURABLE_SHARE,
+    EXCLUDES_DURABLE_HANDLES,
     PERSISTENT,
     SYNCED_WRITES,
     SambaConfiguration,
@@ -50,7 +52,6 @@ from ctdbpy.services.smb.smb_conf import (
 
 _ON_DEMAND: Final = "rpc start on demand helpers"
 GLOBAL_SETTINGS: Final = {PERSISTENT: "yes", _ON_DEMAND: "no"}
-PERSISTENT_KIND: Final = "persistent"
 #: In the registry, this prefix and a name of SYNCED_WRITES keep the section's own earlier value, or _UNSET.
 _PREVIOUS: Final = "ctdbpy:previous "
 _UNSET: Final = "unset"
@@ -66,9 +67,11 @@ def run(event: ScriptEvent) -> None:
         return
     action, name = event.arguments
     is_on = action != "off"
-    event.output.append(
-        check(event, name, is_on=is_on) if action == "try" else change(event, name, is_on=is_on)[0]
-    )
+    if action == "try":
+        kind = check(event, name, is_on=is_on)
+    else:
+        kind, _ = change(event, name, is_on=is_on)
+    event.output.append(kind)
 
 
 def check(event: ScriptEvent, name: str, *, is_on: bool) -> str:
@@ -80,7 +83,8 @@ def change(event: ScriptEvent, name: str, *, is_on: bool) -> tuple[str, bool]:
     """Change a share's settings. Returns the kind of handles, and whether any was missing."""
     configuration = _read(event)
     kind, required = _plan(event, configuration, name, is_on=is_on)
-    if is_missing := bool(_missing_settings(configuration, required)):
+    is_missing = bool(_missing_settings(configuration, required))
+    if is_missing:
         _apply(event, configuration, required)
     smbd.reconfigure(event, needs_persistent_handles="global" in required)
     return kind, is_missing
@@ -110,6 +114,7 @@ def start_rpc_on_demand() -> None:
 def _plan(
     event: ScriptEvent, configuration: SambaConfiguration, name: str, *, is_on: bool
 ) -> tuple[str, _Sections]:
+    """The kind of handles, and the settings that they need. Raises ServiceError if there can be none."""
     share = _find_share(configuration, name)
     is_persistent = PERSISTENT in configuration.sections["global"]
     kind = PERSISTENT_KIND if is_persistent else "durable"
@@ -117,8 +122,9 @@ def _plan(
         # The other settings stay: they change how smbd keeps the locks that clients hold at this moment.
         return kind, {share: {CONTINUOUS: "no"}} if is_persistent else {}
     if configuration.has_local_open_ids:
-        raise ServiceError(open_ids.EXCLUDES_DURABLE_HANDLES)
-    if conflict := _nfs_conflict(event, configuration, share):
+        raise ServiceError(EXCLUDES_DURABLE_HANDLES)
+    conflict = _nfs_conflict(event, configuration, share)
+    if conflict:
         raise ServiceError(conflict)
     if is_persistent:
         return kind, {"global": GLOBAL_SETTINGS, share: CONTINUOUS_SHARE}
@@ -203,7 +209,8 @@ def _nfs_conflict(event: ScriptEvent, configuration: SambaConfiguration, share: 
 
 def _place_of(configuration: SambaConfiguration, share: str) -> str | DirectLocation:
     """A share's directory on this host, or inside the storage that its VFS module reaches; "" if unknown."""
-    if location := configuration.location_of(share):
+    location = configuration.location_of(share)
+    if location:
         return location
     directory = configuration.directory_of(share)
     return directory.directory if directory else ""
@@ -226,7 +233,8 @@ def _apply(event: ScriptEvent, before: SambaConfiguration, required: _Sections) 
             set_options = _set_in_registry if section in in_registry else _set_in_file
             set_options(section, options, undo)
         after = _read(event)
-        if missing := _missing_settings(after, required):
+        missing = _missing_settings(after, required)
+        if missing:
             raise ServiceError(f"another part of Samba's configuration overrides {', '.join(missing)}")
         if set(before.shares()) != set(after.shares()):
             raise ServiceError(f"with {conf_files.OVERRIDES_FILE}, Samba would have other shares than now")

@@ -11,13 +11,13 @@ from __future__ import annotations
 from ctdbpy.client.nodes import Cluster, active, process_exists
 from ctdbpy.services.domain import membership, settings, steps
 from ctdbpy.services.domain.membership import Membership
-from ctdbpy.services.nas import entries, store
+from ctdbpy.services.nas import store
 from ctdbpy.services.nas.entries import WINBIND, Service
 from ctdbpy.services.runtime.actions import action
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.node_actions import run_on_nodes
 
-_KEY = entries.key_of(Service(WINBIND))
+_KEY = Service(WINBIND).key
 
 
 @action("membership.finish", script=WINBIND)

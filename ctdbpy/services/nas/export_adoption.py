@@ -10,10 +10,11 @@ import os
 
 from ctdbpy.client.nodes import Cluster, active
 from ctdbpy.errors import InvalidArgument, NotFound, ServiceError
-from ctdbpy.services.nas import entries, exports, store
+from ctdbpy.services.facts.nfs_servers import ConfiguredExport
+from ctdbpy.services.nas import entries, store
+from ctdbpy.services.nas.document import Document
 from ctdbpy.services.nas.entries import NFS, Export, Fields, Service, Value
 from ctdbpy.services.nfs.export_table import IDS, rules_of
-from ctdbpy.services.nfs.servers.base import ConfiguredExport
 from ctdbpy.services.nfs.servers.selection import configured_server
 from ctdbpy.services.runtime.actions import action
 from ctdbpy.services.runtime.event import ScriptEvent
@@ -32,49 +33,72 @@ def describe(event: ScriptEvent, *, path: str) -> tuple[dict[str, Fields], list[
     server = configured_server(event)
     others, found = server.exports_by_hand(), {}
     for directory in [path] if path else dict.fromkeys(map(_directory_of, others)):
-        if not (own := [each for each in others if _serves(each, directory)]):
+        own = [each for each in others if _serves(each, directory)]
+        if not own:
             raise NotFound("no export by hand has this directory; see 'ctdbctl export list'")
         try:
-            export = exports.from_row(server.read_by_hand(own[0], directory))
+            export = Export.from_row(server.read_by_hand(own[0], directory))
             if export.id and len(own) > 1:
                 raise InvalidArgument("several exports have this directory")
             export.check()
         except InvalidArgument as error:
             raise InvalidArgument(str(error) if path else f"{directory!r}: {error}") from None
-        found[entries.key_of(export)] = entries.encode(export)
+        found[export.key] = entries.encode(export)
         others = [each for each in others if each not in own]
     return found, [each["export_id"] or 0 for each in others]
 
 
 @action("export_adoption.commit", script=NFS)
 def commit(event: ScriptEvent, *, path: str) -> tuple[int, list[str]]:
-    """Returns the revision and the paths. path: "" for all; if one is refused, none is adopted."""
+    """Adopt an export, and return the revision and the paths.
+
+    path: "" for all. If one is refused, none is adopted.
+    """
     with store.connect(event) as connection:
-        answers = require_all(
-            run_on_nodes(connection, active(Cluster(connection).nodes()), describe, path=path)
-        )
-    if not (found := {pnn: each for pnn, each in answers.items() if each}):
-        raise ServiceError(f"no node runs {NFS}; enable that script first")
-    stored, used_ids = found[first := min(found)]
-    for pnn, (other, _) in found.items():
-        if keys := [key for key in stored | other if stored.get(key) != other.get(key)]:
-            raise ServiceError(f"{keys[0].partition('/')[2]!r} differs between nodes {first} and {pnn}")
-    if not stored:
-        raise NotFound("the server has none that was made by hand; for those of another server, give --file")
+        nodes = active(Cluster(connection).nodes())
+        answers = require_all(run_on_nodes(connection, nodes, describe, path=path))
+    serving = {pnn: answer for pnn, answer in answers.items() if answer}
+    stored, used_ids = _agree(serving)
+
     with store.transaction(event) as document:
         for key in stored.keys() & document.entries:
             raise InvalidArgument(f"ctdbctl manages {stored[key]['path']!r} already")
         # For its checks, and the ids.
-        document.propose({key: entries.decode(key, each) for key, each in stored.items()}, used_ids)
-        adopted = [each for each in document.values(Export) if entries.key_of(each) in stored]
-        service = [Service(NFS)] * (len(found) == len(answers) and not document.find(Service(NFS)))
-        values: list[Value] = [*adopted, *service]
-        document.adopt({entries.key_of(each): each for each in values})
-        # A later export must not get an fsid that these keep.
-        for rule in (rule for each in adopted for rule in rules_of(exports.render(each))):
-            if (fsid := rule.further.get("fsid", "")).isdecimal() and int(fsid) in IDS:
-                document.next_export_id = max(document.next_export_id, int(fsid) + 1)
-    return document.revision, [each.path for each in adopted]
+        document.propose(entries.decode_changes(stored), used_ids)
+        adopted: dict[str, Value] = {}
+        paths = []
+        for export in document.values(Export):
+            if export.key in stored:
+                adopted[export.key] = export
+                paths.append(export.path)
+                _reserve_fsids(document, export)
+        if len(serving) == len(answers) and document.get(Service, NFS) is None:
+            adopted[Service.key_for(NFS)] = Service(NFS)
+        document.adopt(adopted)
+    return document.revision, paths
+
+
+def _agree(answers: dict[int, tuple[dict[str, Fields], list[int]]]) -> tuple[dict[str, Fields], list[int]]:
+    """The answer to `describe` that all NFS servers have given. Raises CtdbpyError if there is none."""
+    if not answers:
+        raise ServiceError(f"no node runs {NFS}; enable that script first")
+    first = min(answers)
+    stored, used_ids = answers[first]
+    for pnn, (other, _) in answers.items():
+        for key in stored | other:
+            if stored.get(key) != other.get(key):
+                raise ServiceError(f"{key.partition('/')[2]!r} differs between nodes {first} and {pnn}")
+    if not stored:
+        raise NotFound("the server has none that was made by hand; for those of another server, give --file")
+    return stored, used_ids
+
+
+def _reserve_fsids(document: Document, export: Export) -> None:
+    """Keep later exports from getting an fsid that an adopted one has."""
+    for rule in rules_of(export.to_row()):
+        fsid = rule.further.get("fsid", "")
+        if fsid.isdecimal() and int(fsid) in IDS:
+            document.next_export_id = max(document.next_export_id, int(fsid) + 1)
 
 
 def _directory_of(export: ConfiguredExport) -> str:

@@ -10,25 +10,26 @@ All functions raise CtdbpyError and OSError.
 from __future__ import annotations
 
 import grp
+from contextlib import suppress
 from dataclasses import replace
 from typing import Final
 
 from ctdbpy.config.paths import Paths
-from ctdbpy.errors import CheckError, CtdbpyError, StoreError
+from ctdbpy.errors import CheckError, CtdbpyError, ServiceError, StoreError
 from ctdbpy.host.files.atomic import replace_file
-from ctdbpy.services.accounts import host, passwords
-from ctdbpy.services.accounts.model import User
-from ctdbpy.services.nas import accounts, entries, store
+from ctdbpy.services.nas import store
+from ctdbpy.services.nas.core.run import Run
 from ctdbpy.services.nas.document import Document
-from ctdbpy.services.nas.entries import SAMBA, WINBIND, SambaSetup, Service, Share
-from ctdbpy.services.nas.registry_shares import RegistryShares
-from ctdbpy.services.nas.run import Run
+from ctdbpy.services.nas.entries import SAMBA, WINBIND, Changes, SambaSetup, Service, Share
+from ctdbpy.services.nas.hosts import account_files
+from ctdbpy.services.nas.hosts.local import local_host
+from ctdbpy.services.nas.kinds.account.kind import removed_users, write_accounts
+from ctdbpy.services.nas.kinds.account.model import User
+from ctdbpy.services.nas.kinds.share.registry import RegistryShares
 from ctdbpy.services.runtime import configured
 from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.smb import registry, setup, standalone
-from ctdbpy.services.smb.conf_files import SectionFiles
-from ctdbpy.services.smb.installation import main_file
-from ctdbpy.services.smb.smb_conf import SambaConfiguration
+from ctdbpy.services.smb import passwords, registry, setup, standalone, testparm
+from ctdbpy.services.smb.smb_conf import SambaConfiguration, clustering_option
 from ctdbpy.services.smb.standalone import DatabaseReader
 from ctdbpy.services.storage import share_database
 
@@ -57,18 +58,19 @@ def restore_samba(
     """
     document = read_document(event, read)
     standalone.export_databases(event, read, configuration)
-    _delete_passwords(Run(event, document))
-    _apply_shares(document, is_registry_lost=not read(standalone.REGISTRY))
-    write_marker(paths)
-    setup.make_standalone()
-    try:
-        # Not earlier: a node that starts again needs an account to delete its password, and may need a
-        # section of smb.conf.
-        accounts.follow(Run(event, document), has_daemon=False)
-        SectionFiles(main_file()).comment_out(_being_adopted(document))
-    except (CtdbpyError, OSError) as error:
-        return [f"the last change is not complete: {error}"]
-    return []
+    with local_host(event) as host:
+        _delete_passwords(Run(host, document))
+        warnings = _apply_shares(document, configuration, is_registry_lost=not read(standalone.REGISTRY))
+        write_marker(paths)
+        setup.make_standalone()
+        try:
+            # Not earlier: a node that starts again needs an account to delete its password, and may need a
+            # section of smb.conf.
+            write_accounts(Run(host, document))
+            host.samba.retire_sections(_being_adopted(document))
+        except (CtdbpyError, OSError) as error:
+            warnings.append(f"the last change is not complete: {error}")
+    return warnings
 
 
 def write_marker(paths: Paths) -> None:
@@ -94,39 +96,70 @@ def _turn_samba_off(event: ScriptEvent, document: Document) -> None:
     found = document.find(SambaSetup())
     if found and found.is_on:
         standalone.mark_imported(event)
-        services = {entries.key_of(Service(script)): None for script in (SAMBA, WINBIND)}
-        document.adopt({entries.key_of(found): replace(found, is_on=False, imports=True), **services})
+        services = {Service(script).key: None for script in (SAMBA, WINBIND)}
+        document.adopt({found.key: replace(found, is_on=False, imports=True), **services})
 
 
 def _keep_removals(document: Document) -> None:
     """Do not bring back the accounts and memberships that the administrator has removed meanwhile."""
-    tables = host.read()
+    tables = account_files.read()
     members = {each.gr_name: each.gr_mem for each in grp.getgrall()}
     for user in document.values(User):
         groups = [name for name in user.groups if user.name in members.get(name, ())]
         if not tables.has(user):
-            del document.entries[entries.key_of(user)]
+            del document.entries[user.key]
         elif groups != user.groups:
-            document.amend({entries.key_of(user): replace(user, groups=groups)})
+            document.amend({user.key: replace(user, groups=groups)})
 
 
 def _delete_passwords(run: Run) -> None:
-    for user in run.gone(User):
-        if not accounts.is_rolled_back(run, user) and user.identity in passwords.users(is_clustered=False):
+    for user in removed_users(run):
+        if user.identity in passwords.users(is_clustered=False):
             passwords.delete(user.name, is_clustered=False)
 
 
-def _apply_shares(document: Document, *, is_registry_lost: bool) -> None:
+def _apply_shares(
+    document: Document, configuration: SambaConfiguration, *, is_registry_lost: bool
+) -> list[str]:
+    """Write the changes that are under way to the host's registry. Returns warnings.
+
+    If Samba rejects the result, those shares get their last good values. If it still does, they are left out.
+    """
+    with suppress(ServiceError):  # smb.conf may include the registry, which is another one now.
+        configuration = setup.read_standalone_configuration()
+    changing = document.under_way(Share)
+    due = document.keys(Share) if is_registry_lost else changing
+    wanted = {key: document.value(key) for key in due}
+    good = {key: document.decode(key, entry.good) for key, entry in changing.items() if entry.is_proposed}
+
+    warnings = []
+    reason = _try_shares(document, wanted, configuration)
+    for fallback in (good, dict.fromkeys(changing)):
+        if reason and fallback:
+            for share in filter(None, map(document.value, fallback)):
+                outcome = "keeps its earlier settings" if fallback[share.key] else "is left out"
+                warnings.append(f"{share} {outcome}: {reason}")
+            reason = _try_shares(document, fallback, configuration)
+    if reason:
+        warnings.append(reason)
+    return warnings
+
+
+def _try_shares(document: Document, shares: Changes, configuration: SambaConfiguration) -> str:
+    """Write these values to the host's registry. Returns why Samba rejects them, or ""."""
     # As final entries, shares that were closed for a change of their file ids open again.
-    due = [key for key in document.keys(Share) if is_registry_lost or not document.entries[key].is_settled]
-    document.adopt({key: document.value(key) for key in due})
-    defaults = setup.read_standalone_configuration().sections["global"]
-    plan = RegistryShares(document, registry.read(is_clustered=False), defaults).plan(is_leader=True)
+    document.adopt(shares)
+    sections = registry.read(is_clustered=False)
+    plan = RegistryShares(document, sections, configuration.sections["global"]).plan(is_leader=True)
     for name in plan.deletions:
         registry.delete_section(name, is_clustered=False)
-    registry.update_sections(plan.updates, is_clustered=False)
+    try:
+        registry.update_sections(plan.updates, is_clustered=False)
+    except registry.Rejected as error:
+        return str(error)
+    return testparm.why_unloadable(clustering_option(is_clustered=False))
 
 
 def _being_adopted(document: Document) -> set[str]:
     adopted = (each for each in document.values(Share) if each.replaces_section)
-    return {each.identity for each in adopted if not document.entries[entries.key_of(each)].is_settled}
+    return {each.identity for each in adopted if not document.entries[each.key].is_settled}

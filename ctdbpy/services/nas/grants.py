@@ -13,13 +13,15 @@ from typing import Final, TypedDict
 from ctdbpy.errors import NotFound, ServiceError
 from ctdbpy.services.audit import trail
 from ctdbpy.services.audit.model import CHANGED, Change, Difference
-from ctdbpy.services.nas import share_lists, store
-from ctdbpy.services.nas.entries import SAMBA, Share, key_of
+from ctdbpy.services.nas import store
+from ctdbpy.services.nas.document import Document
+from ctdbpy.services.nas.entries import SAMBA, Share
+from ctdbpy.services.nas.kinds.share import lists
 from ctdbpy.services.runtime.actions import action
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.smb import accounts, setup
 from ctdbpy.services.storage import direct_directory, shared_directory
-from ctdbpy.services.storage.acls import Access
+from ctdbpy.services.storage.acls import Access, Account
 from ctdbpy.services.storage.cephfs_sessions import Sessions
 from ctdbpy.services.storage.shared_directory import MountedDirectory, OpenDirectory
 from ctdbpy.services.storage.tree_permissions import Result, TreeChange
@@ -31,8 +33,9 @@ NAMED_MAX: Final = 20
 
 
 class Batch(TypedDict):
-    """counts, examples: by `tree_permissions.Result`. after: where to go on; None at the end.
+    """The result of one `pass_down`.
 
+    counts, examples: by `tree_permissions.Result`. after: where to go on; None at the end.
     kept: by reason, the first paths that were left alone.
     """
 
@@ -64,21 +67,15 @@ def pass_down(
     event: ScriptEvent, *, share: str, name: str, access: int | None, after: list[str] | None
 ) -> Batch:
     """Change the next files. access: an `Access`, or None to revoke it."""
-    document, account = store.read(event), accounts.find(name)
-    if (own := document.find(Share(share, ""))) is None:
+    document = store.read(event)
+    account = accounts.find(name)
+    own = document.get(Share, share)
+    if own is None:
         raise NotFound(f"cannot find the share {share!r}")
-    # A user and a group with one number are the same account only if they have one SID.
-    twin = accounts.by_id(account.id, is_group=not account.is_group)
     top = PurePosixPath(own.path)
-    others = [e for e in document.values(Share) if e != own and bool(e.client) == bool(own.client)]
-    paths = [PurePosixPath(each.path) for each in others]
-    spared = [each.relative_to(top).parts for each in paths if top in each.parents]
-    if not access and any(top.is_relative_to(e.path) and share_lists.names(e, name) for e in others):
-        spared.append(())
-    aliases = [twin] * (twin.sid == account.sid)
-    if not account.is_group and (sid := accounts.local_sid(name)):
-        aliases.append(replace(account, sid=sid))
-    change = TreeChange(account, Access(access) if access else None, aliases, spared, *_creation_masks(own))
+    level = Access(access) if access else None
+    spared = _spared(document, own, name, is_revoked=level is None)
+    change = TreeChange(account, level, _aliases(account, name), spared, *_creation_masks(event, own))
     batch = Batch(counts={}, examples={}, kept={}, after=None)
     with _opened(own) as directory:
         if after is None:
@@ -96,15 +93,44 @@ def pass_down(
     return batch
 
 
+def _spared(document: Document, share: Share, name: str, *, is_revoked: bool) -> list[tuple[str, ...]]:
+    """The places below a share's directory whose permissions belong to another share."""
+    top = PurePosixPath(share.path)
+    spared = []
+    for other in document.values(Share):
+        if other == share or bool(other.client) != bool(share.client):
+            continue
+        path = PurePosixPath(other.path)
+        if top in path.parents:
+            spared.append(path.relative_to(top).parts)
+        elif is_revoked and top.is_relative_to(path) and lists.names(other, name):
+            spared.append(())  # The other share still grants all these files.
+    return spared
+
+
+def _aliases(account: Account, name: str) -> list[Account]:
+    """The other forms in which an ACL may name this account."""
+    aliases = []
+    # A user and a group with one number are the same account only if they have one SID.
+    twin = accounts.by_id(account.id, is_group=not account.is_group)
+    if twin.sid == account.sid:
+        aliases.append(twin)
+    if not account.is_group:
+        sid = accounts.local_sid(name)
+        if sid:
+            aliases.append(replace(account, sid=sid))
+    return aliases
+
+
 def _record(event: ScriptEvent, share: Share, name: str, access: int | None) -> None:
     """Add a grant to the audit trail. The share's lists do not tell all: they may even stay the same."""
     level = Access(access).name.lower() if access else "none"
-    trail.record(event, Change(key_of(share), CHANGED, (Difference(f"permissions.{name}", None, level),)))
+    trail.record(event, Change(share.key, CHANGED, (Difference(f"permissions.{name}", None, level),)))
 
 
-def _creation_masks(share: Share) -> tuple[int, int]:
+def _creation_masks(event: ScriptEvent, share: Share) -> tuple[int, int]:
     """The bits that smbd allows a new file, and a new folder."""
-    sections = setup.read_configuration().sections
+    sections = setup.current_configuration(event).sections
     parameters = {**sections["global"], **sections.get(share.name, {})}
     if parameters["inherit permissions"].lower() == "yes":
         return 0o777, 0o777

@@ -7,7 +7,8 @@ from typing import Final
 
 from ctdbpy.services.audit import comparison, model
 from ctdbpy.services.audit.model import Change
-from ctdbpy.services.nas.document import Document, Entry, Phase
+from ctdbpy.services.nas.core.state import Entry, Phase
+from ctdbpy.services.nas.document import Document
 
 #: The counter of uids and gids changes with each new account, whose record has its id.
 _UNRECORDED_KEYS: Final = frozenset({"ids/next"})

@@ -12,7 +12,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, nullcontext
 from itertools import islice
 from pathlib import Path
-from typing import Any, Final, NotRequired, TypedDict
+from typing import Any, Final, TypedDict
 
 from ctdbpy.config.schema import mounts
 from ctdbpy.errors import CtdbpyError, InvalidArgument, ServiceError
@@ -20,72 +20,38 @@ from ctdbpy.services.facts.file_ids import ALGORITHMS
 from ctdbpy.services.facts.locations import DirectLocation
 from ctdbpy.services.iscsi import events as iscsi
 from ctdbpy.services.iscsi import portal_addresses
-from ctdbpy.services.nas import continuous, services, shares, store, targets
-from ctdbpy.services.nas.commit import Refusal, decode_changes
+from ctdbpy.services.nas import compat, planner, store
+from ctdbpy.services.nas.core.facts import Directory, NodeCheck
+from ctdbpy.services.nas.core.ports import Host
+from ctdbpy.services.nas.core.refusal import Refusal
 from ctdbpy.services.nas.document import Document
 from ctdbpy.services.nas.entries import (
-    DEFAULT,
     ISCSI,
     NFS,
     SAMBA,
-    Continuous,
     Fields,
-    LocalOpenIds,
     Share,
     Target,
-    decode,
+    decode_changes,
 )
+from ctdbpy.services.nas.hosts.local import local_host
+from ctdbpy.services.nas.kinds.service import require_server
+from ctdbpy.services.nas.kinds.share import writing
+from ctdbpy.services.nas.kinds.share.model import DEFAULT
+from ctdbpy.services.nas.kinds.share.registry import RegistryShares
 from ctdbpy.services.nfs import kerberos, managed_exports
-from ctdbpy.services.nfs.managed_exports import NfsState
 from ctdbpy.services.nfs.servers.selection import configured_server
 from ctdbpy.services.runtime import addresses
 from ctdbpy.services.runtime.actions import action, script_options
 from ctdbpy.services.runtime.directories import probe_in_child
 from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.smb import accounts, file_ids, open_ids, setup, share_options
-from ctdbpy.services.smb.setup import SambaState
+from ctdbpy.services.smb import accounts, file_ids, setup, share_options
+from ctdbpy.services.smb.smb_conf import SambaConfiguration
 from ctdbpy.services.storage import direct_directory, shared_directory
 from ctdbpy.services.storage.cephfs_sessions import Sessions
-from ctdbpy.services.storage.shared_directory import DirectoryView
 
 _CHOICES_MAX: Final = 200
 _SCAN_TIMEOUT_S: Final = 5.0
-
-
-class Directory(TypedDict):
-    """A directory that an entry needs.
-
-    is_strict: one that has files must have its owner and group already.
-    share: the entry, if smbd reaches its directory without a mount. `path` is then `Share.directory`.
-    """
-
-    key: str
-    path: str
-    owner: str
-    group: str
-    is_strict: bool
-    share: NotRequired[Fields]
-
-
-class NodeCheck(TypedDict):
-    """samba, nfs: None if not asked for, or if the node need not run that server.
-
-    enabled: by script that it has to run, whether it does. handles: the kind that its Samba can grant.
-    ids: by name, the uids and gids of those who get permissions. file_ids: by path and algorithm.
-    addresses: the public ones. host_addresses: see `portal_addresses.of_host`.
-    """
-
-    samba: SambaState | None
-    nfs: NfsState | None
-    enabled: dict[str, bool]
-    views: list[DirectoryView]
-    default_groups: dict[str, str]
-    addresses: list[str]
-    host_addresses: NotRequired[list[str]]
-    handles: str
-    ids: dict[str, int]
-    file_ids: dict[str, dict[str, str]]
-    refusal: Refusal | None
 
 
 class SambaShares(TypedDict):
@@ -113,35 +79,54 @@ class ListedLun(TypedDict):
 def read_shares(
     event: ScriptEvent, *, keep: list[str], keep_further: Sequence[str] = (), is_dry_run: bool = False
 ) -> SambaShares:
-    """This first takes over the shares of older releases, and what `shares.take_over` says of these keys.
+    """Read the document and Samba's shares, after taking over those of older releases.
 
-    is_dry_run: `keep_further` shows in the result, but is not stored.
+    Args:
+        keep, keep_further: The keys of shares whose drift is taken over, too. See `writing.take_over`.
+        is_dry_run: `keep_further` shows in the result, but is not stored.
     """
     document = store.read(event)
-    if not shutil.which("smbd"):
-        return SambaShares(document=document.to_data(), sections=[], changed_by_hand=[])
-    configuration, further = shares.last_configuration(event), () if is_dry_run else keep_further
-    changed = shares.read_registry(document, configuration).drift() if document.keys(Share) else {}
-    if changed.keys() & {*keep, *further} or shares.has_older_shares(configuration, document):
-        shares.take_over(event, configuration, set(keep), set(further))
-        document = store.read(event)
-    if is_dry_run and changed.keys() & set(keep_further):
-        document.amend(shares.read_registry(document, configuration).with_options(set(keep_further)))
+    with local_host(event) as host:
+        configuration = _last_configuration(host)
+        if configuration is None:
+            return SambaShares(document=document.to_data(), sections=[], changed_by_hand=[])
+        changed = {}
+        if document.keys(Share):
+            changed = _registry_beside(document, host, configuration).drift()
+        further = set() if is_dry_run else set(keep_further)
+        if changed.keys() & {*keep, *further} or writing.has_older_shares(configuration, document):
+            writing.take_over(host, configuration, set(keep), further)
+            document = store.read(event)
+        if is_dry_run and changed.keys() & set(keep_further):
+            document.amend(_registry_beside(document, host, configuration).with_options(set(keep_further)))
     return SambaShares(
         document=document.to_data(), sections=list(configuration.sections), changed_by_hand=sorted(changed)
     )
 
 
+def _last_configuration(host: Host) -> SambaConfiguration | None:
+    """Samba's last configuration that loaded, if any. A share that breaks it has to be removable."""
+    if host.scripts.missing_package(SAMBA):
+        return None
+    try:
+        return host.samba.load()
+    except ServiceError:
+        return host.samba.last_loaded()
+
+
+def _registry_beside(document: Document, host: Host, configuration: SambaConfiguration) -> RegistryShares:
+    return RegistryShares(document, host.registry.read(), configuration.sections["global"])
+
+
 @action("inspection.document", script="00.ctdb", needs_trust=False)
 def read_document(event: ScriptEvent) -> dict[str, Any]:
     """The document with only its shares, which any role may see."""
-    document = store.read(event)
-    return Document(entries={key: document.entries[key] for key in document.keys(Share)}).to_data()
+    return store.read(event).only(Share).to_data()
 
 
 @action("inspection.luns", script=ISCSI, needs_trust=False)
 def list_luns(event: ScriptEvent) -> list[ListedLun]:
-    """This works in an outage, too."""
+    """List the LUNs from this node's own files, so that it works in an outage, too."""
     sizes = {lun.file: lun.size for each in store.last_applied(event).values(Target) for lun in each.luns}
     return [
         ListedLun(
@@ -173,11 +158,7 @@ def check(
     options: dict[str, dict[str, str]] | None = None,
     identified: Sequence[str] = (),
 ) -> NodeCheck:
-    """servers: the scripts to describe. names: users and groups by key. others: targets and the like.
-
-    grantees: by key, the users and groups that get permissions in the file system. options: those of shares.
-    identified: the directories whose file ids are to change.
-    """
+    """Answer the `Questions` of a survey, whose fields are the arguments. token: names its marker files."""
     result = NodeCheck(
         samba=None,
         nfs=None,
@@ -191,57 +172,72 @@ def check(
         refusal=None,
     )
 
-    @contextmanager
-    def blaming(key: str) -> Iterator[None]:
-        try:
-            yield
-        except (CtdbpyError, OSError) as error:
-            is_invalid = isinstance(error, InvalidArgument)
-            result["refusal"] = result["refusal"] or Refusal(key=key, text=str(error), is_invalid=is_invalid)
+    with local_host(event) as host:
+        with _blaming(result, ""):
+            _describe_servers(event, host, servers, result)
+        _view_directories(directories, token, result)
+        if result["samba"]:
+            _check_accounts(names, grantees or {}, result)
+            _check_options(options or {}, result)
+        for path in identified:
+            with _blaming(result, ""):
+                mount = shared_directory.mount_of(path)
+                result["file_ids"][path] = {each: file_ids.compute(mount, each) for each in ALGORITHMS}
+        for key, value in decode_changes(others).items():
+            with _blaming(result, key):
+                planner.answer(host, {key: value}, result)
+    return result
 
-    with blaming(""):
-        _describe_servers(event, servers, result)
-    groups = result["default_groups"] = {
-        "share": result["samba"]["default_group"] if result["samba"] else "users",
-        "export": "users",
-    }
+
+@contextmanager
+def _blaming(result: NodeCheck, key: str) -> Iterator[None]:
+    """The first error of such a block becomes the node's refusal, because of this entry."""
+    try:
+        yield
+    except (CtdbpyError, OSError) as error:
+        if result["refusal"] is None:
+            result["refusal"] = Refusal(
+                key=key, text=str(error), is_invalid=isinstance(error, InvalidArgument)
+            )
+
+
+def _view_directories(directories: list[Directory], token: int, result: NodeCheck) -> None:
+    """Look for the survey's markers, and resolve the owners."""
+    groups = result["default_groups"] = {"share": "users", "export": "users"}
+    if result["samba"]:
+        groups["share"] = result["samba"]["default_group"]
+    defaults = global_parameters(directories)
     with Sessions() as sessions:
-        defaults = global_parameters(directories)
         for each in directories:
-            with blaming(each["key"]):
-                owners = each["owner"], each["group"], groups.get(each["key"].partition("/")[0], "")
-                if location := location_of(each, defaults):
-                    view = direct_directory.view(
-                        sessions, location, token, *owners, is_strict=each["is_strict"]
-                    )
+            owners = each["owner"], each["group"], groups.get(each["key"].partition("/")[0], "")
+            is_strict = each["is_strict"]
+            with _blaming(result, each["key"]):
+                location = location_of(each, defaults)
+                if location is None:
+                    view = shared_directory.view(each["path"], token, *owners, is_strict=is_strict)
                 else:
-                    view = shared_directory.view(each["path"], token, *owners, is_strict=each["is_strict"])
+                    view = direct_directory.view(sessions, location, token, *owners, is_strict=is_strict)
                 result["views"].append(view)
-    for key, allowed in names.items() if result["samba"] else ():
-        with blaming(key):
-            if unknown := [each for each in allowed if not accounts.is_known(each)]:
-                raise ServiceError(f"cannot allow {unknown[0]!r}: there is no such user or @group")
-    for key, granted in (grantees or {}).items() if result["samba"] else ():
-        with blaming(key):
-            result["ids"] |= {name: accounts.find(name).id for name in granted}
-    for key, parameters in (options or {}).items() if result["samba"] else ():
-        with blaming(key):
+
+
+def _check_accounts(names: dict[str, list[str]], grantees: dict[str, list[str]], result: NodeCheck) -> None:
+    """Check that Samba knows these names. Those that get permissions also need an id."""
+    for key, allowed in names.items():
+        with _blaming(result, key):
+            for name in allowed:
+                if not accounts.is_known(name):
+                    raise ServiceError(f"cannot allow {name!r}: there is no such user or @group")
+    for key, granted in grantees.items():
+        with _blaming(result, key):
+            for name in granted:
+                result["ids"][name] = accounts.find(name).id
+
+
+def _check_options(options: dict[str, dict[str, str]], result: NodeCheck) -> None:
+    for key, parameters in options.items():
+        with _blaming(result, key):
             for name, text in parameters.items():
                 share_options.require_valid(name, None if text == DEFAULT else text)
-    for path in identified:
-        with blaming(""):
-            mount = shared_directory.mount_of(path)
-            result["file_ids"][path] = {each: file_ids.compute(mount, each) for each in ALGORITHMS}
-    for key, value in decode_changes(others).items():
-        with blaming(key):
-            if isinstance(value, Target) and ISCSI in result["enabled"]:
-                with script_options(ISCSI, event.name) as iscsi_event:
-                    targets.check(iscsi_event, [value])
-            elif isinstance(value, Continuous) and result["samba"]:
-                result["handles"] = continuous.check(event, value.share, is_on=value.is_on)
-            elif value == LocalOpenIds() and result["samba"]:
-                open_ids.require_possible(setup.read_configuration())
-    return result
 
 
 def global_parameters(directories: Sequence[Directory]) -> Mapping[str, str]:
@@ -251,17 +247,18 @@ def global_parameters(directories: Sequence[Directory]) -> Mapping[str, str]:
 
 
 def location_of(directory: Directory, defaults: Mapping[str, str]) -> DirectLocation | None:
-    """None for a directory of the host. Raises ServiceError."""
-    share = decode(directory["key"], directory.get("share"))
-    location = share.location(defaults) if isinstance(share, Share) else None
+    """Where smbd reaches a directory. None for one of the host. Raises ServiceError."""
+    if "share" not in directory:
+        return None
+    location = Share.from_fields(compat.present_fields(directory["share"])).location(defaults)
     if location and location.config_file:
         direct_directory.require_protected(location.config_file)
     return location
 
 
-def _describe_servers(event: ScriptEvent, servers: list[str], result: NodeCheck) -> None:
+def _describe_servers(event: ScriptEvent, host: Host, servers: list[str], result: NodeCheck) -> None:
     for script in servers:
-        if services.require_server(event, script):
+        if require_server(host.scripts, script):
             result["enabled"][script] = event.is_enabled(script)
     if ISCSI in result["enabled"]:
         result["addresses"] = addresses.public(event)

@@ -3,49 +3,58 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from dataclasses import replace
-
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.nodes import Cluster, active
 from ctdbpy.errors import ServiceError
-from ctdbpy.services.accounts.model import Group, NextId, User, free_ids
-from ctdbpy.services.nas import accounts, entries
+from ctdbpy.services.nas import accounts
+from ctdbpy.services.nas.core.refusal import blaming
 from ctdbpy.services.nas.document import Document
-from ctdbpy.services.nas.entries import Value
-from ctdbpy.services.nas.planning.plan import blaming
+from ctdbpy.services.nas.entries import Account, Changes, User, encode_changes, select
+from ctdbpy.services.nas.hosts.accounts import smb_users
+from ctdbpy.services.nas.kinds.account.kind import new_accounts, with_ids
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.node_actions import require_all, run_on_nodes
 
 
-def plan(
-    event: ScriptEvent, connection: Connection, document: Document, changes: Mapping[str, Value | None]
-) -> dict[str, Value]:
+def plan(event: ScriptEvent, connection: Connection, document: Document, changes: Changes) -> Changes:
     """The new accounts with their ids, and the next id. Raises Refused and CtdbpyError."""
-    new = {key: e for key, e in changes.items() if isinstance(e, User | Group) and not document.value(key)}
+    new = new_accounts(document, changes)
     if not new:
         return {}
-    nodes, next_key = active(Cluster(connection).nodes()), entries.key_of(NextId())
-    counter = changes.get(next_key) or document.value(next_key) or NextId()
-    assert isinstance(counter, NextId)
-    unnumbered = [key for key, each in new.items() if not each.id]
-    if unnumbered:
-        used = require_all(run_on_nodes(connection, nodes, accounts.used_ids)).values()
-        ids = free_ids(counter.id, [*(e for own in used for e in own), *((e.id, e.id) for e in new.values())])
-        new |= {key: replace(new[key], id=next(ids)) for key in unnumbered}
-    answers = run_on_nodes(
-        connection, nodes, accounts.check, accounts={key: entries.encode(each) for key, each in new.items()}
-    )
-    for pnn, found in require_all(answers).items():
-        if found:
-            account = new[found[0]]
-            hint = "" if account.adopted else f"; see 'ctdbctl {account.KIND} adopt --help'"
-            with blaming(found[0]):
-                raise ServiceError(f"cannot add {account}: node {pnn}: {found[1]}{hint}")
-    for key in {entries.key_of(User(name)) for name in accounts.smb_users(event)}.intersection(unnumbered):
+    nodes = active(Cluster(connection).nodes())
+    without_ids = {key: account for key, account in new.items() if not account.id}
+    used = []
+    if without_ids:
+        for ranges in require_all(run_on_nodes(connection, nodes, accounts.used_ids)).values():
+            used += ranges
+    planned = with_ids(document, changes, used)
+    _require_no_namesakes(connection, nodes, select(Account, planned))
+    _require_no_passwords(event, select(User, without_ids))
+    return planned
+
+
+def _require_no_namesakes(connection: Connection, nodes: list[int], new: dict[str, Account]) -> None:
+    """Raise Refused if a host has an account of its own with one of these names or ids."""
+    answers = require_all(run_on_nodes(connection, nodes, accounts.check, accounts=encode_changes(new)))
+    for pnn, obstacle in answers.items():
+        if obstacle is None:
+            continue
+        key, reason = obstacle
+        if not new[key].adopted:
+            reason += f"; see 'ctdbctl {new[key].KIND} adopt --help'"
         with blaming(key):
-            raise ServiceError(
-                f"cannot add {new[key]}: Samba still has the password and the SID of an earlier user with "
-                "this name; to bring that user back, give the old uid"
-            )
-    return {**new, next_key: NextId(max(counter.id, *(each.id + 1 for each in new.values())))}
+            raise ServiceError(f"cannot add {new[key]}: node {pnn}: {reason}")
+
+
+def _require_no_passwords(event: ScriptEvent, users: dict[str, User]) -> None:
+    """Raise Refused if a user with a new uid would inherit the password of an earlier one."""
+    if not users:
+        return
+    known = smb_users(event)
+    for key, user in users.items():
+        if user.identity in known:
+            with blaming(key):
+                raise ServiceError(
+                    f"cannot add {user}: Samba still has the password and the SID of an earlier user with "
+                    "this name; to bring that user back, give the old uid"
+                )

@@ -111,7 +111,7 @@ def _apply(event: ScriptEvent, conditions: list[Condition]) -> bool:
     with _connect(event) as connection:
         pnn = connection.pnn
         has_started = connection.ask(Control.GET_RUNSTATE) == RunState.RUNNING
-    return reconciler.apply_and_report(event, pnn, conditions, event.warnings, has_started=has_started)
+    return reconciler.apply_and_report(event, conditions, has_started=has_started)
 
 
 def _connect(event: ScriptEvent) -> Connection:

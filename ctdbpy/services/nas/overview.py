@@ -39,7 +39,10 @@ class Row(TypedDict):
 
 
 class NodeOverview(TypedDict):
-    """rows: the first ones of each protocol, of `count` in all. clients: their addresses, by protocol."""
+    """What a node serves.
+
+    rows: the first ones of each protocol, of `count` in all. clients: their addresses, by protocol.
+    """
 
     rows: list[Row]
     count: int

@@ -12,7 +12,8 @@ from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition
 from ctdbpy.errors import CtdbpyError, ServiceError
 from ctdbpy.services.nas import store
-from ctdbpy.services.nas.entries import Export, Share, key_of
+from ctdbpy.services.nas.core.value import ServedDirectory
+from ctdbpy.services.nas.entries import Export, Share
 from ctdbpy.services.runtime import jobs
 from ctdbpy.services.runtime.actions import action
 from ctdbpy.services.runtime.event import ScriptEvent
@@ -46,18 +47,18 @@ def follow_schedules(event: ScriptEvent) -> Outcome:
     failed: list[Condition] = []
     in_future: list[Condition] = []
     for path, scheduled in by_path.items():
-        subject = scheduled[0].name if isinstance(scheduled[0], Share) else path
+        subject = scheduled[0].label
         try:
             schedule = snapshot_schedule.merge([each.snapshots for each in scheduled])
             for name in snapshots.follow_schedule(path, schedule, now):
-                snapshot = f"{path}/{snapshots.DIRECTORY}/{name}"
+                snapshot = f"{path}/{snapshot_schedule.DIRECTORY}/{name}"
                 in_future.append(codes.SNAPSHOT_IN_FUTURE(share=subject, snapshot=snapshot))
         except CtdbpyError as error:
             failed.append(codes.SNAPSHOT_FAILED(share=subject, error=str(error)))
     return Outcome(failed[:1] + in_future[:1])
 
 
-def _scheduled_entries(event: ScriptEvent) -> dict[str, list[Share | Export]]:
+def _scheduled_entries(event: ScriptEvent) -> dict[str, list[ServedDirectory]]:
     """The entries that have a schedule, by directory. Empty if this node serves none of them."""
     document = store.read(event)
     served = document.with_directories()
@@ -65,8 +66,8 @@ def _scheduled_entries(event: ScriptEvent) -> dict[str, list[Share | Export]]:
     if not any(map(event.is_enabled, scripts)):
         return {}
     # Snapshots belong to a directory, which several entries may serve.
-    changing = {each.path for each in served if not document.entries[key_of(each)].is_settled}
-    by_path: dict[str, list[Share | Export]] = {}
+    changing = {each.path for each in served if not document.entries[each.key].is_settled}
+    by_path: dict[str, list[ServedDirectory]] = {}
     for each in served:
         if each.snapshots and each.path not in changing:
             by_path.setdefault(each.path, []).append(each)
@@ -77,8 +78,8 @@ def _scheduled_entries(event: ScriptEvent) -> dict[str, list[Share | Export]]:
 def take(event: ScriptEvent, *, share: str) -> str:
     """Take a snapshot of a share, or of the export with this path, now. Returns its time."""
     document, now = store.read(event), _cluster_time(event)
-    found = document.find(Share(share, "")) or document.find(Export(share, []))
-    if isinstance(found, Share) and found.client:
+    found = document.get(Share, share) or document.get(Export, share)
+    if found is not None and found.client:
         raise ServiceError(
             f"cannot take a snapshot of {share!r}: that needs a mount, and it uses vfs_{found.client}"
         )

@@ -11,6 +11,7 @@ from typing import Final
 
 from ctdbpy.errors import NotFound
 from ctdbpy.services.nas import entries
+from ctdbpy.services.nas.kinds.share.model import canonical
 from ctdbpy.services.runtime.actions import action
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.smb import share_list
@@ -27,7 +28,7 @@ _NAMES_MAX: Final = 10
 def describe(event: ScriptEvent, *, share: str) -> str:
     """One sentence, which has the share's network path."""
     for each in share_list.list_.function(event):
-        if entries.canonical(each["share"]) == entries.canonical(share):
+        if canonical(each["share"]) == canonical(share):
             # With a forced user or group, the folder's permissions are not those of the client.
             is_decisive = each["is_mounted"] and not each["forces_identity"]
             permitted = permitted_names(each["path"]) if is_decisive else None
@@ -37,7 +38,7 @@ def describe(event: ScriptEvent, *, share: str) -> str:
 
 
 def format_audience(listed: Sequence[str], permitted: Sequence[str] | None, *, admits_guests: bool) -> str:
-    """listed: Samba's `valid users`. permitted: see `permitted_names`."""
+    """Say who can reach a share. listed: Samba's `valid users`. permitted: see `permitted_names`."""
     guests = ", and lets guests in without a password" if admits_guests else ""
     if listed:
         names = [each for each in listed if each != ROOT]

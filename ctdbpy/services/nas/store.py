@@ -1,40 +1,40 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Keeps the document in a persistent database. All functions raise CtdbpyError.
-
-Older releases know only two other records of that database: the table of exports, and whether to set up
-Samba. Each commit writes these, too, so going back works. If they differ from the document, an older release
-has changed them, and the document takes that over.
-"""
+"""Keeps the document in a persistent database. All functions raise CtdbpyError."""
 
 from __future__ import annotations
 
 import json
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
-from dataclasses import replace
 from typing import Final
 
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.nodes import Cluster, active
+from ctdbpy.client.transactions import ClusterMutex
 from ctdbpy.errors import CheckError
 from ctdbpy.services.audit import trail
 from ctdbpy.services.audit.model import RESTORED, Change
-from ctdbpy.services.nas import entries, history
-from ctdbpy.services.nas.document import SALVAGE, Document, Entry
-from ctdbpy.services.nas.entries import NFS, SAMBA, Export, SambaSetup, Service, Value
+from ctdbpy.services.nas import compat, history
+from ctdbpy.services.nas.core.ports import Applied
+from ctdbpy.services.nas.core.state import Entry
+from ctdbpy.services.nas.document import SALVAGE, Document
+from ctdbpy.services.nas.entries import Export
 from ctdbpy.services.nfs import export_table
-from ctdbpy.services.runtime import configured, state
+from ctdbpy.services.runtime import configured
 from ctdbpy.services.runtime.actions import action
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.node_actions import start_on_nodes
+from ctdbpy.services.runtime.state import Lifetime, StateFile
 from ctdbpy.services.storage import share_database
 
-APPLIED_FILE: Final = "nas.json"
+#: What this node has applied, by key.
+APPLIED: Final = StateFile("nas.json", dict[str, Applied], Lifetime.LASTING)
 #: See `node.wake`.
 WAKE_ACTION: Final = "document.wake"
 _KEY: Final = b"nas"
-_SETUP_KEY: Final = b"samba-setup"
 _TIMEOUT_S: Final = 20.0
+#: Another node may be storing thousands of shares.
+_LOCK_TIMEOUT_S: Final = 600.0
 
 
 def connect(event: ScriptEvent) -> Connection:
@@ -44,25 +44,25 @@ def connect(event: ScriptEvent) -> Connection:
 
 def read(event: ScriptEvent) -> Document:
     """This node's copy of the document. A commit changes the copies of all active nodes at once."""
-    records = share_database.fetch(event, _KEY, _SETUP_KEY, export_table.KEY, export_table.PORTS_KEY)
+    records = share_database.fetch(event, _KEY, *compat.KEYS)
     return decode(records.__getitem__)
 
 
 def last_applied(event: ScriptEvent) -> Document:
     """The entries that this node has applied, from its own disk."""
-    applied = state.read_dict(state.persistent_path(event, APPLIED_FILE))
-    document = Document(
-        entries={key: Entry(each["revision"], each["wanted"]) for key, each in applied.items()}
-    )
-    document.revision = max((each.revision for each in document.entries.values()), default=0)
-    document.next_export_id = max(
-        [document.next_export_id, *(each.id + 1 for each in document.values(Export))]
-    )
+    document = Document()
+    for key, applied in (APPLIED.read(event) or {}).items():
+        if not applied.get("is_pending"):
+            document.entries[key] = Entry(applied["revision"], applied["wanted"])
+            document.revision = max(document.revision, applied["revision"])
+    for export in document.values(Export):
+        document.next_export_id = max(document.next_export_id, export.id + 1)
     return document
 
 
 @action("document.is_readable", script="00.ctdb")
 def is_readable(event: ScriptEvent) -> bool:
+    """Whether this node's copy of the document is sound."""
     with suppress(CheckError):
         read(event)
         return True
@@ -117,7 +117,14 @@ def transaction(event: ScriptEvent) -> Iterator[Document]:
                 started.store(key, value)
         trail.log_records(records)
         if document.revision != before:
-            notify(connection, active(Cluster(connection).nodes()))
+            notify(connection, document.nodes_with_work(active(Cluster(connection).nodes())))
+
+
+@contextmanager
+def locked(event: ScriptEvent) -> Iterator[None]:
+    """Exclude the other nodes from Samba's configuration: they share the registry, and perhaps smb.conf."""
+    with connect(event) as connection, ClusterMutex(connection, "ctdbpy_samba", limit_s=_LOCK_TIMEOUT_S):
+        yield
 
 
 def notify(connection: Connection, nodes: list[int]) -> None:
@@ -127,14 +134,8 @@ def notify(connection: Connection, nodes: list[int]) -> None:
 
 def encode(document: Document) -> dict[bytes, bytes]:
     """The records of the database."""
-    table = export_table.ExportTable(next_id=document.next_export_id, exports=_old_exports(document))
-    ports = {each.id: each.privileged_port for each in document.values(Export)}
-    return {
-        _KEY: json.dumps(document.to_data(), separators=(",", ":")).encode(),
-        export_table.KEY: json.dumps(table).encode() if table["next_id"] > export_table.IDS.start else b"",
-        export_table.PORTS_KEY: json.dumps(ports).encode() if ports else b"",
-        _SETUP_KEY: b"yes" if _has_samba(document) else b"",
-    }
+    text = json.dumps(document.to_data(), separators=(",", ":"))
+    return {_KEY: text.encode(), **compat.older_records(document)}
 
 
 def decode(fetch: Callable[[bytes], bytes]) -> Document:
@@ -143,60 +144,5 @@ def decode(fetch: Callable[[bytes], bytes]) -> Document:
         document = Document.from_data(json.loads(fetch(_KEY))) if fetch(_KEY) else Document()
     except ValueError as error:
         raise CheckError(f"cannot read the cluster's desired state: {error}; {SALVAGE}") from None
-    _take_over_exports(document, export_table.decode(fetch(export_table.KEY), fetch(export_table.PORTS_KEY)))
-    if bool(fetch(_SETUP_KEY)) != _has_samba(document):
-        for value in (SambaSetup(), Service(SAMBA)):
-            document.entries.pop(entries.key_of(value), None)
-            if fetch(_SETUP_KEY):
-                _take_over(document, value)
+    compat.take_over_records(document, fetch)
     return document
-
-
-def _has_samba(document: Document) -> bool:
-    return document.is_on(SambaSetup()) and document.is_on(Service(SAMBA))
-
-
-def _old_exports(document: Document) -> list[export_table.Export]:
-    found = []
-    for each in sorted(document.prepared().values(Export), key=lambda each: each.id):
-        access = each.old_access
-        row = export_table.Export(
-            path=each.path,
-            export_id=each.id,
-            clients=access["clients"],
-            read_only=access["read_only"],
-            root_squash=access["root_squash"],
-        )
-        if each.fsal:
-            row["fsal"] = each.fsal
-        found.append(row)
-    return found
-
-
-def _take_over_exports(document: Document, table: export_table.ExportTable) -> None:
-    document.next_export_id = max(document.next_export_id, table["next_id"])
-    known = {each["path"]: each for each in _old_exports(document)}
-    for each in table["exports"]:
-        is_privileged = each.pop("privileged_port", None)
-        if known.pop(each["path"], None) != each:
-            export = Export(each["path"], each["clients"], each["read_only"], each["root_squash"])
-            old = document.find(export) or export
-            _take_over(
-                document,
-                replace(
-                    export, id=each["export_id"], owner=old.owner, group=old.group, fsal=each.get("fsal")
-                ),
-            )
-            if document.find(Service(NFS)) is None:
-                _take_over(document, Service(NFS))
-        wanted = document.entries[entries.key_of(Export(each["path"], []))].wanted
-        if wanted and is_privileged is not None:
-            # An older release drops this field when it changes the export.
-            wanted.setdefault("privileged_port", is_privileged)
-    for path in known:
-        del document.entries[entries.key_of(Export(path, []))]
-
-
-def _take_over(document: Document, value: Value) -> None:
-    """Each node does this alike when it reads the records, so it takes no new revision."""
-    document.entries[entries.key_of(value)] = Entry(0, entries.encode(value))

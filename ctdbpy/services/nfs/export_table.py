@@ -9,9 +9,11 @@ from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from functools import partial
 from itertools import groupby
-from typing import Final, NotRequired, TypedDict
+from typing import Final, TypedDict
 
 from ctdbpy.errors import CheckError, InvalidArgument
+from ctdbpy.services.facts.directories import normalize
+from ctdbpy.services.facts.nfs_servers import ManagedExport
 from ctdbpy.services.nfs.client_rules import (
     KERNEL_OPTIONS,
     NOBODY,
@@ -20,7 +22,6 @@ from ctdbpy.services.nfs.client_rules import (
     normalize_clients,
     resolve,
 )
-from ctdbpy.services.storage.shared_directory import normalize
 
 KEY: Final = b"exports"
 #: `privileged_port` by id. Older releases take a row of KEY with a field that they do not know for a change.
@@ -38,25 +39,7 @@ _GANESHA_OPTIONS: Final = (
 )
 
 
-class Export(TypedDict):
-    """An export. export_id: part of each file handle, so it is the same on all nodes and never reused.
-
-    The other fields are as in `nas.entries.Export`.
-    """
-
-    path: str
-    export_id: int
-    clients: list[str]
-    read_only: bool
-    root_squash: bool
-    fsal: NotRequired[dict[str, str]]
-    privileged_port: NotRequired[bool]
-    options: NotRequired[dict[str, str]]
-    sec: NotRequired[str]
-    versions: NotRequired[list[int]]
-    manage_gids: NotRequired[bool]
-    quota: NotRequired[int]
-    snapshots: NotRequired[str]
+Export = ManagedExport
 
 
 class ExportTable(TypedDict):

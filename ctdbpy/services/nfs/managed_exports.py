@@ -11,16 +11,17 @@ import shutil
 import time
 from contextlib import suppress
 from pathlib import Path
-from typing import Final, NotRequired, TypedDict
+from typing import Final
 
 from ctdbpy.conditions import codes
 from ctdbpy.errors import CtdbpyError, ServiceError
+from ctdbpy.services.facts.nfs_servers import NfsState
 from ctdbpy.services.nfs import kerberos, setup
 from ctdbpy.services.nfs.export_table import Export
 from ctdbpy.services.nfs.local_state import is_forwarding, state_dir
 from ctdbpy.services.nfs.locking import nlm_forwarding
 from ctdbpy.services.nfs.servers import ganesha_acls, ganesha_cache
-from ctdbpy.services.nfs.servers.base import ConfiguredExport, NfsServer
+from ctdbpy.services.nfs.servers.base import NfsServer
 from ctdbpy.services.nfs.servers.ganesha import Ganesha
 from ctdbpy.services.nfs.servers.kernel import KernelServer
 from ctdbpy.services.nfs.servers.selection import configured_server
@@ -44,38 +45,6 @@ _REFUSED: Final = StateFile("60.nfs/exports.refused", dict[str, str])
 _READ_BACK_S: Final = StateFile("60.nfs/exports.read-back", float)
 #: The times of change of /etc/passwd and /etc/group when the server last emptied its cache.
 _ACCOUNTS_NS: Final = StateFile("60.nfs/accounts", list[int])
-
-
-class NfsState(TypedDict):
-    """A node's NFS server and its exports. refused: the last result of `apply`.
-
-    fsals: those that NFS-Ganesha has. mounts_by_pseudo: its NFSv3 clients mount the same paths as NFSv4's.
-    why_not_forward: why 61.nlm-forward must not be enabled without being asked for, or "".
-    acl_faults: see `ganesha_acls.faults`. versions: of NFS. has_kerberos: it has keys, or can get them.
-    keeps_unknown_users: with `Manage_Gids`, a user that the node does not know keeps the client's groups.
-    manages_gids: the setting of the kernel's server.
-    """
-
-    is_ganesha: bool
-    is_installed: bool
-    is_new: bool
-    is_enabled: bool
-    is_running: bool
-    has_warnings: bool
-    has_glusterd: bool
-    fsals: list[str]
-    acl_faults: dict[str, str]
-    crashes_on_gluster: bool
-    mounts_by_pseudo: bool
-    is_forwarding: bool
-    why_not_forward: str
-    versions: list[int]
-    has_kerberos: NotRequired[bool]
-    keeps_unknown_users: bool
-    manages_gids: bool | None
-    refused: dict[str, str]
-    managed: list[Export]
-    by_hand: list[ConfiguredExport]
 
 
 @action("exports.inspect", script=SCRIPT, needs_trust=False)

@@ -7,7 +7,7 @@ import os
 from pathlib import PurePosixPath
 
 from ctdbpy.services.facts.locations import Location
-from ctdbpy.services.nfs.servers.base import ConfiguredExport
+from ctdbpy.services.facts.nfs_servers import ConfiguredExport
 from ctdbpy.services.storage import locations
 
 

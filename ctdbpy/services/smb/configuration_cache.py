@@ -91,6 +91,11 @@ def load(event: ScriptEvent) -> SambaConfiguration | None:
     return _parse(cached) if cached else None
 
 
+def exists(event: ScriptEvent) -> bool:
+    """Whether this node has cached a configuration since its daemon's start. This creates no directory."""
+    return _ORIGIN.exists(event)
+
+
 def text(event: ScriptEvent) -> str:
     """The cached output; "" if there is none yet."""
     try:

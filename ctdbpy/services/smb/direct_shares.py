@@ -12,9 +12,8 @@ from __future__ import annotations
 import re
 import signal
 import stat
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
-from pathlib import PurePosixPath
 from typing import Final, TypedDict
 
 from ctdbpy.conditions import codes
@@ -22,14 +21,13 @@ from ctdbpy.conditions.condition import Condition
 from ctdbpy.config.schema.storage import CEPHFS
 from ctdbpy.errors import ServiceError
 from ctdbpy.services.facts.locations import CEPH_NEW, DirectLocation, Location
+from ctdbpy.services.facts.samba import CRASHING_SAMBA, find_colliding, find_twins
 from ctdbpy.services.runtime import checks, commands, directories
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.state import StateFile
 from ctdbpy.services.smb.smb_conf import SambaConfiguration
 from ctdbpy.services.storage import locations
 
-#: From this release on, vfs_ceph_new looks up the name "/". That ends the MDS of Ceph 18.2.7.
-CRASHING_SAMBA: Final = (4, 25)
 SKIP_OPTION: Final = "CTDB_SAMBA_SKIP_SHARE_CHECK"
 #: A health check looks at no more directories of one session.
 _PROBES_MAX: Final = 200
@@ -117,27 +115,6 @@ def locate_mounted(configuration: SambaConfiguration) -> dict[str, list[Location
     return {name: locations.all_within(each.directory) for name, each in served.items() if each}
 
 
-def find_twins(
-    direct: Mapping[str, DirectLocation], mounted: Mapping[str, Iterable[Location]]
-) -> Iterator[tuple[str, str]]:
-    """The names of a share on CephFS without a mount, and of one with some of its files on a mount."""
-    at: dict[PurePosixPath, list[tuple[str, Location]]] = {}
-    below: dict[PurePosixPath, list[tuple[str, Location]]] = {}
-    for name, places in mounted.items() if direct else ():
-        for place in places:
-            at.setdefault(PurePosixPath(place.path), []).append((name, place))
-            for parent in PurePosixPath(place.path).parents:
-                below.setdefault(parent, []).append((name, place))
-    for name, location in direct.items():
-        path = PurePosixPath(location.path)
-        near = [
-            *below.get(path, ()),
-            *(each for above in (path, *path.parents) for each in at.get(above, ())),
-        ]
-        if location.kind == CEPHFS:
-            yield from ((name, other) for other, place in near if other != name and location.overlaps(place))
-
-
 def risks(configuration: SambaConfiguration) -> Iterator[Condition]:
     """Locks that do not hold, and releases that crash together."""
     if not (direct := configuration.direct_shares()):
@@ -157,13 +134,6 @@ def notes(configuration: SambaConfiguration, *, is_skipped: bool = False) -> Ite
     for name in configuration.direct_shares():
         if reason := why_unchecked(configuration, name):
             yield f"the share {name!r} is unchecked: {reason}; a node that cannot serve it stays healthy"
-
-
-def find_colliding(direct: Mapping[str, DirectLocation]) -> tuple[str, str] | None:
-    """Two shares in different file systems of Ceph. Those have the same inode numbers."""
-    first = {e.name: name for name, e in reversed(list(direct.items())) if e.kind == CEPHFS and e.name}
-    names = sorted(first.values())
-    return (names[0], names[1]) if len(names) > 1 else None
 
 
 def first_with_ceph_new(configuration: SambaConfiguration) -> str:

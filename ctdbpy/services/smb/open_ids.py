@@ -10,16 +10,10 @@ Source: Samba's source3/lib/dbwrap/dbwrap_open.c and source3/smbd/smbXsrv_open.c
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Final
 
 from ctdbpy.errors import ServiceError
 from ctdbpy.services.smb.smb_conf import CLUSTERED_OPEN_IDS, PERSISTENT, SEARCH_ASKS, SambaConfiguration
 from ctdbpy.services.storage import shared_directory
-
-EXCLUDES_DURABLE_HANDLES: Final = (
-    "cannot grant durable handles: no other node could reconnect them; "
-    "run 'ctdbctl share local-open-ids --off' first"
-)
 
 
 def require_possible(configuration: SambaConfiguration) -> None:

@@ -9,16 +9,25 @@ from __future__ import annotations
 
 import shutil
 import tempfile
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from dataclasses import replace
 from pathlib import Path
-from typing import Final, NotRequired, TypedDict
+from typing import Final
 
-from ctdbpy.errors import ServiceError
+from ctdbpy.errors import CheckError, ServiceError
+from ctdbpy.services.facts.samba import SambaState
 from ctdbpy.services.runtime import checks
 from ctdbpy.services.runtime.actions import action
 from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.smb import accounts, conf_files, registry, smbd, standalone, testparm
+from ctdbpy.services.smb import (
+    accounts,
+    conf_files,
+    configuration_cache,
+    registry,
+    smbd,
+    standalone,
+    testparm,
+)
 from ctdbpy.services.smb.conf_files import CLUSTERING
 from ctdbpy.services.smb.installation import build_option, main_file
 from ctdbpy.services.smb.smb_conf import FILEID, SambaConfiguration
@@ -26,40 +35,10 @@ from ctdbpy.services.smb.smb_conf import FILEID, SambaConfiguration
 SCRIPT: Final = "50.samba"
 
 
-class SambaState(TypedDict):
-    """A node's Samba.
-
-    was_standalone: `configure_node` has turned clustering on. has_local_users: clustering would hide them.
-    default_group: owns a new directory unless the administrator chooses.
-    """
-
-    is_clustered: bool
-    was_standalone: bool
-    has_registry_shares: bool
-    has_registry_globals: bool
-    has_local_users: bool
-    has_fileid_module: bool
-    is_member: bool
-    is_enabled: bool
-    is_running: bool
-    netbios_name: str
-    default_group: str
-    sections: list[str]
-    #: smb.conf has lines of `configure_node`.
-    has_block: bool
-    #: The VFS modules that are installed.
-    modules: list[str]
-    #: See the function `own_state`.
-    own_state: NotRequired[list[str]]
-    runs_winbind: NotRequired[bool]
-    #: Why it cannot become clustered, or "".
-    obstacle: NotRequired[str]
-
-
 @action("samba.inspect", script=SCRIPT, needs_trust=False)
 def inspect(event: ScriptEvent) -> SambaState:
     """Describe this node's Samba. Changes nothing."""
-    configuration, text = read_configuration(), main_file().read_bytes()
+    configuration, text = current_configuration(event), main_file().read_bytes()
     options = configuration.sections["global"]
     is_clustered = configuration.value("global", "clustering") == "yes"
     modules = [each.stem for each in Path(build_option("MODULESDIR"), "vfs").glob("*.so")]
@@ -186,6 +165,15 @@ def read_configuration(file: str = "") -> SambaConfiguration:
     if not shutil.which("smbd"):
         raise ServiceError("cannot find smbd: install the package samba")
     return testparm.read_for_command(file)
+
+
+def current_configuration(event: ScriptEvent) -> SambaConfiguration:
+    """Like `read_configuration`, but the node actions of one command share one run of testparm."""
+    # A host that is no node, or that has no Samba, gets no cache.
+    if configuration_cache.exists(event):
+        with suppress(CheckError, OSError):
+            return configuration_cache.current(event)
+    return read_configuration()
 
 
 def _find_obstacle(configuration: SambaConfiguration) -> str:

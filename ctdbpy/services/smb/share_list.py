@@ -14,7 +14,7 @@ from ctdbpy.services.runtime.actions import action
 from ctdbpy.services.runtime.domain_state import member_name
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.smb import configuration_cache, direct_shares, smbd
-from ctdbpy.services.smb.setup import SCRIPT, read_configuration
+from ctdbpy.services.smb.setup import SCRIPT, current_configuration
 from ctdbpy.services.smb.smb_conf import MANAGED, MODULES, SambaConfiguration, split_list
 
 
@@ -55,7 +55,7 @@ def list_(event: ScriptEvent, *, cached: bool = False) -> list[ShareEntry]:
     if not shutil.which("smbd"):
         return []
     known = configuration_cache.load(event) if cached else None
-    configuration = known or read_configuration()
+    configuration = known or current_configuration(event)
     problem = "" if smbd.is_running(event) else "smbd does not run"
     findings = direct_shares.last_findings(event)
     member = member_name(event)

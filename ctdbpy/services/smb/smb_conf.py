@@ -16,6 +16,8 @@ from ctdbpy.services.facts.locations import DirectLocation, Share
 #: Samba keeps other spaces, such as the ideographic one.
 _BLANKS: Final = " \t\r"
 _TRANSPORT_PORTS: Final = {"tcp": 445, "nbt": 139}
+#: Samba treats the sections with these names specially.
+RESERVED: Final = ("global", "globals", "homes", "printers", "print$", "ipc$", "admin$")
 MODULES: Final = "vfs objects"
 FILEID: Final = "fileid"
 #: The mark of a share of the desired state. Samba stores a parameter with a colon, and ignores it.
@@ -35,6 +37,10 @@ DURABLE_SHARE: Final = {
     "kernel share modes": "no",
     "posix locking": "no",
 }
+EXCLUDES_DURABLE_HANDLES: Final = (
+    "cannot grant durable handles: no other node could reconnect them; "
+    "run 'ctdbctl share local-open-ids --off' first"
+)
 CONTINUOUS_SHARE: Final = {**DURABLE_SHARE, **SYNCED_WRITES, CONTINUOUS: "yes"}
 
 

@@ -82,6 +82,16 @@ def read_for_command(file: str = "") -> SambaConfiguration:
     raise ServiceError(f"cannot load '{path}': {'; '.join(filter(None, lines))}")
 
 
+def why_unloadable(*options: str) -> str:
+    """Why Samba rejects its configuration as a whole, so that smbd accepts no client; "" if it loads it."""
+    result = _run("-s", *options, check=False)
+    if result.status <= 0:
+        return ""
+    lines = result.errors.strip().splitlines()[-_ERROR_LINES_MAX:]
+    reasons = [line for line in lines if line and not line.startswith("Load smb config files")]
+    return f"Samba cannot load its configuration: {'; '.join(reasons)}"
+
+
 def read_leniently() -> SambaConfiguration:
     """As much of the configuration as testparm prints, even if it fails. That may be nothing."""
     return SambaConfiguration.parse(_run("-s", check=False).output)

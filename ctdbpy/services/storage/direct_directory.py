@@ -12,10 +12,11 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 
 from ctdbpy.errors import ServiceError
+from ctdbpy.services.facts.directories import DirectoryView
 from ctdbpy.services.facts.locations import DirectLocation
 from ctdbpy.services.storage import quotas, shared_directory
 from ctdbpy.services.storage.cephfs_sessions import Sessions
-from ctdbpy.services.storage.shared_directory import MARKER_PREFIX, DirectoryView, OpenDirectory
+from ctdbpy.services.storage.shared_directory import MARKER_PREFIX, OpenDirectory
 
 
 @contextmanager

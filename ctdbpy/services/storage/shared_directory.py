@@ -11,44 +11,29 @@ import grp
 import os
 import pwd
 import re
-import unicodedata
 from collections import deque
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 from functools import cache
 from pathlib import Path
-from typing import Final, NamedTuple, Protocol, TypedDict
+from typing import Final, NamedTuple, Protocol
 
 from ctdbpy.config.schema import mounts
-from ctdbpy.errors import InvalidArgument, ServiceError
+from ctdbpy.errors import ServiceError
+from ctdbpy.services.facts.directories import (
+    DirectoryView,
+    normalize,
+    overlaps,
+)
 from ctdbpy.services.runtime.actions import action
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.storage import acls
 
-#: A share of these would let its users take over the node.
-_SYSTEM: Final = re.compile(r"/(bin|boot|dev|etc|lib(32|64|x32)?|proc|root|sbin|sys|usr)(/.*)?|/")
-#: The same, unless a cluster file system is mounted there.
+#: A share of these would let its users take over the node, unless a cluster file system is mounted there.
 _SYSTEM_IF_LOCAL: Final = re.compile(r"/(home|opt|run|tmp|var)(/.*)?")
 #: Has the folders below those that root has chosen to serve, one on each line.
 ALLOWED_FILE: Final = Path("/etc/ctdbpy/local-folders")
-#: Controls, line and paragraph separators, and bytes that are not UTF-8.
-_UNSAFE_CATEGORIES: Final = ("Cc", "Zl", "Zp", "Cs")
 MARKER_PREFIX: Final = ".ctdbctl-probe-"
-_PATH_BYTES_MAX: Final = 1000
-
-
-class DirectoryView(TypedDict):
-    """A directory, or its nearest parent that exists, as one node sees it. ids: uid and gid, or -1."""
-
-    exists: bool
-    has_marker: bool
-    is_local: bool
-    is_fuse: bool
-    inode: int
-    device: int
-    fsname: str
-    fsid: int
-    ids: list[int]
 
 
 class Status(NamedTuple):
@@ -137,39 +122,6 @@ class MountedDirectory:
             yield MountedDirectory(file)
         finally:
             os.close(file)
-
-
-def normalize(path: str, *, is_on_host: bool = True) -> str:
-    """Check a path's text, and remove needless slashes. Raises InvalidArgument.
-
-    is_on_host: False for a path inside a file system that smbd reaches without a mount.
-    """
-    if not path.startswith("/") or ".." in Path(path).parts:
-        raise InvalidArgument(f"cannot use {path!r}: give an absolute path without '..'")
-    path = os.path.normpath("/" + path.lstrip("/"))
-    reject_control_characters(path, "use")
-    if re.search(r'["%\\]|  | $', path) or len(path.encode()) > _PATH_BYTES_MAX:
-        raise InvalidArgument(
-            f'cannot use {path!r}: a path has up to {_PATH_BYTES_MAX} bytes, without " % \\, '
-            "and double or final spaces"
-        )
-    if is_on_host and _SYSTEM.fullmatch(path):
-        raise InvalidArgument(f"cannot use {path!r}: it is a system directory")
-    return path
-
-
-def reject_control_characters(text: str, verb: str) -> None:
-    """Raise InvalidArgument for a character that cannot stand in a line of a server's configuration."""
-    for character in text:
-        if not character.isprintable() and unicodedata.category(character) in _UNSAFE_CATEGORIES:
-            raise InvalidArgument(
-                f"cannot {verb} {text!r}: it has the control character U+{ord(character):04X}"
-            )
-
-
-def overlaps(one: str, other: str) -> bool:
-    """Whether two directories have files in common."""
-    return Path(one).is_relative_to(other) or Path(other).is_relative_to(one)
 
 
 def require_servable(path: str) -> None:

@@ -15,6 +15,7 @@ from typing import Final
 
 from ctdbpy.errors import InvalidArgument
 
+DIRECTORY: Final = ".snap"
 #: The name of a snapshot, for strftime(3).
 NAME_FORMAT: Final = "ctdbpy-%Y.%m.%d-%H.%M.%S"
 #: CephFS allows 100 snapshots of a directory. The rest is for those that are taken by command.

@@ -19,9 +19,8 @@ from typing import Final
 from ctdbpy.config.schema.storage import CEPHFS, GLUSTERFS
 from ctdbpy.errors import ServiceError
 from ctdbpy.services.storage import locations, quotas, shared_directory, snapshot_schedule
-from ctdbpy.services.storage.snapshot_schedule import EXTRA_MAX, NAME_FORMAT
+from ctdbpy.services.storage.snapshot_schedule import DIRECTORY, EXTRA_MAX, NAME_FORMAT
 
-DIRECTORY: Final = ".snap"
 #: The first id of a person.
 _USER_ID: Final = 1000
 _REASONS: Final = {

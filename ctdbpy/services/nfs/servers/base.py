@@ -9,13 +9,14 @@ from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, ClassVar, Final, NotRequired, TypedDict
+from typing import TYPE_CHECKING, ClassVar, Final, TypedDict
 
 from ctdbpy.conditions.condition import Condition
 from ctdbpy.errors import ServiceError
 from ctdbpy.host.files.atomic import replace_file, rewrite_file
 from ctdbpy.net.rpc import oncrpc
 from ctdbpy.services.facts.locations import Share
+from ctdbpy.services.facts.nfs_servers import ConfiguredExport
 from ctdbpy.services.nfs import handover_client
 from ctdbpy.services.nfs.export_table import Export
 from ctdbpy.services.runtime import commands, service_control
@@ -54,22 +55,6 @@ class ServerProfile:
     address: str = ""
     port: int = 2049
     remote_exports: tuple[str, ...] = ()
-
-
-class ConfiguredExport(TypedDict):
-    """An export in an administrator's own file. is_mounted: its path is a directory of this host.
-
-    pseudo: where NFSv4 clients of NFS-Ganesha find its files.
-    location: with the FSAL CEPH or GLUSTER, the kind, name and path of a `Location`.
-    """
-
-    path: str
-    export_id: int | None
-    clients: list[str]
-    read_only: bool
-    is_mounted: bool
-    pseudo: NotRequired[str]
-    location: NotRequired[list[str]]
 
 
 class Holder(TypedDict):

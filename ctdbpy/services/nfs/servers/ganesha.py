@@ -19,18 +19,12 @@ from ctdbpy.host.files.atomic import rewrite_file
 from ctdbpy.net.rpc import oncrpc
 from ctdbpy.net.rpc.oncrpc import RpcService
 from ctdbpy.services.facts.locations import Share
+from ctdbpy.services.facts.nfs_servers import ConfiguredExport
 from ctdbpy.services.nfs.client_names import host_of, owner_of
 from ctdbpy.services.nfs.export_table import Export, format_for_ganesha, rules_of
 from ctdbpy.services.nfs.local_state import is_forwarding
 from ctdbpy.services.nfs.servers import base, ganesha_errors, ganesha_risks, hand_made, read_back
-from ctdbpy.services.nfs.servers.base import (
-    LOCALHOST,
-    NLM_SM_NOTIFY,
-    ConfiguredExport,
-    Holder,
-    NfsServer,
-    ServerProfile,
-)
+from ctdbpy.services.nfs.servers.base import LOCALHOST, NLM_SM_NOTIFY, Holder, NfsServer, ServerProfile
 from ctdbpy.services.nfs.servers.ganesha_clients import TAKEOVER_ADDRESS, ClientList
 from ctdbpy.services.nfs.servers.ganesha_configuration import GaneshaConfiguration, with_port_default
 from ctdbpy.services.nfs.servers.ganesha_dbus import CallRefused, GaneshaBus, StateCounts

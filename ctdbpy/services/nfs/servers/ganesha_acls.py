@@ -13,13 +13,12 @@ import os
 import re
 import stat
 from contextlib import suppress
-from enum import StrEnum
 from itertools import islice
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition
+from ctdbpy.services.facts.nfs_servers import AclFault, describe
 from ctdbpy.services.nfs.export_table import Export
 from ctdbpy.services.nfs.servers.base import read_optional
 from ctdbpy.services.nfs.servers.ganesha import Ganesha
@@ -34,24 +33,6 @@ _TIMEOUT_S: Final = 3.0
 _REPORTED_MAX: Final = 5
 #: By export: the last result of `find_misread`.
 _MISREAD: Final = StateFile("export-acls/misread", dict[str, str])
-
-
-class AclFault(StrEnum):
-    """A fault of a FSAL."""
-
-    #: It goes by the mode, whose group bits are the ACL's mask.
-    IGNORES_ACLS = "ignores ACLs"
-    #: It refuses all users in a directory that has a default ACL, but no access ACL.
-    NEEDS_ACCESS_ACL = "needs an access ACL"
-    #: Below a default ACL it creates files with the mode 0666, whatever the client has asked for.
-    IGNORES_MODE = "ignores the mode"
-
-
-#: By FSAL, what ends IGNORES_ACLS.
-REPAIRS: Final = {
-    "VFS": "use Debian 13's NFS-Ganesha, or the kernel's server",
-    "CEPH": "set 'client_acl_type = posix_acl' in [client] of ceph.conf, and restart each node's ctdbpyd",
-}
 
 
 def faults(server: Ganesha) -> dict[str, str]:
@@ -103,13 +84,6 @@ def check(server: Ganesha, exports: list[Export]) -> list[Condition]:
         for path, example in (_MISREAD.read(server.event) or {}).items()
         if example and path in affected
     ][:_REPORTED_MAX]
-
-
-def describe(fault: str, fsal: str, path: str, example: str) -> Condition:
-    """The condition for an export in which `find_misread` has found this example."""
-    if fault == AclFault.IGNORES_ACLS:
-        return codes.NFS_ACLS_IGNORED(path=path, example=example, fix=REPAIRS[fsal])
-    return codes.NFS_ACL_MISREAD(path=path, example=example)
 
 
 def preview(path: str) -> dict[str, str]:

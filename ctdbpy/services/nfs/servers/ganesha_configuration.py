@@ -17,7 +17,8 @@ from ctdbpy.conditions.condition import Condition
 from ctdbpy.config.schema.storage import CEPHFS, GLUSTERFS
 from ctdbpy.errors import CheckError
 from ctdbpy.services.facts.locations import Share
-from ctdbpy.services.nfs.servers.base import ConfiguredExport, edit_files
+from ctdbpy.services.facts.nfs_servers import ConfiguredExport
+from ctdbpy.services.nfs.servers.base import edit_files
 from ctdbpy.services.nfs.servers.ganesha_syntax import (
     FALSE_WORDS,
     TRUE_WORDS,

@@ -8,6 +8,7 @@ from typing import Final
 
 from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition
+from ctdbpy.services.facts.nfs_servers import GLUSTER_CRASHES
 from ctdbpy.services.nfs.servers.ganesha_configuration import GaneshaConfiguration
 
 #: Release 15.13 ignores Enable_NFSACL, and its GETACL replies are too short. So this hides the program under
@@ -15,11 +16,6 @@ from ctdbpy.services.nfs.servers.ganesha_configuration import GaneshaConfigurati
 WITHOUT_NFSACL: Final = "NFSACL_Program = 536871139"
 #: Their FSAL GLUSTER miscounts its open files, and aborts. Source: nfs-ganesha's issues 989, 1222 and 1331.
 CRASHING_ON_GLUSTER: Final = (5, 6)
-GLUSTER_CRASHES: Final = codes.NFS_SERVER_FAULTY(
-    fault="GlusterFS crash",
-    problem="NFS-Ganesha 5 and 6 crash on GlusterFS when files are renamed or deleted",
-    fix="install release 15, which Debian 13 has in its backports",
-)
 _MOVES: Final = "NFSv4 clients lose their locks when an address moves"
 
 

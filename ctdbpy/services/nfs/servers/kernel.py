@@ -17,12 +17,12 @@ from ctdbpy.conditions.condition import Condition
 from ctdbpy.config.schema import mounts
 from ctdbpy.errors import InvalidArgument, ServiceError
 from ctdbpy.services.facts.locations import Share
+from ctdbpy.services.facts.nfs_servers import ConfiguredExport
 from ctdbpy.services.nfs.export_table import Export, format_for_kernel, from_rules
 from ctdbpy.services.nfs.servers import exports_file, read_back
 from ctdbpy.services.nfs.servers.base import (
     COMMAND_TIMEOUT_S,
     LOCALHOST,
-    ConfiguredExport,
     Holder,
     NfsServer,
     ServerProfile,

@@ -8,9 +8,10 @@ import subprocess
 import pytest
 
 from ctdbpy.admin.nas.file import format_file, parse
-from ctdbpy.services.nas import entries, share_lists
+from ctdbpy.services.nas import entries
 from ctdbpy.services.nas.document import Document
-from ctdbpy.services.nas.registry_shares import RegistryShares
+from ctdbpy.services.nas.kinds.share import lists as share_lists
+from ctdbpy.services.nas.kinds.share.registry import RegistryShares
 from ctdbpy.services.smb.conf_files import SectionFiles
 from ctdbpy.services.smb.smb_conf import SambaConfiguration
 
@@ -52,7 +53,7 @@ def test_no_share_changes(tmp_path, defaults, newline):
         for each in shares:
             file.writelines([f"[{each.name}]\n", *(f"{p} = {v}\n" for p, v in registry.render(each).items())])
     assert settings(main) == before
-    document.adopt({entries.key_of(each): each for each in shares})
+    document.adopt({each.key: each for each in shares})
     Document().propose(parse(format_file(document, None), "dump").values)
 
 

@@ -10,13 +10,13 @@ import pytest
 from ctdbpy.admin.nas import file
 from ctdbpy.errors import InvalidArgument, ServiceError
 from ctdbpy.services.facts.locations import DirectLocation, Location
-from ctdbpy.services.nas import declarations, entries
+from ctdbpy.services.nas import entries
+from ctdbpy.services.nas.core.facts import DirectoryFacts, Facts
+from ctdbpy.services.nas.core.refusal import Refused
 from ctdbpy.services.nas.document import Document
-from ctdbpy.services.nas.entries import Continuous, Export, Share, key_of
-from ctdbpy.services.nas.planning.facts import DirectoryFacts, Facts
-from ctdbpy.services.nas.planning.plan import Refused
-from ctdbpy.services.nas.planning.planner import plan_change
-from ctdbpy.services.nas.registry_shares import RegistryShares
+from ctdbpy.services.nas.entries import Continuous, Export, Share
+from ctdbpy.services.nas.kinds.share.registry import RegistryShares
+from ctdbpy.services.nas.planner import plan_change
 from ctdbpy.services.smb import direct_shares
 from ctdbpy.services.smb.smb_conf import SambaConfiguration
 from ctdbpy.services.storage import direct_directory
@@ -34,8 +34,8 @@ def plan(*values, conf="", mounted=None, versions=((4, 22), (18, 2, 7)), **direc
     facts = Facts(0, {0: NODE}, "seed", configuration=SambaConfiguration.parse(conf), mounted=mounted or {})
     facts.samba_version, facts.ceph_version = versions
     for value in values:
-        place = entries.directory_key(value)
-        facts.views[key_of(value), place] = {0: VIEW}
+        place = value.directory
+        facts.views[value.key, place] = {0: VIEW}
         if isinstance(value, Share) and value.client:
             facts.directories[place] = DirectoryFacts("CephFS", location=value.location({}), **directory)
         else:
@@ -88,7 +88,7 @@ def test_with_vfs_ceph_the_group_of_the_directory_is_the_primary_one_of_its_memb
 def test_its_path_is_not_one_of_the_host():
     document = Document()
     document.propose(put(replace(DOCS, path="/"), Continuous("docs"), Export("/fs", ["10.0.0.0/24"])))
-    assert declarations.collect(document).directories == ["/fs"]
+    assert document.needs().directories == ["/fs"]
     assert file.parse(file.format_file(document, None), "-").values["share/docs"].path == "/"
     with pytest.raises(InvalidArgument, match="system directory"):
         Share("docs", "/").check()

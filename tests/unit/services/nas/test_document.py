@@ -11,9 +11,9 @@ import pytest
 
 from ctdbpy.errors import CheckError, InvalidArgument
 from ctdbpy.services.nas import store
-from ctdbpy.services.nas.document import Document, EntryError
+from ctdbpy.services.nas.core.refusal import EntryError
+from ctdbpy.services.nas.document import Document
 from ctdbpy.services.nas.entries import (
-    LIMITS,
     LOCK_FORWARDING,
     NFS,
     SAMBA,
@@ -22,7 +22,6 @@ from ctdbpy.services.nas.entries import (
     SambaSetup,
     Service,
     Share,
-    key_of,
 )
 from ctdbpy.services.nfs import export_table
 
@@ -32,7 +31,7 @@ DATA = Export("/fs/data", ["*"])
 
 
 def put(*values):
-    return {key_of(each): each for each in values}
+    return {each.key: each for each in values}
 
 
 def apply_on(document, nodes, refused=None):
@@ -55,14 +54,14 @@ def test_a_change_settles_when_all_active_nodes_have_applied_it():
     apply_on(document, [0, 1])
     assert document.unsettled(revision)
     document.settle([0, 1])
-    assert not document.unsettled(revision) and document.find(Share("d ocs", "")) == DOCS
+    assert not document.unsettled(revision) and document.get(Share, "d ocs") == DOCS
 
 
 def test_one_refusal_returns_only_that_entry_to_its_last_good_value():
     document = settled(DOCS)
     revision = document.propose(put(replace(DOCS, comment="new"), DATA))
     apply_on(document, [0])
-    apply_on(document, [1], {key_of(DOCS): "no"})
+    apply_on(document, [1], {DOCS.key: "no"})
     assert document.find(DOCS) == DOCS and document.find(DATA)
     assert [(each.keys, each.node, each.error) for each in document.failures_of(revision)] == [
         (["share/docs"], 1, "no")
@@ -77,7 +76,7 @@ def test_one_refusal_returns_only_that_entry_to_its_last_good_value():
 def test_what_is_proposed_for_a_server_fails_with_its_service():
     document = Document()
     document.propose(put(Service(SAMBA), SambaSetup(), DOCS, Service(NFS), DATA))
-    apply_on(document, [0], {key_of(Service(SAMBA)): "smbd does not start"})
+    apply_on(document, [0], {Service(SAMBA).key: "smbd does not start"})
     apply_on(document, NODES)
     assert sorted(document.entries) == ["export//fs/data", "service/60.nfs"]
 
@@ -92,13 +91,13 @@ def test_a_refused_first_entry_takes_its_server_along_even_if_all_nodes_run_that
     for pnn in NODES:
         document.report(pnn, dict.fromkeys(put(*services), revision), {})
     document.settle(NODES)
-    apply_on(document, [1], {key_of(value): "no"})
+    apply_on(document, [1], {value.key: "no"})
     apply_on(document, NODES)
     assert not document.entries
 
 
 def test_a_failed_step_of_a_first_entry_starts_no_server():
-    document, key = Document(), key_of(DATA)
+    document, key = Document(), DATA.key
     revision = document.propose(put(Service(NFS), DATA), steps={key: [{"path": DATA.path}]})
     document.report_steps(0, {key: revision}, {key: "no"})
     assert not document.prepared().is_on(Service(NFS))
@@ -108,23 +107,23 @@ def test_a_failed_step_of_a_first_entry_starts_no_server():
 def test_a_refusal_leaves_a_server_that_ran_before_or_has_other_work(earlier, beside):
     document = settled(*earlier)
     revision = document.propose(put(Service(NFS), DATA, *beside))
-    apply_on(document, NODES, {key_of(DATA): "no"})
+    apply_on(document, NODES, {DATA.key: "no"})
     apply_on(document, NODES)
     assert document.is_on(Service(NFS)) and not document.unsettled(revision)
 
 
 def test_a_late_refusal_rolls_nothing_back():
     document = settled(DOCS)
-    old = {key_of(DOCS): document.revision}
-    document.report(2, old, {key_of(DOCS): "no"})
+    old = {DOCS.key: document.revision}
+    document.report(2, old, {DOCS.key: "no"})
     document.propose(put(new := replace(DOCS, comment="new")))
-    document.report(2, old, {key_of(DOCS): "no"})
+    document.report(2, old, {DOCS.key: "no"})
     assert document.find(DOCS) == new and not document.failures
 
 
 def test_an_export_id_is_never_used_again():
     document = settled(DATA)
-    document.propose({key_of(DATA): None})
+    document.propose({DATA.key: None})
     document.propose(put(DATA), used_ids=[1001])
     assert document.find(DATA).id == 1002
 
@@ -141,18 +140,18 @@ def test_an_export_id_is_never_used_again():
 def test_an_entry_that_conflicts_with_another_is_refused_by_its_key(value):
     with pytest.raises(EntryError) as refusal:
         settled(DATA, DOCS, Continuous("docs")).propose(put(value))
-    assert refusal.value.key == key_of(value)
+    assert refusal.value.key == value.key
 
 
 def test_more_than_the_limit_is_refused():
     with pytest.raises(InvalidArgument, match="the most is 3000"):
-        Document().propose(put(*(Share(f"s{n}", f"/fs/{n}") for n in range(LIMITS["share"] + 1))))
+        Document().propose(put(*(Share(f"s{n}", f"/fs/{n}") for n in range(Share.LIMIT + 1))))
 
 
 @pytest.mark.parametrize("seed", range(20))
 def test_in_any_order_of_reports_a_refused_value_does_not_stay(seed):
     chance, document, served, runs = random.Random(seed), Document(), dict.fromkeys(NODES), {}
-    key, accepted = key_of(DOCS), None
+    key, accepted = DOCS.key, None
 
     def step(pnn):
         """A node either reads the document and applies it, or reports on that."""

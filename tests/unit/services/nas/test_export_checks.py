@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import pytest
 
-from ctdbpy.services.nas.planning.exports import why_not_forward
+from ctdbpy.services.nas.kinds.export.planning import why_not_forward
 from ctdbpy.services.nfs.locking import nlm_forwarding
 from ctdbpy.services.nfs.locking.forwarding import sysctls
 

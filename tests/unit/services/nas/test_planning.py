@@ -11,12 +11,13 @@ from dataclasses import replace
 import pytest
 
 from ctdbpy.errors import CtdbpyError
-from ctdbpy.services.nas import entries, store, targets
+from ctdbpy.services.nas import store
+from ctdbpy.services.nas.core.facts import DirectoryFacts, Facts, FileFacts
+from ctdbpy.services.nas.core.refusal import Refused
 from ctdbpy.services.nas.document import Document
-from ctdbpy.services.nas.entries import Continuous, Export, Lun, Share, Target, key_of
-from ctdbpy.services.nas.planning.facts import DirectoryFacts, Facts, FileFacts
-from ctdbpy.services.nas.planning.plan import Refused
-from ctdbpy.services.nas.planning.planner import plan_change
+from ctdbpy.services.nas.entries import Continuous, Export, Lun, Share, Target
+from ctdbpy.services.nas.kinds.target.kind import why_not_grow
+from ctdbpy.services.nas.planner import plan_change
 from ctdbpy.services.nfs import export_table
 from ctdbpy.services.storage import acls
 from tests.unit.services.nas.test_document import NODES, apply_on, put, settled
@@ -83,15 +84,15 @@ def test_a_directory_that_exists_keeps_its_kind_of_permissions(directory, settin
 def test_what_cannot_work_is_refused_by_its_key(value, directory, reason):
     with pytest.raises(Refused, match=reason) as refused:
         plan(Document(), value, directory=directory)
-    assert refused.value.refusal["key"] == key_of(value)
+    assert refused.value.refusal["key"] == value.key
 
 
 @pytest.mark.parametrize("address", ["0.0.0.0", "192.0.2.1"])
 def test_a_single_server_serves_a_target_at_its_own_address_but_cannot_grow_with_it(address):
     target = replace(TARGET, address=address)
     assert "create lun" in operations(plan(Document(), target, node=NODE | {"host_addresses": [address]}))
-    assert "ctdbctl ip add" in targets.why_not_grow(settled(target), NODE["addresses"])
-    assert not targets.why_not_grow(settled(TARGET), NODE["addresses"])
+    assert "ctdbctl ip add" in why_not_grow(settled(target), NODE["addresses"])
+    assert not why_not_grow(settled(TARGET), NODE["addresses"])
 
 
 def test_a_target_at_every_address_leaves_no_port_for_one_at_a_single_address():
@@ -154,7 +155,7 @@ def serve(document, *luns, files=None):
 
 def test_the_missing_file_of_a_lun_is_not_created_and_it_only_grows():
     document = settled(replace(TARGET, luns=[ONE]))
-    assert [each["path"] for each in plan(document, TARGET, directory=existing()).steps[key_of(TARGET)]] == [
+    assert [each["path"] for each in plan(document, TARGET, directory=existing()).steps[TARGET.key]] == [
         TWO.file
     ]
     grown, files = replace(TARGET, luns=[replace(ONE, size=2 * MIB)]), {ONE.file: FileFacts(MIB)}
@@ -184,7 +185,7 @@ def test_an_identity_stays_with_its_file(exists, is_from_older_release):
 
 def test_a_rebuilt_cluster_knows_a_file_by_its_attribute_but_not_its_copy():
     stored = f"6{'a' * 31}"
-    files = dict.fromkeys(entries.paths_of(TARGET), FileFacts(MIB, identifier=stored))
+    files = dict.fromkeys(TARGET.paths, FileFacts(MIB, identifier=stored))
     assert serve(Document(), ONE, TWO, files=files) == [stored, TARGET.identifier_of(TWO)]
 
 
@@ -208,8 +209,8 @@ def test_only_the_named_lun_grows_to_a_size_that_its_entry_has_already():
     target = replace(TARGET, luns=[replace(each, size=2 * MIB) for each in (ONE, TWO)])
     files = {each.file: FileFacts(MIB) for each in target.luns}
     made = plan(settled(target), target.with_size(ONE.number, 2 * MIB), directory=existing(), files=files)
-    assert [each["path"] for each in made.steps[key_of(target)]] == [ONE.file]
-    assert made.changes[key_of(target)] == target
+    assert [each["path"] for each in made.steps[target.key]] == [ONE.file]
+    assert made.changes[target.key] == target
 
 
 def test_an_export_keeps_no_snapshots_that_the_schedule_of_a_share_would_delete():

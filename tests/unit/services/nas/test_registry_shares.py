@@ -9,8 +9,9 @@ import pytest
 
 from ctdbpy.errors import InvalidArgument
 from ctdbpy.services.nas.document import Document
-from ctdbpy.services.nas.entries import Export, Share, key_of
-from ctdbpy.services.nas.registry_shares import RegistryShares, inherit_options
+from ctdbpy.services.nas.entries import Export, Share
+from ctdbpy.services.nas.kinds.share.model import inherit_options
+from ctdbpy.services.nas.kinds.share.registry import RegistryShares
 
 KEY = "share/docs"
 DOCS = Share("docs", "/fs/docs", allow=["@a b"], modules=["catia"], fileid={"fileid:algorithm": "fsname"})
@@ -107,10 +108,10 @@ def test_purposes_come_and_go_with_their_parameters_and_spare_what_was_tuned():
 )
 def test_a_release_that_lacks_the_new_fields_leaves_a_share_as_it_is(share):
     document, sections = Document(), {}
-    document.propose({key_of(share): share})
+    document.propose({share.key: share})
     assert document.find(share) == share
     reconcile(document, sections)
-    entry = document.entries[key_of(share)]
+    entry = document.entries[share.key]
     known = (
         "name",
         "path",
@@ -125,7 +126,7 @@ def test_a_release_that_lacks_the_new_fields_leaves_a_share_as_it_is(share):
     )
     entry.wanted = {name: value for name, value in entry.wanted.items() if name in known}
     assert not RegistryShares(document, sections, {}).drift()
-    document.adopt({key_of(share): document.find(share)})
+    document.adopt({share.key: document.find(share)})
     updates = reconcile(document, sections).updates
     assert all(name.startswith(("ctdbpy:", "veto files")) for name in updates[share.name])
 
@@ -156,10 +157,10 @@ def test_a_share_has_no_oplocks_while_it_is_exported_unless_they_are_set_by_hand
     document, sections = served()
     sections["docs"] |= {"oplocks": by_hand} if by_hand else {}
     before, export = dict(sections["docs"]), Export(path, ["*"])
-    document.propose({key_of(export): export})
+    document.propose({export.key: export})
     reconcile(document, sections)
     assert sections["docs"].get("oplocks") == (by_hand or derived)
-    document.propose({key_of(export): None})
+    document.propose({export.key: None})
     reconcile(document, sections)
     assert sections["docs"] == before
 
@@ -219,7 +220,7 @@ def test_without_its_own_list_a_share_has_the_users_of_global_again():
 
 def test_names_that_samba_takes_for_one_are_refused():
     with pytest.raises(InvalidArgument, match="one name"):
-        Document().propose({key_of(each): each for each in (Share("ΟΔΟΣ", "/fs/a"), Share("οδοσ", "/fs/b"))})
+        Document().propose({each.key: each for each in (Share("ΟΔΟΣ", "/fs/a"), Share("οδοσ", "/fs/b"))})
 
 
 @pytest.mark.parametrize("options", [{}, {"available": "no"}])

@@ -6,8 +6,10 @@ from __future__ import annotations
 import pytest
 
 from ctdbpy.errors import CheckError, InvalidArgument
-from ctdbpy.services.nas.entries import Share, check_share_name
-from ctdbpy.services.nas.planning.exports import why_not_export
+from ctdbpy.services.facts.directories import normalize
+from ctdbpy.services.nas.entries import Share
+from ctdbpy.services.nas.kinds.export.planning import why_not_export
+from ctdbpy.services.nas.kinds.share.model import check_share_name
 from ctdbpy.services.nfs import export_table
 from ctdbpy.services.nfs.servers.ganesha import Ganesha
 from ctdbpy.services.nfs.servers.kernel import KernelServer
@@ -15,7 +17,6 @@ from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.smb import conf_files
 from ctdbpy.services.smb.conf_files import _BEGIN, _END
 from ctdbpy.services.smb.smb_conf import SambaConfiguration
-from ctdbpy.services.storage.shared_directory import normalize
 
 EXPORT = {"path": "/fs/ü #", "export_id": 1000, "clients": ["*"], "read_only": False, "root_squash": True}
 

@@ -1,0 +1,177 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The forms in which older releases store the desired state. This module does no I/O.
+
+Going back has to work, so each commit also writes what those releases read:
+
+- In a stored value, the fields that they know say all that they need to serve it, and give no client more.
+  What the administrator gave is kept beside these.
+- Release 0.2 has no document, but two other records: the table of exports, and whether to set up Samba. If
+  these differ from the document, that release has changed them, and the document takes that over.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable
+from dataclasses import replace
+from functools import singledispatch
+from typing import Final
+
+from ctdbpy.services.nas.core.state import DesiredState, Entry
+from ctdbpy.services.nas.core.value import NFS, SAMBA, Fields, Value
+from ctdbpy.services.nas.kinds.export.model import GLUSTER, Export
+from ctdbpy.services.nas.kinds.samba_setup import SambaSetup
+from ctdbpy.services.nas.kinds.service import Service
+from ctdbpy.services.nas.kinds.share.model import Share
+from ctdbpy.services.nfs import client_rules, export_table
+from ctdbpy.services.nfs.client_rules import Rule
+
+_SETUP_KEY: Final = b"samba-setup"
+#: The records beside the document.
+KEYS: Final = (_SETUP_KEY, export_table.KEY, export_table.PORTS_KEY)
+#: The IPv4 dummy address (RFC 7600). Older releases need a client in each export.
+_NO_HOST: Final = "192.0.0.8"
+
+
+# -- fields --------------------------------------------------------------------------------------
+
+
+def present_fields(stored: Fields) -> Fields:
+    """A stored value, with what the administrator gave in place of `older_fields`."""
+    return {**stored, **stored.get("given", {}), **stored.get("exact", {})}
+
+
+@singledispatch
+def older_fields(_value: Value) -> Fields:
+    """The fields to store in place of a value's own, and those that keep its own."""
+    return {}
+
+
+@older_fields.register
+def _older_share(share: Share) -> Fields:
+    """An older release knows neither readers and writers nor purposes, so it gets their effect."""
+    whole = {"path": share.samba_path, "allow": share.valid_users, "modules": share.all_modules}
+    stored: Fields = {}
+    for name, item in whole.items():
+        if item != getattr(share, name):
+            stored[name] = item
+            stored.setdefault("given", {})[name] = getattr(share, name)
+    return stored
+
+
+@older_fields.register
+def _older_export(export: Export) -> Fields:
+    """An older release has the same rights for all clients of an export."""
+    older = older_access(export)
+    if older == _exact_access(export):
+        return {}
+    # Not under "given", which release 0.3 reads.
+    return older | {"exact": _exact_access(export)}
+
+
+def older_access(export: Export) -> Fields:
+    """The three fields by which an older release admits clients. They give no client more than it has."""
+    has_client_options = "(" in "".join(export.clients)
+    if not (export.sec or export.versions or has_client_options):
+        return _exact_access(export)
+    rules = []
+    has_all_versions = len(export.versions) != 1 or export.fsal_name == GLUSTER
+    if has_all_versions:
+        rules = client_rules.expressible_without_options(export.rules)
+    rules = rules or [Rule(_NO_HOST)]
+    return {
+        "clients": [each.host for each in rules],
+        "read_only": any(each.read_only for each in rules),
+        "root_squash": any(each.root_squash for each in rules),
+    }
+
+
+def _exact_access(export: Export) -> Fields:
+    return {"clients": export.clients, "read_only": export.read_only, "root_squash": export.root_squash}
+
+
+# -- records -------------------------------------------------------------------------------------
+
+
+def older_records(document: DesiredState) -> dict[bytes, bytes]:
+    """The records of `KEYS` for a document. An empty one is deleted."""
+    records = dict.fromkeys(KEYS, b"")
+    if document.next_export_id > export_table.IDS.start:
+        table = export_table.ExportTable(next_id=document.next_export_id, exports=_older_rows(document))
+        records[export_table.KEY] = json.dumps(table).encode()
+    ports = {each.id: each.privileged_port for each in document.values(Export)}
+    if ports:
+        records[export_table.PORTS_KEY] = json.dumps(ports).encode()
+    if _has_samba(document):
+        records[_SETUP_KEY] = b"yes"
+    return records
+
+
+def take_over_records(document: DesiredState, fetch: Callable[[bytes], bytes]) -> None:
+    """Put into the document what an older release has changed in its records. Raises CheckError."""
+    _take_over_exports(document, export_table.decode(fetch(export_table.KEY), fetch(export_table.PORTS_KEY)))
+    wants_samba = bool(fetch(_SETUP_KEY))
+    if wants_samba != _has_samba(document):
+        for value in (SambaSetup(), Service(SAMBA)):
+            document.entries.pop(value.key, None)
+            if wants_samba:
+                _take_over(document, value)
+
+
+def _has_samba(document: DesiredState) -> bool:
+    return document.is_on(SambaSetup()) and document.is_on(Service(SAMBA))
+
+
+def _older_rows(document: DesiredState) -> list[export_table.Export]:
+    rows = []
+    for export in sorted(document.prepared().values(Export), key=lambda each: each.id):
+        access = older_access(export)
+        row = export_table.Export(
+            path=export.path,
+            export_id=export.id,
+            clients=access["clients"],
+            read_only=access["read_only"],
+            root_squash=access["root_squash"],
+        )
+        if export.fsal:
+            row["fsal"] = export.fsal
+        rows.append(row)
+    return rows
+
+
+def _take_over_exports(document: DesiredState, table: export_table.ExportTable) -> None:
+    document.next_export_id = max(document.next_export_id, table["next_id"])
+    written = {row["path"]: row for row in _older_rows(document)}
+    for row in table["exports"]:
+        is_privileged = row.pop("privileged_port", None)
+        if written.pop(row["path"], None) != row:
+            _take_over_export(document, row)
+        wanted = document.entries[Export.key_for(row["path"])].wanted
+        if wanted and is_privileged is not None:
+            # An older release drops this field when it changes the export.
+            wanted.setdefault("privileged_port", is_privileged)
+    # The older release has removed the rest.
+    for path in written:
+        del document.entries[Export.key_for(path)]
+
+
+def _take_over_export(document: DesiredState, row: export_table.Export) -> None:
+    export = Export(
+        row["path"],
+        row["clients"],
+        row["read_only"],
+        row["root_squash"],
+        id=row["export_id"],
+        fsal=row.get("fsal"),
+    )
+    old = document.find(export)
+    if old is not None:
+        export = replace(export, owner=old.owner, group=old.group)
+    _take_over(document, export)
+    if document.get(Service, NFS) is None:
+        _take_over(document, Service(NFS))
+
+
+def _take_over(document: DesiredState, value: Value) -> None:
+    """Add an entry without a new revision, because each node does this alike when it reads the records."""
+    document.entries[value.key] = Entry(0, document.encode(value))

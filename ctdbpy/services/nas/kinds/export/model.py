@@ -1,0 +1,160 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""An NFS export as a value of the document, and as a row for 60.nfs."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field, replace
+from typing import Final
+
+from ctdbpy.errors import InvalidArgument
+from ctdbpy.services.facts.directories import normalize
+from ctdbpy.services.nas.core.needs import Needs
+from ctdbpy.services.nas.core.value import NFS, Fields, ServedDirectory
+from ctdbpy.services.nfs import client_rules, export_table
+from ctdbpy.services.nfs.client_rules import Rule, normalize_clients, normalize_sec
+from ctdbpy.services.nfs.export_table import IDS, check_fsal, check_options
+
+#: NFS-Ganesha's FSALs: for the node's mount, and for the file systems that it reaches itself.
+VFS: Final = "VFS"
+CEPH: Final = "CEPH"
+GLUSTER: Final = "GLUSTER"
+
+
+@dataclass(frozen=True, slots=True)
+class Export(ServedDirectory):
+    """An NFS export.
+
+    Attributes:
+        clients, sec: See `client_rules.resolve`.
+        id: Part of each file handle, so it is never reused; 0 until it is committed.
+        fsal: The parameters with which NFS-Ganesha reaches CephFS or GlusterFS itself, and the `Path` there.
+            None if the server uses the node's mount.
+        privileged_port: Clients must call from a port below 1024. None if it was added before there was a
+            choice: the kernel's server then demands that, and NFS-Ganesha does not.
+        adopted: It replaces one that was made by hand, and has that one's `options`, and so its file handles.
+        versions: Of NFS; empty for all that the server has.
+        manage_gids: The server looks up a user's groups. For a new export, None leaves that to the plan.
+    """
+
+    KIND = "export"
+    LIMIT = 1000
+    IS_MONITORED = True
+    script = NFS
+
+    path: str
+    clients: list[str]
+    read_only: bool = False
+    root_squash: bool = True
+    owner: str = ""
+    group: str = ""
+    id: int = 0
+    fsal: dict[str, str] | None = None
+    privileged_port: bool | None = None
+    adopted: bool = False
+    options: dict[str, str] | None = None
+    sec: str = ""
+    versions: list[int] = field(default_factory=list)
+    manage_gids: bool | None = None
+    quota: int = 0
+    snapshots: str = ""
+
+    @property
+    def identity(self) -> str:
+        return self.path
+
+    @property
+    def rules(self) -> list[Rule]:
+        """The rights of its clients, in the order in which they apply."""
+        common = Rule("", self.read_only, self.root_squash, self.privileged_port, self.sec)
+        return client_rules.resolve(self.clients, common)
+
+    @property
+    def uses_kerberos(self) -> bool:
+        return any("krb5" in each.sec for each in self.rules)
+
+    @property
+    def fsal_name(self) -> str:
+        return (self.fsal or {}).get("Name", VFS)
+
+    def __str__(self) -> str:
+        return f"the export {self.path!r}"
+
+    def needs(self) -> Needs:
+        return Needs(directories=self.paths)
+
+    def check(self, old: Export | None = None) -> None:
+        if (normalize(self.path), normalize_clients(self.clients)) != (self.path, self.clients):
+            raise InvalidArgument(f"cannot export {self.path!r}: its path or clients are not in normal form")
+        if normalize_sec(self.sec) != self.sec:
+            raise InvalidArgument(f"cannot export {self.path!r}: its flavors are not in normal form")
+        if self.versions not in ([], [3], [4], [3, 4]):
+            raise InvalidArgument(f"cannot give {self} these versions of NFS: give 3, 4 or both")
+        self._check_storage()
+        check_fsal(self.fsal or {})
+        self._check_options()
+        if old and self.id != old.id:
+            raise InvalidArgument(f"cannot give {self} the id {self.id}: its clients know it as {old.id}")
+        possible_ids = range(IDS.stop) if self.adopted else IDS
+        if self.id and self.id not in possible_ids:
+            raise InvalidArgument(f"cannot give {self} the id {self.id}: use {IDS[0]} to {IDS[-1]}")
+
+    def completed(self, old: Export | None) -> Export:
+        if old is None:
+            # One with an id comes from a dump, and keeps the clients that it had.
+            if self.privileged_port is None and not self.id:
+                return replace(self, privileged_port=True)
+            return self
+        kept = {}
+        for name in ("privileged_port", "options", "manage_gids"):
+            if getattr(self, name) is None:
+                kept[name] = getattr(old, name)
+        return replace(self, id=self.id or old.id, fsal=old.fsal, adopted=old.adopted, **kept)
+
+    def lost_protection(self, old: Export) -> str:
+        if "krb5" in old.sec and not self.sec:
+            return "would no longer need Kerberos"
+        return ""
+
+    def to_row(self) -> export_table.Export:
+        """What 60.nfs needs to know of it."""
+        row = export_table.Export(
+            path=self.path,
+            export_id=self.id,
+            clients=self.clients,
+            read_only=self.read_only,
+            root_squash=self.root_squash,
+        )
+        if self.fsal:
+            row["fsal"] = self.fsal
+        if self.privileged_port is not None:
+            row["privileged_port"] = self.privileged_port
+        if self.adopted:
+            row["options"] = self.options or {}
+        if self.sec:
+            row["sec"] = self.sec
+        if self.versions:
+            row["versions"] = self.versions
+        if self.manage_gids is not None:
+            row["manage_gids"] = self.manage_gids
+        if self.quota:
+            row["quota"] = self.quota
+        if self.snapshots:
+            row["snapshots"] = self.snapshots
+        return row
+
+    @classmethod
+    def from_row(cls, row: export_table.Export) -> Export:
+        """The reverse of `to_row`."""
+        fields: Fields = dict(row)
+        return cls(id=fields.pop("export_id"), adopted="options" in row, **fields)
+
+    def _check_options(self) -> None:
+        """Only an adopted export has options that no field stands for."""
+        check_options(self.options or {})
+        if self.adopted:
+            return
+        for rule in self.rules:
+            for name in rule.further:
+                raise InvalidArgument(f"cannot give {self} the option {name!r}: only an adopted one keeps it")
+        if self.options:
+            raise InvalidArgument(f"cannot give {self} options: only an adopted export has some")

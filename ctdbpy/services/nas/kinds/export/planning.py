@@ -1,0 +1,275 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Plans the exports of a change: whether the servers can serve them, by which FSAL, and with which locks."""
+
+from __future__ import annotations
+
+import posixpath
+from collections.abc import Collection, Mapping
+from dataclasses import replace
+from typing import Final
+
+from ctdbpy.config.schema.storage import CEPHFS, GLUSTERFS
+from ctdbpy.errors import InvalidArgument, ServiceError
+from ctdbpy.services.facts import nfs_servers
+from ctdbpy.services.facts.directories import at_and_above, overlaps
+from ctdbpy.services.facts.locations import DirectLocation
+from ctdbpy.services.facts.nfs_servers import GLUSTER_CRASHES, AclFault, NfsState
+from ctdbpy.services.nas.core import directories
+from ctdbpy.services.nas.core.facts import DirectoryFacts
+from ctdbpy.services.nas.core.plan import Plan
+from ctdbpy.services.nas.core.refusal import blaming
+from ctdbpy.services.nas.core.steps import Operation
+from ctdbpy.services.nas.core.value import LOCK_FORWARDING, NFS
+from ctdbpy.services.nas.kinds.export.model import CEPH, GLUSTER, VFS, Export
+from ctdbpy.services.nas.kinds.service import Service
+from ctdbpy.wire.script_reports import format_advice
+
+_FSALS: Final = {CEPHFS: CEPH, GLUSTERFS: GLUSTER}
+
+#: By node, the server of each that has to run one.
+_States = Mapping[int, NfsState]
+
+
+def plan_exports(plan: Plan) -> None:
+    """Complete the exports of a change, and add lock forwarding with the first one. Raises Refused."""
+    states = {pnn: check["nfs"] for pnn, check in plan.facts.nodes.items() if check["nfs"]}
+    for state in states.values():
+        for each in state["by_hand"]:
+            plan.used_ids.append(each["export_id"] or 0)
+
+    new = list(filter(plan.has_new_path, plan.wanted(Export).values()))
+    if new:
+        unlocked = plan.facts.configuration.without_posix_locks()
+        for export in new:
+            with blaming(export.key):
+                _require_possible(plan, export, states)
+                _require_locks(plan, export.path, unlocked)
+                plan.put(_plan_new(plan, export, states.values()))
+        _plan_servers(plan, new, states.values())
+    for key, export in plan.wanted(Export).items():
+        with blaming(key):
+            plan.put(_plan_settings(plan, export, states))
+
+
+def why_not_export(path: str, pnn: int, state: NfsState, kind: str = "") -> str:
+    """Why a node's server cannot get this export, or "". kind: that of its file system."""
+    if not state["is_installed"]:
+        packages = f"nfs-ganesha and {_package(kind)}"
+        if not state["is_ganesha"]:
+            packages += ", or nfs-kernel-server"
+        return f"node {pnn} lacks the NFS server; install {packages}"
+    if state["by_hand"] and state["is_running"] and not state["is_enabled"]:
+        return f"node {pnn} serves NFS without {NFS}; enable that script first, which restarts the server"
+    for each in state["by_hand"]:
+        other = repr(each["path"])
+        if each["is_mounted"] and each["path"] == path:
+            return "it is exported already"
+        if each["is_mounted"] and overlaps(path, each["path"]):
+            return f"it overlaps the export {other}"
+        if "pseudo" in each and posixpath.normpath(each["pseudo"]) in at_and_above(path):
+            return f"NFSv4 clients would look for it inside the export {other}; give that one another Pseudo"
+    return ""
+
+
+def why_not_forward(states: Mapping[int, NfsState | None]) -> str:
+    """Why the first export cannot enable 61.nlm-forward on these nodes, or ""."""
+    for pnn, state in sorted(states.items()):
+        if state is None:
+            return f"node {pnn} does not serve NFS"
+        reason = state.get("why_not_forward", "an older release runs")
+        if reason:
+            return f"on node {pnn}, {reason}"
+    return ""
+
+
+# -- a new export --------------------------------------------------------------------------------
+
+
+def _require_possible(plan: Plan, export: Export, states: _States) -> None:
+    """Raise unless all nodes have the directory, and their servers can get it."""
+    is_read_only = all(rule.read_only for rule in export.rules)
+    directories.require_shared(plan, export.key, export.path, is_read_only=is_read_only)
+    for pnn, state in states.items():
+        reason = why_not_export(export.path, pnn, state, plan.facts.directories[export.path].kind)
+        if reason:
+            raise InvalidArgument(f"cannot export {export.path!r}: {reason}")
+
+
+def _require_locks(plan: Plan, path: str, unlocked: Mapping[str, str | DirectLocation]) -> None:
+    """Raise ServiceError if it has files of one of these shares, whose locks NFS clients would not see."""
+    for name, shared in unlocked.items():
+        if isinstance(shared, str):
+            has_common_files = overlaps(path, shared)
+            why = "has 'posix locking = no'"
+        else:
+            has_common_files = any(map(shared.overlaps, plan.facts.directories[path].contents))
+            why = f"has some of its files through vfs_{shared.module}"
+        if has_common_files:
+            raise ServiceError(
+                f"cannot export {path!r}: the share {name!r} {why}, "
+                "so NFS and SMB clients could lock the same range"
+            )
+
+
+def _plan_new(plan: Plan, export: Export, states: Collection[NfsState]) -> Export:
+    """Choose the FSAL, say what follows from it, and prepare the directory."""
+    directory = plan.facts.directories[export.path]
+    export = replace(export, fsal=_choose_fsal(directory, states))
+    views = plan.facts.views[export.key, export.path].values()
+    if export.fsal is None and any(view["is_fuse"] for view in views):
+        plan.warn(_fuse_warning(directory.kind))
+    if export.fsal_name == GLUSTER:
+        plan.note("clients mount it by NFSv3, because NFSv4 locks are unsafe on GlusterFS")
+        if _some_have(states, "crashes_on_gluster"):
+            plan.warn(format_advice(GLUSTER_CRASHES))
+        # That FSAL grants locks that GlusterFS denies, so one node has to grant all of them.
+        _forward_locks(plan)
+    if export.fsal and not _all_have(states, "mounts_by_pseudo"):
+        plan.note(f"NFSv3 clients mount it as {export.fsal['Path']!r}; see 'mount_path_pseudo'")
+
+    if not directories.plan_owners(plan, export, Operation.SET_OWNER):
+        plan.directory_notes.append(directories.KEPT)
+    _plan_acls(plan, export, states)
+    return export
+
+
+def _choose_fsal(directory: DirectoryFacts, states: Collection[NfsState]) -> dict[str, str] | None:
+    """The parameters with which the servers reach the file system. None if they have to use the mount."""
+    name = _FSALS.get(directory.kind)
+    if name is None or not states or not all(name in each["fsals"] for each in states):
+        return None
+    place = directory.location
+    if place is None:
+        raise ServiceError(f"cannot find the process that serves '{directory.mount}'")
+    fsal = {"Name": name, "Path": place.path}
+    if place.kind == CEPHFS:
+        fsal["User_Id"] = place.user
+        if place.name:
+            fsal["Filesystem"] = place.name
+    else:
+        # The volume's servers know each other, so each node can ask its own, and needs no other to be up.
+        fsal["Hostname"] = "localhost" if _all_have(states, "has_glusterd") else place.server
+        fsal["Volume"] = place.name
+    return fsal
+
+
+def _fuse_warning(kind: str) -> str:
+    text = "it is on a FUSE mount, so clients may get stale file handles after a failover"
+    if kind:
+        text += f"; install {_package(kind)} on all nodes, and add it again"
+    return text
+
+
+def _plan_acls(plan: Plan, export: Export, states: Collection[NfsState]) -> None:
+    """Fit the ACL of the directory to these servers, and say what they will still get wrong."""
+    fsal = export.fsal_name
+    misread = plan.facts.directories[export.path].misread
+    faults = {each.get("acl_faults", {}).get(fsal) for each in states}
+    gets_default_acl = export.path in plan.prepared and (export.group or not export.owner)
+    if AclFault.IGNORES_ACLS in faults:
+        plan.warn(
+            "this NFS-Ganesha ignores ACLs, so NFS clients can open folders that an ACL closes; "
+            f"if you use ACLs, {nfs_servers.REPAIRS[fsal]}"
+        )
+    if AclFault.NEEDS_ACCESS_ACL in faults:
+        plan.add_directory_step(export, Operation.COMPLETE_ACL)
+        example = misread.get(AclFault.NEEDS_ACCESS_ACL)
+        if example:
+            plan.warn(
+                format_advice(nfs_servers.describe(AclFault.NEEDS_ACCESS_ACL, fsal, export.path, example))
+            )
+    if AclFault.IGNORES_MODE in faults and (gets_default_acl or misread.get(AclFault.IGNORES_MODE)):
+        plan.note(
+            "this NFS-Ganesha gives a new file all that the directory's default ACL allows, "
+            "also if the client asks for a private one"
+        )
+
+
+# -- settings ------------------------------------------------------------------------------------
+
+
+def _plan_settings(plan: Plan, export: Export, states: _States) -> Export:
+    """Check the fields that change against the servers and the file system."""
+    old = plan.document.find(export)
+    for pnn, state in states.items():
+        reason = _why_not_set(export, old, state)
+        if reason:
+            raise ServiceError(f"cannot export {export.path!r} in this way: on node {pnn}, {reason}")
+    directories.require_supported(plan, export, "export")
+
+    if not _some_have(states.values(), "is_ganesha"):
+        return export
+    if _all_have(states.values(), "keeps_unknown_users"):
+        # One with an id is in use, or comes from a dump.
+        if not export.id and export.manage_gids is None:
+            return replace(export, manage_gids=True)
+    elif export.manage_gids and not (old and old.manage_gids):
+        plan.warn("users whose uid the nodes do not know lose their groups; NFS-Ganesha 4 refuses them")
+    return export
+
+
+def _why_not_set(export: Export, old: Export | None, state: NfsState) -> str:
+    """Why a server cannot have a setting that is new to an export, or ""."""
+    had_kerberos = old is not None and old.uses_kerberos
+    if export.uses_kerberos and not had_kerberos and not state.get("has_kerberos"):
+        return "Kerberos needs a domain; see 'ctdbctl domain join'"
+    if export.versions and (old is None or export.versions != old.versions):
+        served = [3] if export.fsal_name == GLUSTER else state["versions"]
+        missing = set(export.versions).difference(served)
+        if missing:
+            return f"the server cannot offer it by NFSv{min(missing)}"
+        if not state["is_ganesha"] and export.versions != served:
+            return "the kernel's server has the same versions for all exports; see [nfsd] in nfs.conf"
+    possible = (None, old and old.manage_gids, state.get("manages_gids"))
+    if not state["is_ganesha"] and export.manage_gids not in possible:
+        return "the kernel's server looks up groups for all exports or none; see 'manage-gids' in nfs.conf"
+    return ""
+
+
+# -- the servers ---------------------------------------------------------------------------------
+
+
+def _plan_servers(plan: Plan, new: Collection[Export], states: Collection[NfsState]) -> None:
+    """Add what servers need that start with this change, and say what they lack."""
+    if not _some_have(states, "is_enabled"):
+        _forward_locks_if_possible(plan)
+    has_new_kernel_server = any(each.get("is_new") and not each["is_ganesha"] for each in states)
+    if has_new_kernel_server and all(each.privileged_port is not None for each in new):
+        plan.note("clients mount it by NFSv3, because the kernel's server loses NFSv4 locks in a failover")
+    if _some_have(states, "has_warnings"):
+        plan.note("the server's settings need changes for failover: see 'ctdbctl config check'")
+
+
+def _forward_locks_if_possible(plan: Plan) -> None:
+    """Ask for a lock node. Without one, a request that waits in the file system gets a lost node's locks."""
+    states = {pnn: check["nfs"] for pnn, check in plan.facts.nodes.items()}
+    if _all_have(states.values(), "is_forwarding") or plan.will_have(Service(LOCK_FORWARDING)):
+        return
+    reason = why_not_forward(states) or plan.facts.why_not_forward
+    if reason:
+        plan.warn(
+            f"NFSv3 clients can lose locks in a failover without {LOCK_FORWARDING}, "
+            f"which was not enabled: {reason}"
+        )
+    else:
+        _forward_locks(plan)
+
+
+def _forward_locks(plan: Plan) -> None:
+    service = Service(LOCK_FORWARDING)
+    if not plan.will_have(service):
+        plan.put(service)
+        plan.note(f"{LOCK_FORWARDING} is enabled")
+
+
+def _some_have(states: Collection[NfsState], fact: str) -> bool:
+    """Whether a fact is true of any server. A node of an older release may not report it."""
+    return any(state.get(fact) for state in states)
+
+
+def _all_have(states: Collection[NfsState | None], fact: str) -> bool:
+    return all(state and state.get(fact) for state in states)
+
+
+def _package(kind: str) -> str:
+    return f"nfs-ganesha-{_FSALS.get(kind, VFS).lower()}"
