@@ -14,7 +14,7 @@ from ctdbpy.services.audit.model import HIDDEN, Difference
 
 #: The options of a share or an export are free text. Those that run a command may pass it a password.
 _SECRET_NAME: Final = re.compile(
-    r"pass(?!word_file$)|secret|key|token|credential|hash|url|exec|command|\bscript", re.IGNORECASE
+    r"pass(?!word_file$)|secret|key|token|credential|hash|url|exec|command|[ :]script", re.IGNORECASE
 )
 _PASSWORD_IN_URL: Final = re.compile(r"://\S*@")
 #: Of a longer list, only the items that come or go are shown.

@@ -16,7 +16,7 @@ export function setChanges(data) {
 export function showChanges() {
   if (!events) return show(byId("change-list"), note("Asking for the changes…"));
   const rows = events.map((event) => ({
-    key: `change ${event.number}`,
+    key: `change ${event.at} ${event.change.entry}`,
     cells: [timeElement(event.at), event.name ?? `node ${event.node}`, event.text],
   }));
   const older = rows.splice(UNFOLDED_MAX);
