@@ -126,7 +126,7 @@ def test_a_new_agent_restarts_a_server_that_the_last_one_has_watched(bed):
     with checks_skipped(bed, "n1"):
         bed.lab.shell("n1", "kill -KILL $(cat /run/samba/smbd.pid)")
         wait(bed, "smbd is back", lambda: serves(bed))
-    assert "smbd has crashed" in bed.cluster.log("n1")
+    assert "smbd has crashed" in bed.cluster.log("n1").read_text()
 
 
 @pytest.mark.parametrize("signal", ["KILL", "STOP"])
