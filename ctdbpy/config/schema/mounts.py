@@ -11,6 +11,7 @@ import re
 from collections import deque
 from collections.abc import Mapping
 from dataclasses import dataclass, field
+from functools import lru_cache
 from pathlib import Path
 from typing import Final
 
@@ -148,7 +149,7 @@ def may_be_shared(path: str) -> bool:
 def read_mounts(mounts: Path = MOUNTS) -> dict[str, Mount]:
     """All visible mounts by directory; none if they are unknown."""
     try:
-        return _parse_mountinfo(mounts.read_text(encoding="utf-8", errors="surrogateescape"))
+        return dict(_parse_mountinfo(mounts.read_text(encoding="utf-8", errors="surrogateescape")))
     except OSError:
         return {}
 
@@ -183,7 +184,8 @@ def _parts(path: str) -> list[str]:
     return [part for part in path.split("/") if part not in ("", ".")]
 
 
-def _parse_mountinfo(text: str) -> dict[str, Mount]:
+@lru_cache(maxsize=1)
+def _parse_mountinfo(text: str) -> Mapping[str, Mount]:
     """The mounts by directory. If there are several on one directory, the last one hides the others."""
     found: dict[str, Mount] = {}
     for line in text.splitlines():

@@ -7,6 +7,7 @@ import hashlib
 import re
 from collections.abc import Iterator
 from dataclasses import replace
+from functools import lru_cache
 from ipaddress import ip_address
 from typing import Final
 
@@ -88,9 +89,15 @@ def read_cluster(text: str, source: str) -> ClusterFile:
 def read_cluster_leniently(text: str, source: str) -> tuple[ClusterFile, list[str]]:
     """Parse the valid parts of a cluster file, and list its invalid lines. Raises ConfigError if not YAML."""
     reader = _Reader(source)
-    file = reader.read(parse_yaml(text, source))
+    file = reader.read(_parse(text, source))
     digest = hashlib.sha256(text.encode(errors="surrogatepass")).hexdigest()
     return replace(file, digest=digest[:DIGEST_LENGTH], text=text), reader.problems()
+
+
+@lru_cache(maxsize=1)
+def _parse(text: str, source: str) -> Tree:
+    """Parse a text only once: several parts of a health check load the file."""
+    return parse_yaml(text, source)
 
 
 class _Reader(TreeReader):

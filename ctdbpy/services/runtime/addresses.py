@@ -11,6 +11,7 @@ import ipaddress
 import os
 import re
 import sys
+from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
 
@@ -58,13 +59,17 @@ def local(net: Path = _PROC_NET) -> set[str]:
 
 def listeners(port: int, net: Path = _PROC_NET) -> list[str]:
     """The addresses with a listener at this TCP port. "0.0.0.0" and "::" mean all addresses of a family."""
-    found: list[str] = []
-    for name in ("tcp", "tcp6"):
-        # One search for the whole file is faster than a loop over lines: a file server has many connections.
-        found += map(
-            _decode_address,
-            re.findall(rf": ([0-9A-F]+):{port:04X} [0-9A-F]+:0000 {_TCP_LISTEN} ", _read(net / name)),
-        )
+    return listeners_by_port([port], net)[port]
+
+
+def listeners_by_port(ports: Iterable[int], net: Path = _PROC_NET) -> dict[int, list[str]]:
+    """`listeners` for several ports. For each call, the kernel goes through its whole table of sockets."""
+    sockets = _read(net / "tcp") + _read(net / "tcp6")
+    found = {}
+    for port in ports:
+        # One search for the whole text is faster than a loop over lines: a file server has many connections.
+        encoded = re.findall(rf": ([0-9A-F]+):{port:04X} [0-9A-F]+:0000 {_TCP_LISTEN} ", sockets)
+        found[port] = [_decode_address(each) for each in encoded]
     return found
 
 

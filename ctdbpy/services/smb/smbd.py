@@ -256,15 +256,8 @@ def _check(event: ScriptEvent, smbd: Daemon, configuration: SambaConfiguration |
     ports: list[int] = []
     after_s = checks.REPORT_WAIT_AFTER_S
 
-    def check_alive() -> None:
-        for port in ports:
-            if not addresses.listeners(port):
-                raise ServiceError(f"cannot reach smbd: nothing listens on TCP port {port}")
-        if not ports and not service_control.is_running(event, smbd):
-            raise ServiceError("cannot reach smbd: it does not run")
-
     def watch() -> None:
-        check_alive()
+        _check_alive(event, smbd, ports)
         service_control.check_not_stopped(smbd)
 
     with checks.tolerate_check_errors(event):
@@ -277,7 +270,7 @@ def _check(event: ScriptEvent, smbd: Daemon, configuration: SambaConfiguration |
         event.conditions.extend(_check_handles(configuration))
         with checks.tolerate_check_errors(event):
             mount_guard.enforce_mounts(event, file_server)
-    check_alive()
+    listeners = _check_alive(event, smbd, ports)
     # Directories first: if a file system stalls, smbd often waits, too, and this check names the cause.
     if configuration is not None:
         _check_shares(event, file_server, configuration, watch, after_s=after_s)
@@ -288,7 +281,18 @@ def _check(event: ScriptEvent, smbd: Daemon, configuration: SambaConfiguration |
             checks.tolerate_check_errors(event),
             checks.report_long_wait(event, lambda: codes.SERVER_HANGS(server="smbd"), watch, after_s=after_s),
         ):
-            _check_negotiate(event, ports, configuration)
+            _check_negotiate(event, listeners, configuration)
+
+
+def _check_alive(event: ScriptEvent, smbd: Daemon, ports: list[int]) -> dict[int, list[str]]:
+    """Raise ServiceError if smbd is gone. Returns the addresses at which it listens, by port."""
+    by_port = addresses.listeners_by_port(ports)
+    for port in ports:
+        if not by_port[port]:
+            raise ServiceError(f"cannot reach smbd: nothing listens on TCP port {port}")
+    if not ports and not service_control.is_running(event, smbd):
+        raise ServiceError("cannot reach smbd: it does not run")
+    return by_port
 
 
 def _check_handles(configuration: SambaConfiguration) -> Iterator[Condition]:
@@ -350,11 +354,13 @@ def _ports(event: ScriptEvent, configuration: SambaConfiguration | None) -> list
     return ports
 
 
-def _check_negotiate(event: ScriptEvent, ports: list[int], configuration: SambaConfiguration | None) -> None:
+def _check_negotiate(
+    event: ScriptEvent, by_port: dict[int, list[str]], configuration: SambaConfiguration | None
+) -> None:
     if not event.option_bool("CTDB_SAMBA_CHECK_SESSION", default=True):
         return
-    port = next((port for port in ports if port != _NETBIOS_PORT), ports[0])
-    listeners = addresses.listeners(port)
+    port = next((port for port in by_port if port != _NETBIOS_PORT), _NETBIOS_PORT)
+    listeners = by_port[port]
     targets = _served_addresses(event, listeners) or [_fallback_address(listeners)]
     for address, fault in probe.find_failures(targets, port):
         reason = f"cannot use smbd at '{address}' port {port}: {fault}"
@@ -375,7 +381,8 @@ def _served_addresses(event: ScriptEvent, listeners: list[str]) -> list[str]:
         raise event.option_error(_SKIP_OPTION, "it must be IP addresses, separated by spaces")
     hosted = [each for each in addresses.hosted(event) if each not in skipped]
     served = [each for each in hosted if {each, "::" if ":" in each else "0.0.0.0"}.intersection(listeners)]
-    if listeners and (others := [each for each in hosted if each not in served]):
+    others = [each for each in hosted if each not in served]
+    if others:
         event.conditions.append(codes.SMBD_NOT_LISTENING(addresses=", ".join(others), option=_SKIP_OPTION))
     return served
 
@@ -383,8 +390,6 @@ def _served_addresses(event: ScriptEvent, listeners: list[str]) -> list[str]:
 def _fallback_address(listeners: list[str]) -> str:
     """The address to check if smbd serves no public address here: a node gets one only when it is healthy."""
     loopbacks = {"0.0.0.0": "127.0.0.1", "::": "::1"}
-    if not listeners:
-        raise ServiceError("cannot reach smbd: it has ended")
     for wildcard, loopback in loopbacks.items():
         if wildcard in listeners:
             return loopback
