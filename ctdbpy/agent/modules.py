@@ -26,6 +26,7 @@ _NOT_LOADED: Final = (
 _ALSO_LOADED: Final = (
     "ctdbpy.config.configuration",
     "ctdbpy.cli.compat.ctdb.addresses",
+    "encodings.ascii",
     "encodings.idna",
     "encodings.utf_8_sig",
 )
