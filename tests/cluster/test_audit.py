@@ -77,6 +77,7 @@ def test_the_web_ui_and_a_watching_command_show_changes_as_they_come():
             browser.click("[data-form=group-add]")
             submit(browser, group="late")
             see(browser, "#change-list", "group 'late' added by", "with the web UI")
+            see(browser, "#user-list", "@early", "@late")
             check_screens(browser, "changes")
         lab.wait_for("n0", "grep 'with the web UI' /tmp/watched", timeout_s=LIMIT_S)
         assert lab.shell("n0", "cat /tmp/watched").count(" change: ") == 2

@@ -117,7 +117,7 @@ async function read(stop, onMessage) {
       const parts = (text + value).split("\n\n");
       text = parts.pop();
       for (const part of parts) {
-        const match = /^event: (\w+)\ndata: (.*)$/.exec(part);
+        const match = /^event: ([\w-]+)\ndata: (.*)$/.exec(part);
         if (match?.[1] === "alive") wait();
         if (match) onMessage(match[1], JSON.parse(match[2]));
       }
