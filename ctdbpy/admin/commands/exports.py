@@ -24,8 +24,7 @@ from ctdbpy.admin.nas.change import (
     run_here,
     watch,
 )
-from ctdbpy.admin.nas.file import parse_quota
-from ctdbpy.admin.nas.usage import Usage, measure
+from ctdbpy.admin.nas.usage import Usage, measure, parse_quota
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.errors import ClientError, InvalidArgument, NotFound
 from ctdbpy.services.facts.directories import normalize

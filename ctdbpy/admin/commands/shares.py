@@ -6,23 +6,20 @@ from __future__ import annotations
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import PurePosixPath
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from ctdbpy.admin.commands.answers import Answer, Done
 from ctdbpy.admin.commands.definition import Role, command
 from ctdbpy.admin.commands.serving import find_serving_node, stale_warnings
-from ctdbpy.admin.nas import grants
+from ctdbpy.admin.nas import actions, grants
 from ctdbpy.admin.nas.change import Changes, Current, change, drop, put, require_ready, run_here, watch
 from ctdbpy.admin.nas.change import read as read_current
-from ctdbpy.admin.nas.file import parse_quota
-from ctdbpy.admin.nas.usage import Usage, measure
+from ctdbpy.admin.nas.usage import Usage, measure, parse_quota
 from ctdbpy.client.nodes import Cluster, absent, active
 from ctdbpy.errors import ClientError, InvalidArgument, NotFound
-from ctdbpy.services.domain import steps as domain_steps
 from ctdbpy.services.facts.directories import normalize
 from ctdbpy.services.facts.file_ids import ALGORITHMS, PARAMETER
 from ctdbpy.services.facts.locations import direct_module
-from ctdbpy.services.nas import adoption, inspection, previous_versions
 from ctdbpy.services.nas.document import Document
 from ctdbpy.services.nas.entries import (
     SAMBA,
@@ -35,10 +32,11 @@ from ctdbpy.services.nas.entries import (
 )
 from ctdbpy.services.nas.kinds.share.model import HOMES, inherit_options, option_name
 from ctdbpy.services.runtime.node_actions import require_all, run_on_node, run_on_nodes
-from ctdbpy.services.smb import setup as samba
-from ctdbpy.services.smb import share_list
 from ctdbpy.services.storage import snapshot_schedule
 from ctdbpy.services.storage.acls import Access
+
+if TYPE_CHECKING:
+    from ctdbpy.services.smb import share_list
 
 
 @dataclass(frozen=True, slots=True)
@@ -121,12 +119,12 @@ class HandlesSet(Answer):
 def list_(cluster: Cluster) -> SmbShares:
     """Show the SMB shares and their free space."""
     pnn, outage = find_serving_node(cluster.connection)
-    entries = run_on_node(cluster.connection, pnn, share_list.list_, cached=bool(outage))
+    entries = run_on_node(cluster.connection, pnn, actions.LIST_SHARES, cached=bool(outage))
     usages = measure(cluster, pnn, filter(None, map(_directory, entries)))
     document = Document()
     if not outage and any(each["is_managed"] for each in entries):
         with suppress(ClientError):  # The node may run an older release.
-            data = run_on_node(cluster.connection, pnn, inspection.read_document)
+            data = run_on_node(cluster.connection, pnn, actions.READ_DOCUMENT)
             document = Document.from_data(data)
     rows = []
     for each in sorted(entries, key=lambda each: each["share"].casefold()):
@@ -400,7 +398,7 @@ def adopt(cluster: Cluster, *, shares: tuple[str, ...] = (), all: bool = False) 
         raise InvalidArgument("cannot adopt: give shares, or --all")
     outcome = change(cluster, lambda _current: {}, scripts=[SAMBA], with_shares=True)
     outcome.require_success("cannot set up Samba")
-    found = run_here(cluster, adoption.commit, names=list(shares) or None)
+    found = run_here(cluster, actions.ADOPT_SHARES, names=list(shares) or None)
     outcome.warnings += [f"cannot adopt {name!r}: {why}" for name, why in found["refused"].items()]
     if shares and found["refused"]:
         raise ClientError(str(outcome.warning))
@@ -457,7 +455,7 @@ def remove(cluster: Cluster, *, share: str) -> Done:
 def snapshot(cluster: Cluster, *, share: str) -> Done:
     """Take a snapshot of a share now, beside those of its schedule."""
     name = read_current(cluster, with_shares=True).managed_share(share).name
-    return Done(f"{name!r} has a snapshot of {run_here(cluster, previous_versions.take, share=name)}")
+    return Done(f"{name!r} has a snapshot of {run_here(cluster, actions.TAKE_SNAPSHOT, share=name)}")
 
 
 @command("Shares", Role.ADMINISTER, read_only=True)
@@ -467,7 +465,7 @@ def directories(cluster: Cluster, *, prefix: str = "") -> Choices:
     Args:
         prefix: How their paths begin. Without it, the mount points of shared file systems are listed.
     """
-    found = run_here(cluster, inspection.list_directories, prefix=prefix)
+    found = run_here(cluster, actions.LIST_DIRECTORIES, prefix=prefix)
     return Choices(tuple(found))
 
 
@@ -478,7 +476,7 @@ def groups(cluster: Cluster, *, part: str = "") -> Choices:
     Args:
         part: A part of their names.
     """
-    found = run_here(cluster, inspection.list_groups, part=part)
+    found = run_here(cluster, actions.LIST_GROUPS, part=part)
     return Choices(tuple(found))
 
 
@@ -577,10 +575,12 @@ def undo_setup(cluster: Cluster) -> Done:
     A single node whose Samba was taken over gets the present users and shares for its own Samba.
     """
     require_ready(cluster)
-    states = require_all(run_on_nodes(cluster.connection, active(cluster.nodes()), samba.inspect)).values()
+    states = require_all(
+        run_on_nodes(cluster.connection, active(cluster.nodes()), actions.INSPECT_SAMBA)
+    ).values()
     is_alone = len(states) == 1 and not absent(cluster.nodes())
     imports = is_alone and (read_current(cluster).document.find(SambaSetup()) or SambaSetup()).imports
-    is_hosts_own = imports and run_here(cluster, domain_steps.read_record) is None
+    is_hosts_own = imports and run_here(cluster, actions.READ_MEMBERSHIP) is None
     if not is_hosts_own and any(each["is_member"] and each["has_registry_globals"] for each in states):
         raise ClientError("cannot undo the set-up: the cluster is a member of a domain; leave it first")
     outcome = change(cluster, lambda _current: put(SambaSetup(is_on=False, imports=imports)))

@@ -10,10 +10,10 @@ from typing import TypeVar
 from ctdbpy.admin.commands.answers import Answer, Done
 from ctdbpy.admin.commands.definition import Role, command
 from ctdbpy.admin.commands.serving import find_serving_node
+from ctdbpy.admin.nas import actions
 from ctdbpy.admin.nas.change import Changes, Current, change, drop, put, read, require_ready, run_here
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.errors import ClientError, InvalidArgument, NotFound
-from ctdbpy.services.nas import accounts
 from ctdbpy.services.nas.document import Document
 from ctdbpy.services.nas.entries import SAMBA, Account, SambaSetup, Share, select
 from ctdbpy.services.nas.kinds.account.model import USERS, Group, User
@@ -108,7 +108,7 @@ def add(
     outcome.require_success(f"cannot add {new}")
     if password is not None:
         try:
-            run_here(cluster, accounts.set_password, name=user, password=password)
+            run_here(cluster, actions.SET_PASSWORD, name=user, password=password)
         except ClientError as error:
             raise ClientError(
                 f"{new} is added, but has no password; see 'ctdbctl user password': {error}"
@@ -157,7 +157,7 @@ def set_password(cluster: Cluster, *, user: str, password: str) -> Done:
     found = _find(document := read(cluster).document, User(user))
     if not document.is_on(SambaSetup()):
         change(cluster, lambda _current: {}, scripts=[SAMBA]).require_success("cannot set up Samba")
-    run_here(cluster, accounts.set_password, name=user, password=password)
+    run_here(cluster, actions.SET_PASSWORD, name=user, password=password)
     return Done(f"{found} has the new password")
 
 
@@ -235,7 +235,7 @@ def _read_accounts(cluster: Cluster) -> tuple[Document, dict[str, bool]]:
     pnn, outage = find_serving_node(cluster.connection)
     if outage:
         raise ClientError(f"cannot list users and groups: {outage}")
-    data, logins = run_on_node(cluster.connection, pnn, accounts.list_)
+    data, logins = run_on_node(cluster.connection, pnn, actions.LIST_ACCOUNTS)
     return Document.from_data(data), logins
 
 

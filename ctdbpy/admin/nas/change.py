@@ -11,13 +11,14 @@ import time
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field
-from typing import Final, ParamSpec, TypeVar
+from typing import TYPE_CHECKING, Final, ParamSpec, TypeVar
 
+from ctdbpy.admin.nas import actions
 from ctdbpy.client.names import format_pnns
 from ctdbpy.client.nodes import Cluster, active
 from ctdbpy.client.quorum import profiles_of
 from ctdbpy.errors import ClientError, NotFound
-from ctdbpy.services.nas import commit, entries, inspection, planner, store, survey
+from ctdbpy.services.nas import entries, planner
 from ctdbpy.services.nas.core.refusal import EntryError, Refusal
 from ctdbpy.services.nas.document import Document
 from ctdbpy.services.nas.entries import Share, Value, decode_changes
@@ -25,6 +26,9 @@ from ctdbpy.services.nas.kinds.account.model import USERS, Account, Group, User
 from ctdbpy.services.runtime.actions import Action
 from ctdbpy.services.runtime.node_actions import run_on_nodes
 from ctdbpy.wire.profiles import PLANNED_CHANGES
+
+if TYPE_CHECKING:
+    from ctdbpy.services.nas import survey
 
 _P = ParamSpec("_P")
 _R = TypeVar("_R")
@@ -122,11 +126,11 @@ def read(
 ) -> Current:
     """The document as this node has it. For the keys, see `inspection.read_shares`. Raises ClientError."""
     if not with_shares:
-        data = run_here(cluster, commit.read)
+        data = run_here(cluster, actions.READ)
         return Current(Document.from_data(data))
     found = run_here(
         cluster,
-        inspection.read_shares,
+        actions.READ_SHARES,
         keep=list(keep),
         keep_further=list(keep_further),
         is_dry_run=is_dry_run,
@@ -198,13 +202,13 @@ def require_ready(cluster: Cluster) -> None:
 
 def replace_if_unreadable(cluster: Cluster) -> None:
     """Salvage the desired state if no node can read it. Raises ClientError."""
-    if run_here(cluster, store.is_readable):
+    if run_here(cluster, actions.IS_READABLE):
         return
-    answers, errors = run_on_nodes(cluster.connection, active(cluster.nodes()), store.is_readable)
+    answers, errors = run_on_nodes(cluster.connection, active(cluster.nodes()), actions.IS_READABLE)
     if others := [*errors, *(pnn for pnn, is_readable in answers.items() if is_readable)]:
         why = f"node {others[0]} may have a good copy, which repairs this one; retry in a minute"
         raise ClientError(f"cannot replace the desired state: {why}")
-    run_here(cluster, store.salvage)
+    run_here(cluster, actions.SALVAGE)
 
 
 def run_here(cluster: Cluster, action: Action[_P, _R], /, *args: _P.args, **kwargs: _P.kwargs) -> _R:
@@ -236,11 +240,11 @@ def _plan(
     """Have the change planned, and fill in the outcome."""
     outcome.changes = dict(changes)
     if not planner.needs_survey(changes, scripts):
-        return survey.Planned(used_ids=[], steps={})
+        return {"used_ids": [], "steps": {}}
     cluster.progress("all nodes have checked the change")
     result = run_here(
         cluster,
-        survey.plan,
+        actions.PLAN,
         changes=entries.encode_changes(changes),
         scripts=sorted(scripts),
         is_strict=is_strict,
@@ -258,7 +262,7 @@ def _commit(
     try:
         result = run_here(
             cluster,
-            commit.commit,
+            actions.COMMIT,
             changes=entries.encode_changes(changes),
             expected=expected,
             used_ids=planned["used_ids"],
@@ -279,7 +283,7 @@ def watch(cluster: Cluster, revision: int, outcome: Outcome) -> None:
     cluster.progress("all nodes have applied the change")
     while time.monotonic() < deadline_s:
         try:
-            found = run_here(cluster, commit.wait, revision=revision)
+            found = run_here(cluster, actions.WAIT, revision=revision)
         except ClientError as error:
             why = str(error)
             try:
@@ -301,7 +305,7 @@ def watch(cluster: Cluster, revision: int, outcome: Outcome) -> None:
 
 def _wait_for_other(cluster: Cluster, revision: int, deadline_s: float) -> None:
     cluster.progress("an earlier change has settled")
-    waits_for = run_here(cluster, commit.wait, revision=revision)["waits_for"]
+    waits_for = run_here(cluster, actions.WAIT, revision=revision)["waits_for"]
     if time.monotonic() > deadline_s:
         raise ClientError(
             f"cannot commit, nothing was changed: node {format_pnns(waits_for or [cluster.connection.pnn])} "

@@ -152,14 +152,6 @@ def format_value(value: Value | Lun | Domain) -> list[str]:
     return lines
 
 
-def parse_quota(text: str) -> int:
-    """0 for 'off'. Raises InvalidArgument."""
-    try:
-        return 0 if text.lower() in ("", "off") else parse_quantity(text, "bytes", multiple_of=1)
-    except InvalidValue as error:
-        raise InvalidArgument(f"cannot use the quota {text!r}: {error}") from None
-
-
 def format_size(size_bytes: int) -> str:
     """A size with the largest unit that keeps it exact."""
     units = {"TiB": 1 << 40, "TB": 10**12, "GiB": 1 << 30, "GB": 10**9, "MiB": 1 << 20, "MB": 10**6, "": 1}

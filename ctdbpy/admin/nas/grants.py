@@ -6,15 +6,15 @@ from __future__ import annotations
 from collections import Counter
 from dataclasses import replace
 
+from ctdbpy.admin.nas import actions
 from ctdbpy.admin.nas.change import Changes, Current, Outcome, change, put, require_ready, run_here
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.errors import ClientError, InvalidArgument
-from ctdbpy.services.nas import grants, reach
 from ctdbpy.services.nas.entries import Share
 from ctdbpy.services.nas.kinds.share import lists
 from ctdbpy.services.nas.kinds.share.planning import needs_grant
 from ctdbpy.services.storage.acls import Access
-from ctdbpy.services.storage.tree_permissions import Result
+from ctdbpy.services.storage.tree_permissions import NAMED_MAX, Result
 
 
 def set_access(
@@ -26,7 +26,7 @@ def set_access(
     """
     require_ready(cluster)
     # A name that was deleted from its domain can still be taken out of the lists.
-    why_unknown = run_here(cluster, grants.check, name=name)
+    why_unknown = run_here(cluster, actions.CHECK_GRANTEE, name=name)
 
     def edit(current: Current) -> Changes:
         old = current.managed_share(share)
@@ -56,14 +56,14 @@ def set_access(
 def describe_reach(cluster: Cluster, share: str) -> list[str]:
     """A note that says who can reach a share now. There is none if the node cannot tell."""
     try:
-        return [run_here(cluster, reach.describe, share=share)]
+        return [run_here(cluster, actions.DESCRIBE_REACH, share=share)]
     except ClientError:
         return []
 
 
 def set_guest_access(cluster: Cluster, share: Share, *, is_on: bool) -> Outcome:
     """Guests may write unless the share is read-only. Raises ClientError."""
-    name, is_mapped = run_here(cluster, grants.guest)
+    name, is_mapped = run_here(cluster, actions.FIND_GUEST)
     access = (Access.READ if share.read_only else Access.MODIFY) if is_on else None
     outcome = set_access(cluster, share.name, name, access, {"guest ok": "yes" if is_on else "no"})
     if is_on and not is_mapped:
@@ -82,12 +82,12 @@ def _pass_down(cluster: Cluster, share: Share, name: str, access: Access | None,
         while after is not None or not counts:
             cluster.progress(f"all files have their permissions ({counts.total():,} so far)")
             batch = run_here(
-                cluster, grants.pass_down, share=share.name, name=name, access=access, after=after
+                cluster, actions.PASS_DOWN, share=share.name, name=name, access=access, after=after
             )
             counts.update(batch["counts"])
             examples, after = batch["examples"] | examples, batch["after"]
             for reason, paths in batch.get("kept", {}).items():  # A daemon of 0.4 names none.
-                kept[reason] = [*kept.get(reason, ()), *paths][: grants.NAMED_MAX]
+                kept[reason] = [*kept.get(reason, ()), *paths][:NAMED_MAX]
     except (ClientError, KeyboardInterrupt) as error:
         raise ClientError(f"{unfinished}; repeat this command: {str(error) or 'interrupted'}") from None
     if count := counts[Result.FAILED]:

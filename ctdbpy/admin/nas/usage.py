@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The space below shares and exports, for their lists."""
+"""The space below shares and exports: its usage for their lists, and their quotas."""
 
 from __future__ import annotations
 
@@ -7,7 +7,9 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 
 from ctdbpy.client.nodes import Cluster
-from ctdbpy.errors import ClientError
+from ctdbpy.config.parsing.quantities import parse_quantity
+from ctdbpy.config.parsing.values import InvalidValue
+from ctdbpy.errors import ClientError, InvalidArgument
 from ctdbpy.services.runtime.node_actions import run_on_node
 from ctdbpy.services.storage import space
 
@@ -45,3 +47,11 @@ def measure(cluster: Cluster, pnn: int, directories: Iterable[str]) -> dict[str,
         )
         for path, each in zip(paths, results, strict=True)
     }
+
+
+def parse_quota(text: str) -> int:
+    """0 for 'off'. Raises InvalidArgument."""
+    try:
+        return 0 if text.lower() in ("", "off") else parse_quantity(text, "bytes", multiple_of=1)
+    except InvalidValue as error:
+        raise InvalidArgument(f"cannot use the quota {text!r}: {error}") from None

@@ -24,12 +24,10 @@ from ctdbpy.services.storage import direct_directory, shared_directory
 from ctdbpy.services.storage.acls import Access, Account
 from ctdbpy.services.storage.cephfs_sessions import Sessions
 from ctdbpy.services.storage.shared_directory import MountedDirectory, OpenDirectory
-from ctdbpy.services.storage.tree_permissions import Result, TreeChange
+from ctdbpy.services.storage.tree_permissions import NAMED_MAX, Result, TreeChange
 
 #: After this time `pass_down` returns, and the command calls it again.
 _BATCH_S: Final = 5.0
-#: The command names so many files for each reason to leave one alone.
-NAMED_MAX: Final = 20
 
 
 class Batch(TypedDict):

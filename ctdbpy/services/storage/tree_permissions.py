@@ -25,6 +25,8 @@ _DEPTH_MAX: Final = 256
 
 #: The names from the top to a file.
 Place = tuple[str, ...]
+#: A grant names so many files for each reason to leave one alone.
+NAMED_MAX: Final = 20
 
 
 class Result(StrEnum):
