@@ -20,8 +20,7 @@ from ctdbpy.conditions import codes, encoding
 from ctdbpy.conditions.condition import Condition
 from ctdbpy.config.paths import Paths
 from ctdbpy.errors import CtdbpyError
-from ctdbpy.services.nas.core import needs
-from ctdbpy.services.runtime import state
+from ctdbpy.services.runtime import stored_needs
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.jobs import Outcome
 from ctdbpy.services.runtime.node_actions import run_on_nodes
@@ -96,10 +95,13 @@ def _find(event: ScriptEvent, connection: Connection) -> list[Condition]:
 
 
 def _served_directories(event: ScriptEvent) -> set[str]:
+    directories: set[str] = set()
+    if any(map(event.is_enabled, ("50.samba", "60.nfs", "70.iscsi"))):
+        directories.update(stored_needs.read(event).directories)
     samba = configuration_cache.load(event) if event.is_enabled("50.samba") else None
-    managed = state.read_dict(state.persistent_path(event, needs.FILE)).get("directories", [])
-    serves = any(map(event.is_enabled, ("50.samba", "60.nfs", "70.iscsi")))
-    return {*(managed if serves else ()), *(each.directory for each in (samba.shares() if samba else ()))}
+    if samba is not None:
+        directories.update(each.directory for each in samba.shares())
+    return directories
 
 
 def _tell_others(connection: Connection, found: list[Condition]) -> bool:

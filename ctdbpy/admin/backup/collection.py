@@ -27,8 +27,8 @@ from ctdbpy.config.schema.settings import Settings
 from ctdbpy.config.yaml.reader import read_cluster_leniently
 from ctdbpy.errors import ConfigError, StoreError
 from ctdbpy.services.iscsi.events import MANAGED_FILE
-from ctdbpy.services.nas.core import needs
-from ctdbpy.services.runtime import state
+from ctdbpy.services.runtime import state, stored_needs
+from ctdbpy.services.runtime.stored_needs import StoredNeeds
 from ctdbpy.services.smb.smb_conf import programs_of
 from ctdbpy.store.tdb import Tdb
 
@@ -41,7 +41,7 @@ _GANESHA: Final = "/etc/ganesha/ganesha.conf"
 _GANESHA_OPTIONS: Final = ("/etc/ganesha/nfs-ganesha", "/etc/sysconfig/ganesha")
 _ISCSI: Final = "iscsi.yaml"
 _MANAGED_TARGETS: Final = Path("scripts", state.PERSISTENT_DIR, MANAGED_FILE)
-_NEEDS: Final = Path("scripts", state.PERSISTENT_DIR, needs.FILE)
+_NEEDS: Final = Path("scripts", state.PERSISTENT_DIR, stored_needs.NAME)
 _LAST_TESTPARM: Final = Path("scripts/samba/smb.conf")
 _NFS: Final = ("/etc/exports", "/etc/exports.d/*.exports", "/etc/nfs.conf", "/etc/nfs.conf.d/*.conf")
 _DOMAIN: Final = ("/etc/krb5.conf", "/etc/krb5.conf.d/*", "/etc/nsswitch.conf")
@@ -88,13 +88,13 @@ def collect_files(
     collector = _Collector(root, secrets)
     settings = list(_options(paths, root, collector.missing))
     options = dict(settings)
-    declared = state.read_dict(root / str(paths.var / _NEEDS).lstrip("/"))
+    declared = stored_needs.FILE.read_at(root / str(paths.var / _NEEDS).lstrip("/")) or StoredNeeds()
     # A node that has only run release 0.3 has declared nothing, but has the second file.
     targets = options.get("CTDB_ISCSI_TARGETS") or str(paths.etc / _ISCSI), str(paths.var / _MANAGED_TARGETS)
     named = (
         text.strip("\"'") for each in targets for text in _PASSWORD_FILE.findall(collector.read_text(each))
     )
-    for path in (*declared.get("secrets", ()), *named):
+    for path in (*declared.secrets, *named):
         collector.add_file(path, is_secret=True)
     for pattern in (f"{paths.cluster_key}*", f"{paths.cluster_key.with_name('.cluster.key')}*"):
         # Temporary files and editors' backup copies have the same secrets.
@@ -108,7 +108,7 @@ def collect_files(
     collector.add_samba()
     # This has the shares that were made by hand in the registry, too.
     served = samba_options(collector.read_text(str(paths.var / _LAST_TESTPARM)))
-    for path in (*declared.get("files", ()), *programs_of(served)):
+    for path in (*declared.files, *programs_of(served)):
         collector.add_file(path)
     for tree in dict.fromkeys((str(paths.etc), str(paths.cluster.parent))):
         collector.add_tree(tree)

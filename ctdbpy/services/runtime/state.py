@@ -77,8 +77,12 @@ class StateFile(_Declaration, Generic[T]):
 
     def read(self, event: ScriptEvent) -> T | None:
         """The value. None if the file is missing, damaged, or has a value of another type."""
+        return self.read_at(self.path(event))
+
+    def read_at(self, path: Path) -> T | None:
+        """Like `read`, for a program that has no event, and finds the file itself."""
         try:
-            return self._decode(read(self.path(event)))
+            return self._decode(read(path))
         except ValueError:
             return None
 

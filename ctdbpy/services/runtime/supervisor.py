@@ -13,17 +13,17 @@ import logging
 import os
 import time
 from collections.abc import Callable
-from contextlib import suppress
-from dataclasses import asdict, dataclass, replace
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from ctdbpy.conditions import codes
 from ctdbpy.errors import CheckError, ClientError, ServiceError
-from ctdbpy.services.runtime import addresses, checks, commands, configured, jobs, service_control, state
+from ctdbpy.services.runtime import addresses, checks, commands, configured, jobs, service_control
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.jobs import Job
 from ctdbpy.services.runtime.service_control import Daemon, identify, open_pidfd
+from ctdbpy.services.runtime.state import StateFile
 from ctdbpy.waiting import attempts, readable
 
 if TYPE_CHECKING:
@@ -69,6 +69,12 @@ class _Supervision:
     process: str
     failure: str = ""
     is_abandoned: bool = False
+
+
+#: This is `service_control.supervision_file`, which a start creates empty, and a stop deletes.
+_SUPERVISION: Final = StateFile("supervised/{}", _Supervision)
+#: The times of a server's last restarts.
+_RESTARTS: Final = StateFile("supervised/{}.restarts", list[float])
 
 
 def monitor(event: ScriptEvent, service: SupervisedService, check: Callable[[], None]) -> None:
@@ -142,21 +148,19 @@ def _supervise(event: ScriptEvent, service: SupervisedService) -> str:
         path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         with checks.locked(Path(f"{path}.lock")):
             try:
-                failure = _reconcile(event, service, path)
+                failure = _reconcile(event, service)
             except (ClientError, ServiceError) as error:
                 raise CheckError(f"cannot supervise {service.daemon.process}: {error}") from None
     return failure
 
 
-def _reconcile(event: ScriptEvent, service: SupervisedService, path: Path) -> str:
-    record = None
-    with suppress(KeyError):  # There is no state file, or one from another release.
-        stored = state.read_dict(path)
-        record = _Supervision(stored["process"], stored["failure"], stored["is_abandoned"])
+def _reconcile(event: ScriptEvent, service: SupervisedService) -> str:
+    file = _SUPERVISION.of(service.daemon.process)
+    record = file.read(event)
     if record is not None and _is_alive(record.process):
         jobs.trigger_at_exit(event, JOB, service.script, process=record.process)
         return ""
-    if record is None and path.exists() and not service_control.processes(service.daemon):
+    if record is None and file.exists(event) and not service_control.processes(service.daemon):
         # It was started, and has ended before a check has seen it.
         record = _Supervision("")
     pid = service_control.reported_pid(event, service.daemon)
@@ -164,12 +168,12 @@ def _reconcile(event: ScriptEvent, service: SupervisedService, path: Path) -> st
         _error_of(lambda: wait_ready(event, service))
     elif record is not None and _needs_restart(event, service, record):
         record = _restart(event, service, record)
-        state.write(path, asdict(record))
+        file.write(event, record)
         pid = service_control.reported_pid(event, service.daemon)
     if pid is None:
         return record.failure if record else ""
     record = _Supervision(identify(pid))
-    state.write(path, asdict(record))
+    file.write(event, record)
     jobs.trigger_at_exit(event, JOB, service.script, process=record.process)
     return ""
 
@@ -194,7 +198,7 @@ def _restart(event: ScriptEvent, service: SupervisedService, record: _Supervisio
         return replace(record, failure=failure, is_abandoned=True)
     log.warning("%s has crashed, and is restarted", name)
     # Count first, because a `monitor` event can be cancelled at any time.
-    state.write(_restarts_file(event, service), [*restarts, time.monotonic()])
+    _RESTARTS.of(name).write(event, [*restarts, time.monotonic()])
     reason = "it has exited again"
     try:
         service.start()
@@ -228,12 +232,8 @@ def _has_restart_left(event: ScriptEvent, service: SupervisedService) -> bool:
 
 def _recent_restarts(event: ScriptEvent, service: SupervisedService) -> list[float]:
     """The times of the restarts that still count."""
-    times_s = state.read(_restarts_file(event, service)) or ()
+    times_s = _RESTARTS.of(service.daemon.process).read(event) or ()
     return [each for each in times_s if 0 <= time.monotonic() - each < _WINDOW_S]
-
-
-def _restarts_file(event: ScriptEvent, service: SupervisedService) -> Path:
-    return Path(f"{service_control.supervision_file(event, service.daemon)}.restarts")
 
 
 def _is_alive(process: str) -> bool:

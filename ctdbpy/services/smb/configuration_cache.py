@@ -232,7 +232,7 @@ def _registry_seqnum(event: ScriptEvent) -> int | None:
 
 
 def _store(event: ScriptEvent, output: str) -> None:
-    temporary = _file(event).with_suffix(f".{os.getpid()}")
+    temporary = event.state_dir("samba") / f"smb.{os.getpid()}"
     try:
         temporary.write_text(output, encoding="utf-8")
         temporary.rename(_file(event))
@@ -247,4 +247,4 @@ def _parse(output: str) -> SambaConfiguration:
 
 
 def _file(event: ScriptEvent) -> Path:
-    return event.state_dir("samba") / "smb.conf"
+    return event.state / "samba/smb.conf"

@@ -7,7 +7,7 @@ import socket
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
@@ -25,12 +25,13 @@ from ctdbpy.services.runtime import (
     configured,
     ctdb_tool,
     service_control,
+    stored_needs,
     supervisor,
 )
 from ctdbpy.services.runtime.actions import action
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.service_control import Daemon
-from ctdbpy.services.runtime.state import Lifetime, StateFile
+from ctdbpy.services.runtime.state import StateFile
 from ctdbpy.services.runtime.supervisor import SupervisedService
 from ctdbpy.services.smb import (
     agreement,
@@ -55,15 +56,6 @@ _START_S: Final = 60
 _PORT_MAX: Final = 65535
 _NETBIOS_PORT: Final = 139
 
-
-@dataclass(frozen=True, slots=True)
-class _Needs:
-    """The part of the reconciler's file that the health check reads: the directories that have a quota."""
-
-    quotas: list[str]
-
-
-_NEEDS: Final = StateFile("needs.json", _Needs, Lifetime.LASTING)
 #: Whether smbd has started with these settings, which a reload cannot change.
 _PERSISTENT_HANDLES: Final = StateFile("samba/persistent-handles", bool)
 _LOCAL_OPEN_IDS: Final = StateFile("samba/local-open-ids", bool)
@@ -321,10 +313,8 @@ def _check_shares(
                 # A file system was too slow to tell its id, and answers now.
                 mount_guard.enforce_mounts(event, file_server)
             direct_shares.check(event, configuration, watch, after_s=after_s)
-        else:
-            needs = _NEEDS.read(event)
-            if needs is not None and needs.quotas:
-                shares.check_quotas(event, file_server, needs.quotas)
+        elif quotas := stored_needs.read(event).quotas:
+            shares.check_quotas(event, file_server, list(quotas))
     with checks.tolerate_check_errors(event):
         agreement.check(event, configuration, has_storage=has_storage)
 

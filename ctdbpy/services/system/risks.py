@@ -17,11 +17,12 @@ from ctdbpy.client.risks import Mute, RiskFiles
 from ctdbpy.conditions import encoding
 from ctdbpy.config.paths import Paths
 from ctdbpy.config.schema import mounts
-from ctdbpy.services.runtime import configured, jobs
+from ctdbpy.services.runtime import configured, jobs, stored_needs
 from ctdbpy.services.runtime.actions import action
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.jobs import Job
 from ctdbpy.services.runtime.script_database import Record
+from ctdbpy.services.smb import configuration_cache
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.records import db_id_of
 
@@ -48,9 +49,7 @@ def inputs(event: ScriptEvent) -> int:
         with suppress(OSError):
             if (mount := mounts.mount_of(str(directory))) and mount.is_disk:
                 found += sorted(os.lstat(each).st_ctime_ns for each in directory.iterdir())
-    for name in ("samba/smb.conf", "lasting/needs.json"):
-        with suppress(OSError):
-            found.append(zlib.crc32((event.state / name).read_bytes().strip()))
+    found += [configuration_cache.checksum(event), stored_needs.read(event)]
     with connect(event) as connection:
         found += [
             connection.try_ask(Control.GET_DB_SEQNUM, db_id_of(e)) for e in ("ctdb.tdb", "ctdbpy_api.tdb")

@@ -5,10 +5,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, fields
-from typing import Final, Self
-
-#: In the scripts' lasting state. A backup reads it, so it needs no daemon.
-FILE: Final = "needs.json"
+from typing import Self
 
 
 @dataclass(frozen=True, slots=True)

@@ -14,7 +14,6 @@ from ctdbpy.client.nodes import Cluster, active, connected
 from ctdbpy.client.quorum import profiles_of
 from ctdbpy.services.alerts import receivers
 from ctdbpy.services.nas import store
-from ctdbpy.services.nas.core import needs
 from ctdbpy.services.nas.core.needs import Needs
 from ctdbpy.services.nas.core.ports import Applied, Host
 from ctdbpy.services.nas.core.value import ISCSI, NFS, SAMBA
@@ -24,14 +23,13 @@ from ctdbpy.services.nas.hosts.samba import ClusterRegistry, SambaClustering, Sa
 from ctdbpy.services.nas.hosts.scripts import EventScripts, ScriptOptions
 from ctdbpy.services.nas.hosts.servers import NfsServer, Tgtds
 from ctdbpy.services.nas.hosts.storage import SharedStorage
-from ctdbpy.services.runtime import log
+from ctdbpy.services.runtime import log, stored_needs
 from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.runtime.state import Lifetime, StateFile
+from ctdbpy.services.runtime.stored_needs import StoredNeeds
 from ctdbpy.services.storage.cephfs_sessions import Sessions
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.profiles import DESIRED_STATE
 
-_NEEDS: Final = StateFile(needs.FILE, dict[str, list[str]], Lifetime.LASTING)
 _LOGGER: Final = logging.getLogger("ctdbpy.reconciler")
 
 
@@ -109,14 +107,9 @@ class OwnDisk:
 
     def write_needs(self, needs: Needs) -> None:
         # A secret stays one after its entry is removed, because its file stays.
-        old_secrets = (_NEEDS.read(self.event) or {}).get("secrets", [])
-        stored = {
-            "directories": list(needs.directories),
-            "files": list(needs.files),
-            "quotas": list(needs.quotas),
-            "secrets": sorted({*needs.secrets, *old_secrets}),
-        }
-        _NEEDS.write(self.event, stored)
+        secrets = sorted({*needs.secrets, *stored_needs.read(self.event).secrets})
+        stored = StoredNeeds(needs.directories, needs.files, needs.quotas, secrets)
+        stored_needs.FILE.write(self.event, stored)
 
     def write_receivers(self, names: Collection[str]) -> None:
         receivers.follow(self.event, names)

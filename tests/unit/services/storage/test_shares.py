@@ -14,9 +14,8 @@ import pytest
 from ctdbpy.config.schema import mounts
 from ctdbpy.errors import ServiceError
 from ctdbpy.services.facts.locations import Share
-from ctdbpy.services.runtime import state
 from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.storage import mount_guard, shares
+from ctdbpy.services.storage import expected_mounts, mount_guard, shares
 from ctdbpy.services.storage.file_server import FileServer
 from ctdbpy.services.storage.share_probes import PROBES_MAX
 
@@ -74,7 +73,7 @@ def test_a_read_only_share_is_a_fault_only_if_it_was_writable(tmp_path: Path) ->
 def test_the_watcher_follows_an_option_that_is_set_after_its_start(tmp_path: Path) -> None:
     sharing, watcher = sharing_of(tmp_path), event(tmp_path, mount_guard.WATCH_EVENT)
     shares.check(event(tmp_path, SKIP="yes"), sharing)
-    state.write(state.persistent_path(watcher, "samba.mounts"), {str(tmp_path): False})
+    expected_mounts.REMEMBERED.of("samba").write(watcher, {str(tmp_path): False})
     mount_guard.enforce_mounts(watcher, sharing)
     sharing.stop.assert_not_called()
     shares.check(event(tmp_path), sharing)
