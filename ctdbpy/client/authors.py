@@ -29,7 +29,8 @@ class Author:
         match data:
             case {"user": str(user), "front_end": str(front_end)}:
                 return cls(user, front_end)
-        return cls()
+            case _:
+                return cls()
 
 
 def local_user() -> str:

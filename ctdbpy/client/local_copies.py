@@ -32,6 +32,8 @@ def read(connection: Connection, name: str) -> dict[bytes, bytes]:
         with open(os.memfd_create(name), "wb", buffering=0) as copy:
             copy.write(content)
             with Tdb.open(f"/proc/self/fd/{copy.fileno()}", open_flags=os.O_RDWR) as tdb:
+                # Without this, libtdb would lock and unlock each of its 100,001 chains.
+                tdb.lockall_read_nonblock()
                 return {key: value for key, data in tdb.traverse() if (value := data[RecordHeader.SIZE :])}
     except (OSError, StoreError) as error:
         raise ClientError(f"cannot read '{path}': {error}") from error

@@ -169,9 +169,8 @@ def events(
     other events are those that this node's daemon knows.
     """
     last = last or number
-    ask = partial(session.run, reasons.events, node=node, only_changes=changes)
     # To tell new events from old ones, --watch needs those that it does not show, too.
-    first = ask(last=None if watch else last)
+    first = session.run(reasons.events, node=node, last=None if watch else last, only_changes=changes)
     session.show(replace(first, events=first.events[-(last or 0) :]), _format_events)
     if first.warning:
         print_note(f"warning: {first.warning}")
@@ -181,7 +180,7 @@ def events(
 
     def poll() -> tuple[Event, ...]:
         nonlocal known
-        answer = ask()
+        answer = session.run(reasons.events, node=node, only_changes=changes)
         # Changes that cannot be read for a moment must not count as new afterwards.
         missing = tuple(each for each in known if each.change) if answer.warning else ()
         known = missing + answer.events

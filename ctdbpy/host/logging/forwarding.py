@@ -52,4 +52,5 @@ def decode(data: bytes) -> logging.LogRecord:
             return logging.makeLogRecord(
                 {"name": FORWARDED, "levelno": level, "msg": text, "exc_text": trace}
             )
-    raise ProtocolError("cannot read a log record: it needs a level, a text and a traceback")
+        case _:
+            raise ProtocolError("cannot read a log record: it needs a level, a text and a traceback")
