@@ -14,6 +14,7 @@ from ctdbpy.services.alerts import node as alerts
 from ctdbpy.services.domain import health, keytabs
 from ctdbpy.services.nas import node, previous_versions
 from ctdbpy.services.network import address_conflict
+from ctdbpy.services.nfs import kerberos
 from ctdbpy.services.runtime import configured, supervisor
 from ctdbpy.services.runtime.event import SERVICES, ScriptEvent
 from ctdbpy.services.runtime.jobs import Job
@@ -51,5 +52,6 @@ JOBS: Final[dict[Job, JobFunction]] = {
     # Watchers.
     alerts.JOB: watcher.watch,
     mount_guard.WATCH_JOB: _watch_mounts,
+    kerberos.JOB: kerberos.watch,
     address_conflict.JOB: address_conflict.watch,
 }

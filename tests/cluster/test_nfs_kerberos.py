@@ -113,3 +113,19 @@ def test_an_export_has_a_quota_and_snapshots(bed):
     for line, mib in ((f"export set {path} --quota 8M", 8), (f"export remove {path} --yes", 64)):
         bed.ctl(line)
         assert int(bed.lab.shell("n0", read_quota)) == mib << 20
+
+
+@pytest.mark.release
+def test_the_keytab_follows_a_new_machine_password_without_a_health_check():
+    with Bed(StackSpec(2, NEWEST, domain=True), ["nfs"]) as bed:
+        bed.ctl(f"export set {EXPORT} --sec krb5p")
+        wait_for_status(bed, "OK")
+        bed.cluster.tool("n1", "setvar", "MonitorInterval", "600")
+        bed.ctl("script run monitor", "n1", check=False)
+        keytab = bed.lab.path("n1", "/etc/krb5.keytab")
+        before = keytab.read_bytes()
+        bed.lab.shell("n1", "pgrep -f 'job nfs-keyta[b]'; kill -STOP $(cat /run/ctdb/agent/pid)")
+        bed.lab.shell("n0", "wbinfo --change-secret")
+        wait_until("the keytab has new keys", lambda: keytab.read_bytes() != before, timeout_s=LIMIT_S)
+        bed.stop_daemon("n1")
+        bed.lab.wait_for("n1", "! pgrep -f 'job nfs-keyta[b]'")

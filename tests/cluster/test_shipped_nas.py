@@ -7,6 +7,7 @@ import sys
 
 import pytest
 
+from ctdbpy.lab import wait_until
 from ctdbpy.lab.bed import EXPORT, INITIATOR, LUN_FILE, TARGET, Bed
 from ctdbpy.lab.clients.nfs import MOUNTS, NfsHost
 from ctdbpy.lab.clients.nfs.lockers import Lockers
@@ -54,3 +55,26 @@ def test_only_an_address_with_clients_moves_in_a_grace_period(bed):
         check(lockers)
         assert lockers.mounts["holder", 4, address].reclaims_s
         assert not logged(bed, "have not come")
+
+
+@pytest.mark.release
+def test_routing_rules_that_another_program_removes_are_restored(bed):
+    def rules():
+        bed.on_all_nodes(lambda host: bed.ctl("script run monitor", host, check=False))
+        return bed.on_all_nodes(lambda host: bed.lab.shell(host, "ip rule show pref 9001"))
+
+    before = rules()
+    assert any(before) and rules() == before
+    bed.on_all_nodes(lambda host: bed.lab.shell(host, "ip rule del pref 9001 || true"))
+    wait_until("the rules are back", lambda: rules() == before, timeout_s=LIMIT_S)
+    assert logged(bed, "WARNING: nfs-handover: another program has removed routing rules")
+
+
+@pytest.mark.release
+def test_the_hand_over_is_restarted_without_an_event(bed):
+    with Lockers(bed, [3]) as lockers:
+        bed.cluster.tool("n0", "setvar", "MonitorInterval", "600")
+        bed.ctl("script run monitor", check=False)
+        bed.lab.shell("n0", "kill -KILL $(cat /run/ctdb/nfs-clients.pid)")
+        wait_until("it is restarted", lambda: logged(bed, "has ended unexpectedly"), timeout_s=LIMIT_S)
+        check(lockers)

@@ -57,7 +57,7 @@ from ctdbpy.wire.addresses import Connection
 from ctdbpy.wire.constants import CURRENT_NODE, HEADER_SIZE, ControlFlag
 from ctdbpy.wire.controls import Control
 
-_log = logging.getLogger(__name__)
+_log = logging.getLogger("ctdbpy.services.iscsi.supervisor")  # `__name__` may be "__main__".
 
 #: The kernel does not report new connections, so the supervisor polls at this interval. It polls faster for
 #: FAST_POLL_PERIOD_S after an address has arrived or an initiator has connected: the address may soon move
@@ -339,7 +339,7 @@ def _crash(name: str, error: BaseException | None) -> None:
     os._exit(1)
 
 
-def main() -> None:
+def main() -> int:
     """Run the supervisor for the directory on the command line."""
     # Other users must not send requests, or read passwords.
     os.umask(0o077)
@@ -349,18 +349,19 @@ def main() -> None:
     try:
         fcntl.lockf(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except OSError:
-        sys.exit("cannot start: another iSCSI supervisor is running")
+        print("cannot start: another iSCSI supervisor is running", file=sys.stderr)
+        return 1
     try:
         client = Client(daemon_socket or DEFAULT_SOCKET, timeout_s=DAEMON_TIMEOUT_S)
     except CtdbpyError as error:
-        sys.exit(str(error))
+        print(error, file=sys.stderr)
+        return 1
     connection = socket.socket(fileno=client.detach_fd())
 
     def on_ready() -> None:
-        # Until now, errors have gone to the event that waits for this line.
-        os.dup2(sys.stdout.fileno(), sys.stderr.fileno())
         os.write(ready, b"ready\n")
-        os.close(ready)
+        # Not `close`: the descriptor is stderr, whose number no other file may get.
+        os.dup2(sys.stdout.fileno(), ready)
 
     async def supervise() -> None:
         await Supervisor(directory, connection).run(on_ready)
@@ -371,4 +372,4 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    main()
+    sys.exit(main())

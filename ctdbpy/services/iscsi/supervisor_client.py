@@ -15,7 +15,9 @@ import time
 from pathlib import Path
 from typing import Any, Final
 
+from ctdbpy.config.paths import Paths
 from ctdbpy.errors import ServiceError
+from ctdbpy.host.process.agent_calls import through_agent
 from ctdbpy.waiting import readable
 
 #: After this many failures in a row of a tgtd, `monitor` fails.
@@ -26,6 +28,8 @@ REPLY_TIMEOUT_S: Final = 5.0
 #: Longer than the supervisor itself waits for a killed tgtd.
 KILL_TIMEOUT_S: Final = 8.0
 _REPLY_BYTES_MAX: Final = 1 << 20
+#: A new supervisor says there that it is ready, or why it exits.
+_STDERR: Final = "2"
 
 #: struct flock: type, whence, start, length, pid.
 _FLOCK: Final = "hhqqi"
@@ -76,14 +80,15 @@ def ensure_running(directory: Path) -> bool:
     with os.fdopen(read_fd, "rb", buffering=0) as ready:
         daemon = os.environ.get("CTDB_SOCKET", "")
         module = "ctdbpy.services.iscsi.supervisor"
-        argv = [sys.executable, "-P", "-m", module, str(directory), daemon, str(write_fd)]
+        argv = [sys.executable, "-P", "-m", module, str(directory), daemon, _STDERR]
+        # As a fork of the agent it needs less memory. It does not depend on the agent afterwards.
+        argv = through_agent(Paths.from_environment(os.environ).socket, argv)
         # A session of its own, because all processes of an event are killed when it takes too long.
         subprocess.Popen(
             argv,
             stdin=subprocess.DEVNULL,
             stdout=subprocess.DEVNULL,
             stderr=write_fd,
-            pass_fds=[write_fd],
             start_new_session=True,
             cwd="/",
         ).returncode = 0  # marks it as exited: Popen would warn at exit that it still runs

@@ -165,6 +165,7 @@ def _monitor(event: ScriptEvent, server: NfsServer) -> None:
     _check_handover(event)
     # Before the checks, so that an export that was removed cannot fail them.
     managed_exports.write_file(event, server)
+    kerberos.follow(event)
     with tolerate_check_errors(event):
         mount_guard.enforce_mounts(event, file_server)
     if limited := managed_exports.with_quotas(event, without_mounted=check_exports()):

@@ -8,7 +8,9 @@ secrets.tdb within a second, and not only at a health check. The servers read it
 from __future__ import annotations
 
 import re
+import socket
 from contextlib import suppress
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
@@ -19,10 +21,12 @@ from ctdbpy.services.nfs.export_table import Export, rules_of
 from ctdbpy.services.nfs.local_state import state_dir
 from ctdbpy.services.nfs.servers.base import NfsServer, read_optional, write_if_changed
 from ctdbpy.services.nfs.servers.kernel import KernelServer
-from ctdbpy.services.runtime import checks, service_control, state
+from ctdbpy.services.runtime import checks, configured, jobs, service_control
 from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.services.runtime.jobs import Job
 from ctdbpy.services.runtime.service_control import Daemon
-from ctdbpy.waiting import attempts
+from ctdbpy.services.runtime.state import Lifetime, StateFile
+from ctdbpy.waiting import readable
 
 _SERVICE: Final = "nfs"
 _NO_DOMAIN: Final = "the cluster is in no domain"
@@ -39,6 +43,30 @@ _BY_NAME: Final = (
     f"{_HEADER}[Translation]\nGSS-Methods = regex\n[Regex]\nUser-Regex = (.+)\nGroup-Regex = (.+)\n"
 )
 _OWN_MAPPING: Final = re.compile(r"(?im)^\s*(Local-Realms|GSS-Methods|Method(?!\s*=\s*nsswitch\s*$))\s*=")
+
+JOB: Final = Job("nfs-keytab", timeout_s=None, is_essential=True)
+
+
+@dataclass(frozen=True, slots=True)
+class _Wanted:
+    """The keytab that gets the cluster's keys. is_needed: an export uses Kerberos."""
+
+    keytab: str
+    is_needed: bool
+
+
+@dataclass(frozen=True, slots=True)
+class _Result:
+    """The last update. inputs: if complete, what was wanted, and the versions of secrets and keytab."""
+
+    inputs: tuple[_Wanted, int, int] | None = None
+    error: str = ""
+
+
+_WANTED: Final = StateFile("60.nfs/kerberos.wanted", _Wanted)
+_RESULT: Final = StateFile("60.nfs/kerberos.result", _Result)
+#: The principals that this node has registered, and the join for which it has done so.
+_REGISTERED: Final = StateFile("nfs-principal.json", tuple[list[str], str], Lifetime.LASTING)
 
 
 def is_used_by(export: Export) -> bool:
@@ -60,9 +88,9 @@ def configure(server: NfsServer, exports: list[Export]) -> None:
     has_own = any(each.is_own for each in entries)
     # Keys outlast their exports: a Linux client uses them for its NFSv4 lease with any export.
     if is_wanted := has_own or any("options" not in each or not entries for each in secured):
-        state.write(_wanted_file(server.event), {"keytab": str(keytab), "is_needed": bool(secured)})
+        _WANTED.write(server.event, _Wanted(str(keytab), is_needed=bool(secured)))
     else:
-        state.delete(_wanted_file(server.event))
+        _WANTED.delete(server.event)
     # NFS-Ganesha reads this only when it starts, so it gets it before the first export needs it.
     mapping = _BY_NAME * is_wanted if isinstance(server, KernelServer) else _BY_PAC
     file = server.etc / "idmapd.conf.d/ctdbpy.conf"
@@ -78,39 +106,51 @@ def update(event: ScriptEvent, *, registers: bool = True) -> str:
 
     registers: also register the principal after each join, which needs a domain controller.
     """
-    if not (wanted := state.read_dict(_wanted_file(event))):
+    if not (wanted := _WANTED.read(event)):
         return ""
     from ctdbpy.services.domain import keytabs
 
-    keytab = Path(wanted["keytab"])
+    keytab = Path(wanted.keytab)
     with checks.locked(state_dir(event) / "kerberos.lock"):
         seqnum = keytabs.secrets_seqnum(event)
-        if state.read_dict(_result_file(event)).get("inputs") == [wanted, seqnum, _changed_ns(keytab)]:
+        if _last_result(event).inputs == (wanted, seqnum, _changed_ns(keytab)):
             return ""
         try:
-            written_ns = _update(event, keytab, is_needed=wanted["is_needed"], registers=registers)
+            written_ns = _update(event, keytab, is_needed=wanted.is_needed, registers=registers)
         except (CtdbpyError, OSError) as error:
-            state.write(_result_file(event), {"error": str(error)})
+            _RESULT.write(event, _Result(error=str(error)))
             return str(error)
-        state.write(_result_file(event), {"inputs": [wanted, seqnum, written_ns] if registers else None})
+        _RESULT.write(event, _Result(inputs=(wanted, seqnum, written_ns) if registers else None))
     return ""
 
 
+def follow(event: ScriptEvent) -> None:
+    """Have the agent run `watch`, if the server uses the cluster's keys."""
+    if _WANTED.exists(event):
+        jobs.follow(event, JOB)
+
+
 def watch(event: ScriptEvent) -> None:
-    """Call `update` for ever. It polls, because Samba tells no other node of a new password."""
-    for _ in attempts(_POLL_S):
-        with suppress(CtdbpyError, OSError):
-            for _ in attempts(_RETRY_S):
-                if not update(event):
-                    break
+    """Call `update` until the daemon exits, or the keys are no longer wanted. `check` reports failures.
+
+    It polls, because Samba tells no other node of a new password.
+    """
+    with socket.socket(socket.AF_UNIX) as daemon:
+        daemon.connect(str(configured.daemon_socket(event)))
+        while _WANTED.exists(event) and event.is_enabled("60.nfs"):
+            pause_s = _RETRY_S if update(event) else _POLL_S
+            # The daemon sends nothing to a client that has asked for nothing.
+            if readable([daemon], pause_s):
+                return
 
 
 def check(server: NfsServer) -> None:
     """Report a failed update. Raises ServiceError if the server refuses tickets that others may accept."""
     event = server.event
-    if not state.read_dict(_wanted_file(event)).get("is_needed"):
+    wanted = _WANTED.read(event)
+    if wanted is None or not wanted.is_needed:
         return
-    if error := state.read_dict(_result_file(event)).get("error"):
+    if error := _last_result(event).error:
         if error != _NO_DOMAIN and not _entries(server.keytab):
             raise ServiceError(codes.NFS_KERBEROS_FAILING(error=error))
         event.conditions.append(codes.NFS_KERBEROS_FAILING(error=error))
@@ -138,10 +178,10 @@ def _update(event: ScriptEvent, keytab: Path, *, is_needed: bool, registers: boo
     keytab_file.replace_own(
         keytab, [keytab_file.own_entry(each, *key) for each in principals for key in account.keys]
     )
-    written_ns, registered = _changed_ns(keytab), state.persistent_path(event, "nfs-principal.json")
-    if registers and state.read(registered) != [principals, account.joined]:
+    written_ns = _changed_ns(keytab)
+    if registers and _REGISTERED.read(event) != (principals, account.joined):
         account.register(_SERVICE)
-        state.write(registered, [principals, account.joined])
+        _REGISTERED.write(event, (principals, account.joined))
     return written_ns
 
 
@@ -156,9 +196,5 @@ def _changed_ns(keytab: Path) -> int:
     return keytab.stat().st_ctime_ns if keytab.exists() else 0
 
 
-def _wanted_file(event: ScriptEvent) -> Path:
-    return state_dir(event) / "kerberos.wanted"
-
-
-def _result_file(event: ScriptEvent) -> Path:
-    return state_dir(event) / "kerberos.result"
+def _last_result(event: ScriptEvent) -> _Result:
+    return _RESULT.read(event) or _Result()

@@ -95,6 +95,7 @@ def apply(event: ScriptEvent) -> dict[str, str]:
         with suppress(ServiceError):
             supervisor.wait_ready(event, service)
     refused = _apply(event, server)
+    kerberos.follow(event)
     if error := kerberos.update(event):
         return {
             each["path"]: error for each in _WANTED.read(event) or () if kerberos.is_used_by(each)

@@ -19,13 +19,14 @@ import sys
 import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
 from ctdbpy.config.services.iscsi_targets import parse
-from ctdbpy.errors import ServiceError
+from ctdbpy.errors import ProtocolError, ServiceError
 from ctdbpy.host.process.children import Children
 from ctdbpy.lab import waiting
 from ctdbpy.services.iscsi import events, health, launch, stgt, supervisor_client
@@ -71,6 +72,11 @@ class Daemon:
             except OSError:
                 return
             self._clients.append(client)
+            # The agent connects, too, and asks nothing.
+            threading.Thread(target=self._answer, args=(client,), daemon=True).start()
+
+    def _answer(self, client: socket.socket) -> None:
+        with suppress(OSError, ProtocolError):
             asked = packets.decode(client.recv(4096))
             client.sendall(packets.ReplyControl(0, 0, 0, asked.reqid, 0).encode(padded=False))
 
@@ -80,6 +86,7 @@ class Daemon:
         self._listener.close()
         self._thread.join(LIMIT_S)
         for client in self._clients:
+            client.shutdown(socket.SHUT_RDWR)
             client.close()
         self._clients.clear()
 

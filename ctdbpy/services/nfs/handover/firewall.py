@@ -17,6 +17,7 @@ from ctdbpy.services.nfs.handover.core.effects import BlockPorts, RouteLocks
 from ctdbpy.services.nfs.handover.daemon_link import DaemonLink
 from ctdbpy.services.nfs.handover.local_server import LocalServer
 from ctdbpy.services.nfs.locking import nlm_forwarding
+from ctdbpy.services.nfs.locking.forwarding.routes import RouteWatch
 from ctdbpy.services.nfs.locking.forwarding.routing import PROBE_CLIENTS, LockRouting
 from ctdbpy.services.runtime import addresses, commands, log
 from ctdbpy.services.runtime.event import ScriptEvent
@@ -37,6 +38,7 @@ class Firewall:
         self._blocked = BlockPorts()
         self._has_failed = False
         self._route: RouteLocks | None = None
+        self._routes = RouteWatch()
         #: False after the event `shutdown` of 61.nlm-forward, which removes the rules.
         self.is_routing = True
         #: What is loaded.
@@ -68,7 +70,7 @@ class Firewall:
                 nlm_forwarding.apply(routing, before)
                 self.routing = routing
                 _log.log(log.NOTICE, "%s", routing)
-            elif nlm_forwarding.ensure_routes(routing):
+            elif nlm_forwarding.ensure_routes(routing, self._routes):
                 _log.warning(
                     "another program has removed routing rules or routes of lock traffic; they are restored"
                 )

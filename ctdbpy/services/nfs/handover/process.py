@@ -29,7 +29,7 @@ from typing import Any, Final
 from ctdbpy.config.schema.script_variables import VARIABLES
 from ctdbpy.errors import CtdbpyError
 from ctdbpy.host.ip import nftables
-from ctdbpy.services.nfs import handover_client, kerberos
+from ctdbpy.services.nfs import handover_client
 from ctdbpy.services.nfs.client_names import host_of
 from ctdbpy.services.nfs.handover import database, firewall, notices, sentinels
 from ctdbpy.services.nfs.handover.core import effects, inputs
@@ -44,8 +44,9 @@ from ctdbpy.services.runtime.event import ScriptEvent
 
 _log = logging.getLogger(__name__)
 
-#: The database is read at this interval, too: release 0.3 announces few of its changes.
-_READ_S, _READ_SOON_S = 5.0, 0.5
+#: The database is read after each announced change, and also at an interval. That is shorter during a
+#: hand-over, and if a peer may run release 0.3, which announces few of its changes.
+_READ_S, _READ_BUSY_S, _READ_SOON_S = 30.0, 5.0, 0.5
 _REQUEST_TIMEOUT_S: Final = 60.0
 _REQUEST_BYTES_MAX: Final = 1 << 20
 #: The process exits when 60.nfs is disabled, and has not made a request for this long.
@@ -139,6 +140,7 @@ class HandoverProcess:
         self._answers: dict[int, threading.Event] = {}
         self._asked_s = time.monotonic()
         self._read_error = ""
+        self._is_idle = False
         self._machine = Handover(self._link.pnn, time.monotonic(), time.time_ns())
         # After an upgrade of the package, this has the helper of release 0.3 give up its sentinel locks.
         (event.state / "nfs-reclaim" / "wanted").unlink(missing_ok=True)
@@ -150,7 +152,6 @@ class HandoverProcess:
             self._spawn(source)
         for source in (self._local.watch, self._accept_requests, relay.serve_forever):
             self._spawn(source)
-        self._spawn(partial(kerberos.watch, self._event))  # No other process of NFS lives as long.
         while self._step() and self._is_in_use():
             pass
         self._sentinel_roles = None
@@ -170,7 +171,11 @@ class HandoverProcess:
             event = inputs.Woken()
         if isinstance(event, BaseException):
             raise event
+        traits = self._machine.state.traits
         found = self._machine.step(time.monotonic(), event)
+        self._is_idle = self._machine.is_idle
+        if traits.is_forwarding != self._machine.state.traits.is_forwarding:
+            self._must_read.set()  # Other records count now.
         while self._event.warnings:
             _log.warning("%s", self._event.warnings.pop(0))
         for effect in found:
@@ -259,7 +264,14 @@ class HandoverProcess:
                 self._read_error, is_urgent = "", bool(records.lock_node and records.lock_node.is_waiting)
             except (CtdbpyError, OSError) as error:
                 self._read_error, is_urgent = str(error), True
-            self._must_read.wait(_READ_SOON_S if is_urgent else _READ_S)
+            self._wait_for_change(is_urgent=is_urgent)
+
+    def _wait_for_change(self, *, is_urgent: bool) -> None:
+        """Wait until the database has to be read again."""
+        due_s = time.monotonic() + _READ_S
+        while not self._must_read.wait(_READ_SOON_S if is_urgent else _READ_BUSY_S):
+            if is_urgent or not self._is_idle or time.monotonic() >= due_s:
+                return
 
     def _follow_clients(self) -> None:
         while True:

@@ -59,13 +59,13 @@ def is_applied() -> bool:
     return _record().exists() and nftables.has_table(commands.run, rules.TABLE)
 
 
-def ensure_routes(routing: LockRouting) -> bool:
+def ensure_routes(routing: LockRouting, watch: routes.RouteWatch) -> bool:
     """Follow changes of the host since `apply`, and leave connections alone. Raises ServiceError.
 
     Returns True if an address, a routing rule or a route was missing. Network managers may remove them.
     """
     _configure(routing, replaces_table=False)
-    return routes.ensure(routing)
+    return watch.ensure(routing)
 
 
 def check_path(routing: LockRouting) -> list[Condition]:

@@ -285,11 +285,14 @@ class Ganesha(NfsServer):
             bus.grace(_JUST_GRACE)
 
     def check_grace(self) -> None:
-        if not service_control.is_running(self.event, self.daemon):
-            return  # The checks of its RPC services report that, and count the failures.
-        with GaneshaBus() as bus:
-            if not bus.has_server():
-                raise ServiceError("cannot begin grace periods: NFS-Ganesha does not listen on D-Bus")
+        try:
+            with GaneshaBus() as bus:
+                if not bus.has_server():
+                    raise ServiceError("cannot begin grace periods: NFS-Ganesha does not listen on D-Bus")
+        except ServiceError:
+            # If it does not run, the checks of its RPC services report that, and count the failures.
+            if service_control.is_running(self.event, self.daemon):
+                raise
 
     def drop_locks(self, clients: list[str]) -> None:
         """Tell NFS-Ganesha that these clients have restarted, as rpc.statd would: it frees their locks."""

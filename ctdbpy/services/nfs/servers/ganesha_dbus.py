@@ -101,6 +101,8 @@ class GaneshaBus:
                         counts.opens += opens
                         counts.locks += locks
                         counts.delegations += delegations
+                    case _:
+                        pass  # another field
         return found
 
     def v4_operations(self) -> Counter[str] | None:
@@ -113,6 +115,8 @@ class GaneshaBus:
             match row:
                 case (str(name), int(total), int(errors), *_):
                     found[name] = total - errors
+                case _:
+                    break
         if not found:  # Before the first operation there is a row "None".
             raise ServiceError("cannot count reclaims: NFS-Ganesha's statistics have an unknown format")
         return found

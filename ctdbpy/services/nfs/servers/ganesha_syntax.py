@@ -114,13 +114,18 @@ def expand(text: str, include: Callable[[str, str], str]) -> str:
 
     include: gets "include" or "dir" and the path, and returns the text for that place.
     """
-    return _INCLUDE.sub(lambda found: include(found[1], found[2]), _COMMENT.sub(r"\1", text))
+    return _INCLUDE.sub(lambda found: include(found[1], found[2]), _without_comments(text))
 
 
 def export_id(export: Block) -> int | None:
     """The id in a block EXPORT."""
     value = export.find("export_id")
     return int(value) if value.isdecimal() else None
+
+
+@lru_cache(maxsize=4)
+def _without_comments(text: str) -> str:
+    return _COMMENT.sub(r"\1", text)
 
 
 def _unquote(word: str) -> str:

@@ -79,8 +79,16 @@ class Handover:
     @property
     def deadline_s(self) -> float:
         """When `Woken` is due."""
-        is_busy = self._grace.reason or self._requests or not self.roles.are_settled
-        return self.state.now_s + (_BUSY_STEP_S if is_busy else peers.INTERVAL_S)
+        return self.state.now_s + (_BUSY_STEP_S if self._is_busy else peers.INTERVAL_S)
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether nothing is being handed over, no job has failed, and all peers report."""
+        return not (self._is_busy or self.state.errors or self._peers.unheard)
+
+    @property
+    def _is_busy(self) -> bool:
+        return bool(self._grace.reason or self._requests or not self.roles.are_settled)
 
     def validate(self) -> None:
         """Assert what holds after each step."""
