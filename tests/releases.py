@@ -22,8 +22,11 @@ RELEASE_WITHOUT_TERMS = "2f96ca836264275a06cdae771e29f60b1dc5e2ef"
 RELEASE_WITHOUT_DESIRED_STATE = "f8a0479a"
 #: Its shares have no options, and its nodes do not compare what they serve.
 RELEASE_0_3 = "6d0d283d"
-#: The promises are tested against this one.
-LAST_RELEASE = RELEASE_0_3
+#: Its nodes have no agent.
+RELEASE_0_4 = "808864d5"
+LAST_RELEASE = RELEASE_0_4
+#: The promises are tested against these.
+PROMISED = (RELEASE_0_3, LAST_RELEASE)
 
 
 def build_release(commit: str) -> Path:
@@ -58,7 +61,7 @@ def _build(commit: str, kept: Path) -> None:
 
 
 if __name__ == "__main__":
-    releases = (FIRST_RELEASE, RELEASE_WITHOUT_TERMS, RELEASE_WITHOUT_DESIRED_STATE, RELEASE_0_3)
+    releases = (FIRST_RELEASE, RELEASE_WITHOUT_TERMS, RELEASE_WITHOUT_DESIRED_STATE, RELEASE_0_3, RELEASE_0_4)
     try:
         with ThreadPoolExecutor(len(os.sched_getaffinity(0))) as pool:
             list(pool.map(build_release, releases))

@@ -31,7 +31,7 @@ from tests.cluster.installed import (
 )
 from tests.cluster.json_fields import lost_fields
 from tests.cluster.manual_hosts import PAGES, new_hosts, steps_for
-from tests.releases import LAST_RELEASE, RELEASE_WITHOUT_TERMS, build_release
+from tests.releases import PROMISED, RELEASE_0_3, RELEASE_WITHOUT_TERMS, build_release
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(3600)]
 
@@ -202,8 +202,11 @@ def go_back(node):
 
 
 @pytest.mark.release(large=True)
-def test_the_last_release_with_shares_exports_a_lun_and_a_domain_is_upgraded_and_goes_back(tmp_path):
-    old, new = build(build_release(LAST_RELEASE), tmp_path), build(ROOT, tmp_path)
+@pytest.mark.parametrize("release", PROMISED)
+def test_a_release_with_shares_exports_a_lun_and_a_domain_is_upgraded_and_goes_back(release, tmp_path):
+    old, new = build(build_release(release), tmp_path), build(ROOT, tmp_path)
+    if old == new:
+        pytest.skip("this tree still has the version of that release, so apt would install nothing")
     samba = "4.17" if "debian12" in new else "4.22"
     with new_hosts("CephFS", samba) as lab, ExitStack() as stack:
         n0 = lab.nodes[0]
@@ -284,7 +287,9 @@ def test_the_last_release_with_shares_exports_a_lun_and_a_domain_is_upgraded_and
         assert "nothing to change" in ctdbctl(lab, "apply nas.yaml --prune --diff")
         write_with_kerberos(lab, address := booted.ADDRESSES[0])
         lab.client.wait_for(f"nfs-cat nfs://{address}/clusterfs/data/{numbers[0]}")
-        assert admitted_users(lab, "/clusterfs/data") == {"root", "nobody"}
+        # The exports of release 0.3 do not demand a privileged port.
+        admitted = {"root", "nobody"} if release == RELEASE_0_3 else {"root"}
+        assert admitted_users(lab, "/clusterfs/data") == admitted
         lab.client.wait_for(f"iscsi-inq -i {INITIATOR} iscsi://{address}/{TARGET}/1")
 
 

@@ -1,19 +1,32 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""A NAS of release 0.3 with edits by hand is upgraded, and goes back."""
+"""A NAS of an earlier release is upgraded, and goes back."""
 
 from __future__ import annotations
 
+import compileall
+import re
 import shlex
-from contextlib import closing
+import sys
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, contextmanager
 from functools import partial
+from itertools import product
 
 import pytest
 
+from ctdbpy.lab import wait_until
 from ctdbpy.lab.bed import CLIENT_NETWORK, Bed
+from ctdbpy.lab.clients import smb
+from ctdbpy.lab.clients.iscsi import IscsiWriter
+from ctdbpy.lab.clients.nfs import MOUNTS, NfsHost
+from ctdbpy.lab.clients.nfs.lockers import Lockers
+from ctdbpy.lab.services import PASSWORD
 from tests.cluster.export_rules import RULES, make_directory, who_can_do_what
+from tests.cluster.handover import check
 from tests.cluster.initiators import INITIATOR, Initiator, target_of
 from tests.cluster.people import add_people, nfs_rights, rights, wait_for_status
-from tests.releases import RELEASE_0_3, ROOT, build_release
+from tests.releases import LAST_RELEASE, RELEASE_0_3, ROOT, build_release
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(2400)]
 
@@ -30,42 +43,69 @@ EXPORTS = {
     "/cluster/plain": CLIENT_NETWORK,
     "/cluster/four": f"{CLIENT_NETWORK} --versions 4",
 }
+LIMIT_S = 180
+#: Each node has one of each, by the command lines of both releases.
+WATCHERS = (
+    "samba watch-mounts|job watch-mounts samba",
+    "nfs watch-mounts|job watch-mounts nfs",
+    r"alerts\.watcher|job alerts",
+    r"iscsi\.supervisor",
+)
+#: Prints the processes that clients depend on.
+SERVERS = "cat /run/samba/smbd.pid /run/ganesha.pid /run/ctdb/nfs-clients.pid; pgrep -x tgtd || true"
+RECEIVER = """
+from http.server import BaseHTTPRequestHandler, HTTPServer
+class Handler(BaseHTTPRequestHandler):
+    def do_POST(self):
+        print(self.rfile.read(int(self.headers["Content-Length"])), flush=True)
+        self.send_response(204)
+        self.end_headers()
+HTTPServer(("127.0.0.1", 8080), Handler).serve_forever()
+"""
 
 
 class OldBed(Bed):
-    """Its nodes start with release 0.3."""
+    """Its nodes start with an earlier release."""
 
-    def __init__(self, *args):
-        self.old = build_release(RELEASE_0_3)
-        super().__init__(*args)
+    def __init__(self, release, *args, **options):
+        self.old = build_release(release)
+        compileall.compile_dir(self.old / "ctdbpy", quiet=2)
+        super().__init__(*args, **options)
 
     def _install(self, host):
         super()._install(host)
         self.use(host, self.old)
 
     def use(self, host, tree):
+        """Replace the files. Like dpkg, rsync renames, so a script that runs is not cut.
+
+        It waits for a health check that runs: one of release 0.4 fails if it imports modules of two releases.
+        """
         package = ROOT / "ctdbpy"
         self.lab.shell(
             host,
             f"""
+            while pgrep -f ' monito[r]'; do sleep 0.1; done
             {f"umount -l {package}" if tree == ROOT else f"mount --bind {tree}/ctdbpy {package}"}
             cd {tree}/eventscripts
-            cp *.script /usr/share/ctdb/events/legacy; cp functions statd-callout /usr/share/ctdb
+            rsync -Ip *.script /usr/share/ctdb/events/legacy
+            rsync -Ip functions statd-callout /usr/share/ctdb
             """,
         )
 
-    def change_release(self, host, tree):
-        """Do as the manual's steps for an upgrade by hand say."""
-        self.ctl(f"node drain {host} --yes", host)
+    def change_release(self, host, tree=None):
+        """Do as the manual's steps for an upgrade by hand say. Without a tree, the files are there."""
+        self.ctl(f"node drain {host} --yes --clients-limit 3", host)
         assert sorted(self.holders().values()) == [[], self.addresses]
-        self.use(host, tree)
+        if tree:
+            self.use(host, tree)
         self.restart_daemon(host)
         self.lab.wait_for(host, f"ctdbctl node resume {host}")
         self.wait_balanced()
 
 
 def test_nobody_gains_or_loses_access_by_the_upgrade_or_by_going_back():
-    with OldBed(2, []) as bed:
+    with OldBed(RELEASE_0_3, 2, []) as bed:
         address = bed.addresses[0]
         add_lun = f"lun add {target_of(address)} --size 1M --address {address} --initiator {INITIATOR}"
 
@@ -131,3 +171,118 @@ def test_nobody_gains_or_loses_access_by_the_upgrade_or_by_going_back():
 
         change_all(ROOT)
         assert rights_by_rule() == before and "newer" in bed.ctl("dump")
+
+
+def connect(bed, address, share, user):
+    with bed.lab.network("c0"):
+        return closing(smb.SmbConnection(address, share, user, PASSWORD))
+
+
+@contextmanager
+def writers(bed):
+    """SMB clients at all addresses and an initiator write, and lose no write. Yields `new_errors`."""
+    errors, stopping = [], threading.Event()
+    records = {address: [] for address in bed.addresses}
+    initiator = IscsiWriter(bed, 0.5, errors.append)
+
+    def write(address):
+        while not stopping.wait(0.5):
+            try:
+                with connect(bed, address, bed.share, bed.user) as client:
+                    file = client.call(smb.create(address, smb.READ_AND_WRITE, smb.OPEN_IF)).handle
+                    while not stopping.wait(0.5):
+                        record = f"{len(records[address]):7}\n"
+                        client.call(smb.write(file, 8 * int(record), record.encode(), through=True))
+                        records[address].append(record)
+            except (OSError, smb.SmbError) as error:
+                errors.append(f"{address}: {error}")
+
+    def new_errors():
+        """Wait until each client has written again. Return the errors since the last call."""
+        counts = [(each, len(each)) for each in (*records.values(), initiator.progress)]
+        wait_until("all clients write", lambda: all(len(e) > old + 1 for e, old in counts), timeout_s=LIMIT_S)
+        return [errors.pop() for _ in range(len(errors))]
+
+    with ThreadPoolExecutor() as pool:
+        clients = [pool.submit(initiator.run, stopping), *(pool.submit(write, each) for each in records)]
+        try:
+            yield new_errors
+        finally:
+            stopping.set()
+    for each in clients:
+        each.result()
+    for address, written in records.items():
+        assert bed.lab.shell("n0", f"cat /cluster/{bed.share}/{address}").startswith("".join(written))
+    acknowledged, found = initiator.read_back()
+    assert found == acknowledged
+
+
+def check_changes(bed, host, name):
+    """A new user, share and export work at all addresses."""
+    bed.lab.shell(host, f"echo {PASSWORD} | ctdbctl user add {name} --password-file -")
+    bed.ctl(f"share add for-{name} /cluster/{name} --write {name}", host)
+    bed.ctl(f"export add /cluster/nfs-{name} {CLIENT_NETWORK}", host)
+    with NfsHost(bed.lab) as nfs_host:
+        for address in bed.addresses:
+            with connect(bed, address, f"for-{name}", name) as client:
+                client.call(smb.create(address, smb.READ_AND_WRITE, smb.OPEN_IF))
+            MOUNTS[3](nfs_host, address, f"/cluster/nfs-{name}").unmount()
+
+
+def check_processes(bed, host, tree, *, is_restarted):
+    """Each watcher runs once. Those of the other release may stay until the daemon is restarted."""
+    wanted = dict.fromkeys(WATCHERS, 1) | {r"-m ctdbpy\.agent": int(tree == ROOT)}
+    if tree != ROOT:
+        wanted["exit_watch"] = 2
+    if is_restarted:
+        wanted[r"exit_watch|alerts\.watcher|(nfs|samba) watch-mounts" if tree == ROOT else "ctdbpy job"] = 0
+        wanted["statd handover"] = 2  # The second one restarts the first.
+
+    def are_right():
+        lines = bed.lab.shell(host, "ps -eww -o pid,args").splitlines()
+        if not is_restarted:
+            # A new watcher stands by, at the lock of the old one.
+            waiting = re.findall(r"-> FLOCK +\w+ +WRITE (\d+)", bed.lab.shell(host, "cat /proc/locks"))
+            lines = [line for line in lines if line.split()[0] not in waiting]
+        found = {pattern: sum(bool(re.search(pattern, line)) for line in lines) for pattern in wanted}
+        print(host, dict(found.items() - wanted.items()))
+        return found == wanted
+
+    wait_until(f"{host} has the right processes", are_right, timeout_s=60, pause_s=2)
+
+
+@pytest.mark.release(large=True)
+def test_the_last_release_is_upgraded_and_goes_back_while_clients_work(tmp_path):
+    with OldBed(LAST_RELEASE, 2, logs=tmp_path) as bed:
+        lab = bed.lab
+        for host in lab.nodes:
+            lab.spawn(host, [sys.executable, "-c", RECEIVER], lab.path(host, "/var/log/alerts"))
+        lab.shell("n0", "echo json://127.0.0.1:8080/ | ctdbctl alert add hook --url-file -")
+        lab.shell("n0", f"echo {PASSWORD} | ctdbctl user add first --password-file -")
+
+        with Lockers(bed, interval_s=1) as lockers, writers(bed) as new_errors:
+            for number, (tree, host) in enumerate(product((ROOT, bed.old), lab.nodes)):
+                print(f"{host} gets the files of {tree} under its running daemon")
+                new_errors()
+                servers = lab.shell(host, SERVERS)
+                bed.use(host, tree)
+                wait_for_status(bed, "OK")
+                check_changes(bed, "n0", f"step{number}")
+                check_processes(bed, host, tree, is_restarted=False)
+                assert lab.shell(host, SERVERS) == servers
+                assert not new_errors()
+                check(lockers)
+
+                print(f"{host} restarts its daemon")
+                bed.change_release(host)
+                check(lockers)
+                if host == "n0":
+                    check_changes(bed, "n1", f"mixed{number}")
+                check_processes(bed, host, tree, is_restarted=True)
+            new_errors()
+
+        wait_for_status(bed, "OK")
+        bed.ctl("alert test hook")
+        with connect(bed, bed.addresses[0], bed.share, "first"):
+            pass
+        assert not [host for host in lab.nodes if "Traceback" in bed.cluster.log(host).read_text()]

@@ -16,7 +16,7 @@ from ctdbpy.lab.logins import allow_logins
 from ctdbpy.lab.services import Cluster
 from tests.cluster.cache_stage import OFFICE, PLACE, Stage
 from tests.cluster.json_fields import lost_fields
-from tests.releases import LAST_RELEASE, ROOT, build_release
+from tests.releases import PROMISED, ROOT, build_release
 
 pytestmark = [pytest.mark.release, pytest.mark.timeout(1500)]
 
@@ -173,8 +173,9 @@ class Site:
             assert self.answers(line, "c0", credentials=credentials)[line][0] == 1
 
 
-def test_a_cluster_keeps_what_it_has_stored_and_answers_as_before(tmp_path):
-    old = build_release(LAST_RELEASE)
+@pytest.mark.parametrize("release", PROMISED)
+def test_a_cluster_keeps_what_it_has_stored_and_answers_as_before(release, tmp_path):
+    old = build_release(release)
     with Lab(nodes=3, clients=1) as lab:
         site = Site(lab, tmp_path)
         site.start(old)
@@ -215,7 +216,8 @@ def test_a_cluster_keeps_what_it_has_stored_and_answers_as_before(tmp_path):
         assert lab.path("n1", "/etc/ctdbpy/cluster.yaml").read_text() == site.cluster_file
 
 
-def test_the_cache_delivers_the_changes_that_a_killed_one_has_left():
+@pytest.mark.parametrize("release", PROMISED)
+def test_the_cache_delivers_the_changes_that_a_killed_one_has_left(release):
     options = "--write-back", "--when-cut", "fail"
     listing = "find . -type f -printf '%p %m %U %G %s ' -exec cksum {} ';' | LC_ALL=C sort"
     changes = """cd work; echo new >>edited; echo new >'ü #1; a b.txt'; : >empty; rm removed; mv moved there
@@ -225,7 +227,7 @@ def test_the_cache_delivers_the_changes_that_a_killed_one_has_left():
         truncate -s 2 cut; truncate -s 2M sparse
         echo x >dated; touch -d 2001-02-03 dated; for each in $(seq 200); do echo $each >many$each; done
         setpriv --reuid 4000 --regid 4000 --groups 7,8 sh -c 'echo user >by-user'"""
-    old = build_release(LAST_RELEASE)
+    old = build_release(release)
     with Lab(nodes=1, clients=1) as lab:
         stage = Stage(lab)
         stage.start_server()

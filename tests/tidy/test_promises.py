@@ -11,14 +11,14 @@ import sys
 
 import pytest
 
-from tests.releases import LAST_RELEASE, ROOT, build_release
+from tests.releases import PROMISED, ROOT, build_release
 
 pytestmark = [pytest.mark.release, pytest.mark.timeout(900)]
 
 
-@pytest.fixture(scope="module")
-def old():
-    return build_release(LAST_RELEASE)
+@pytest.fixture(scope="module", params=PROMISED)
+def old(request):
+    return build_release(request.param)
 
 
 def ask(tree, function, *arguments):
