@@ -23,7 +23,7 @@ from ctdbpy.errors import LabError
 from ctdbpy.lab.services import FLAVOURS
 from ctdbpy.lab.soak import report
 from ctdbpy.lab.soak.nas import Nas, NasSpec
-from ctdbpy.lab.soak.plan import ARBITER_KINDS, NFS_KINDS, Kind
+from ctdbpy.lab.soak.plan import AGENT_KINDS, ARBITER_KINDS, NFS_KINDS, Kind
 from ctdbpy.lab.soak.run import Campaign, Soak, clock_time
 from ctdbpy.lab.stack import spec
 from ctdbpy.lab.stack.storage import FILE_SYSTEMS
@@ -48,7 +48,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     kinds -= set() if nas_spec.can_stall else {Kind.STORAGE_STALL}
     kinds -= set() if stack and FILE_SYSTEMS[stack.fs].servers else {Kind.STORAGE_CUT}
     kinds -= set() if nas_spec.serves("nfs") else NFS_KINDS
-    kinds -= set() if args.flavour == "ctdbpy" else {Kind.HELPER_KILL}
+    kinds -= set() if args.flavour == "ctdbpy" else {Kind.HELPER_KILL, *AGENT_KINDS}
     kinds -= set() if args.flavour == "ctdbpy" and not args.domain else {Kind.DAMAGED_COPY}
     kinds -= set() if args.arbiter else ARBITER_KINDS
     if not kinds:

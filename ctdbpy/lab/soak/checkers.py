@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from itertools import groupby, pairwise
 from typing import Final, TypeVar
 
-from ctdbpy.lab.soak.history import History, Hold, Level, Size
+from ctdbpy.lab.soak.history import Burst, History, Hold, Level, Size
 
 #: The verdict may lag by a MonitorInterval and the time until a check counts as hung. This has a margin.
 VERDICT_LAG_S: Final = 35.0
@@ -60,6 +60,18 @@ def two_holders(history: History) -> Iterator[Violation]:
 def lost_locks(history: History) -> Iterator[Violation]:
     """No server refuses the reclaim of an NFS lock, or revokes one."""
     return (Violation(each.at_s, each.text) for each in history.lock_losses if not each.is_stolen)
+
+
+def lost_sessions(history: History) -> Iterator[Violation]:
+    """A failure of the agent gives no client an error."""
+    for burst in history.bursts:
+        if not burst.undisturbed or burst.whole_s is None:
+            continue
+        clients = _undisturbed_clients(history, burst, burst.whole_s)
+        for at_s, client, error in history.errors:
+            if client in clients and burst.began_s <= at_s <= burst.whole_s:
+                clients.remove(client)
+                yield Violation(at_s, f"only the agent of its node had a fault, but {client} got: {error}")
 
 
 def lost_updates(history: History) -> Iterator[Violation]:
@@ -128,6 +140,7 @@ def crashes(history: History) -> Iterator[Violation]:
 CHECKERS: Final[dict[str, Callable[[History], Iterator[Violation]]]] = {
     "two holders": two_holders,
     "lost NFS locks": lost_locks,
+    "lost sessions": lost_sessions,
     "lost updates": lost_updates,
     "lost writes and commits": lost_writes,
     "an address on two hosts": two_hosts,
@@ -147,6 +160,17 @@ def growth(sizes: Sequence[Size], name: str) -> int:
 def longest_wait_s(progress: Sequence[float], since_s: float, until_s: float) -> float:
     """Return the longest time without progress between two moments."""
     return max(b - a for a, b in pairwise([since_s, *_between(progress, since_s, until_s), until_s]))
+
+
+def _undisturbed_clients(history: History, burst: Burst, until_s: float) -> set[str]:
+    """Return all clients if no node was lost. Otherwise the writers whose address no lost node has had."""
+    disturbed = set()
+    for each in history.arp_rounds:
+        if burst.began_s - _WAIT_MAX_S <= each.at_s <= until_s and set(each.hosts) - set(burst.undisturbed):
+            disturbed.add(each.address)
+    if not disturbed:
+        return set(history.progress)
+    return {client for address, client in history.writers.items() if address not in disturbed}
 
 
 def _stale_reads(history: History) -> Iterator[tuple[Hold, int, bool]]:

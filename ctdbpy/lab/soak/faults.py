@@ -7,7 +7,7 @@ import math
 import shutil
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, ExitStack
 from itertools import permutations
 from random import Random
@@ -20,7 +20,7 @@ from ctdbpy.lab import arbiter, partial_faults, unit
 from ctdbpy.lab.bed import CLIENT_NETWORK, GANESHA_PID_FILE
 from ctdbpy.lab.services import PASSWORD, USER
 from ctdbpy.lab.soak.hardware import Hardware
-from ctdbpy.lab.soak.nas import FIND_DAEMON, Nas
+from ctdbpy.lab.soak.nas import AGENT_PID_FILE, FIND_AGENT, FIND_DAEMON, Nas
 from ctdbpy.lab.soak.plan import COMMANDS, Fault, Kind
 
 _CLOCK_JUMPS_S: Final = (-86400, -3600, -90, 90, 3600, 86400)
@@ -49,6 +49,8 @@ _TARGET_FILES: Final = {
     Kind.DAEMON_KILL: unit.NOTIFY_SOCKET,
     Kind.RESTART: unit.NOTIFY_SOCKET,
     Kind.HELPER_KILL: "/run/ctdb/ctdbd.socket",
+    Kind.AGENT_KILL: AGENT_PID_FILE,
+    Kind.AGENT_STOP: AGENT_PID_FILE,
     Kind.SMBD_KILL: _SMBD_PID_FILE,
     Kind.STUCK_SMBD: _SMBD_PID_FILE,
     Kind.DAMAGED_COPY: _SMBD_PID_FILE,
@@ -168,6 +170,10 @@ class Injector:
             case Kind.HELPER_KILL:
                 helper = f"$(pgrep --parent $pid --full ctdbpy.daemon.helpers.{random.choice(_HELPERS)})"
                 nas.run(host, f'{FIND_DAEMON}; test -n "$pid" && kill -KILL {helper}')
+            case Kind.AGENT_KILL | Kind.AGENT_STOP:
+                self._signal_agents(fault, [host])
+            case Kind.ALL_AGENTS_KILL | Kind.ALL_AGENTS_STOP:
+                self._signal_agents(fault, nas.hosts)
             case Kind.SMBD_KILL:
                 nas.run(host, f"kill -KILL $(cat {_SMBD_PID_FILE})")
             case Kind.NFS_KILL:
@@ -204,6 +210,20 @@ class Injector:
                 self.to_undo.add((host, _DISMISS))
             except (OSError, LabError) as error:
                 self._log(f"    {Kind.DAMAGED_COPY} has hit nothing: {error}")
+
+    def _signal_agents(self, fault: Fault, hosts: Sequence[str]) -> None:
+        """Kill or stop the agents, and now and then their successors. The nodes have to replace them."""
+        signal = "STOP" if fault.kind in (Kind.AGENT_STOP, Kind.ALL_AGENTS_STOP) else "KILL"
+        random = Random(fault.seed)
+        until_s = time.monotonic() + fault.duration_s
+        hit = set()
+        while time.monotonic() < until_s and not self._stopping.is_set():
+            for host in hosts:
+                done = self._nas.run(host, f"{FIND_AGENT} && kill -{signal} $pid && echo $pid")
+                if done is not None and done.returncode == 0:
+                    hit.add((host, done.stdout))
+            self._stopping.wait(min(random.uniform(1, 10), until_s - time.monotonic()))
+        self._log(f"    {fault.kind} has hit agents: {len(hit)}")
 
     def _stop_smbd(self, fault: Fault) -> None:
         """Stop an smbd that holds the record of a file for which clients compete."""

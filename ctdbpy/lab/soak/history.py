@@ -115,6 +115,8 @@ class Burst:
     whole_s: float | None = None
     faults: list[str] = field(default_factory=list)
     faults_at_recoveries: int = 0
+    #: The nodes whose clients have to keep their sessions.
+    undisturbed: list[str] = field(default_factory=list)
 
 
 @dataclass(slots=True)

@@ -41,6 +41,9 @@ _CONNECT_TIMEOUT_S: Final = 1.0
 _COMMAND_TIMEOUT_S: Final = 30.0
 #: Sets the shell variable `pid` to the process id of the daemon.
 FIND_DAEMON: Final = f"pid=$(cat {' '.join(f'{each}/ctdbd.pid' for each in RUN_DIRECTORIES)} 2>/dev/null)"
+AGENT_PID_FILE: Final = "/run/ctdb/agent/pid"
+#: Sets `pid`, and fails unless that is the agent. Its file outlasts it.
+FIND_AGENT: Final = f"pid=$(cat {AGENT_PID_FILE}) && grep -qx ctdbpy-agent /proc/$pid/comm"
 _MEASURE: Final = f"""{FIND_DAEMON}
     grep RssAnon /proc/$pid/status | tr -dc '0-9\\n'
     ls /proc/$pid/fd | wc -l
@@ -230,6 +233,11 @@ class Nas:
         """Send a request to the unit of a node's daemon, if that runs (`lab.unit`)."""
         with suppress(LabError):
             self.cluster.ask_unit(host, request)
+
+    def has_agent(self, host: str) -> bool:
+        """Return whether a node has an agent that is not stopped."""
+        done = self.run(host, f"{FIND_AGENT} && grep -q '^State:.[RSD]' /proc/$pid/status")
+        return done is not None and done.returncode == 0
 
     def measure(self, host: str) -> Size | None:
         """Return the present size of a node; None if its daemon does not run."""

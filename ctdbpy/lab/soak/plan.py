@@ -37,6 +37,10 @@ class Kind(StrEnum):
     CLOCK_JUMP = "clock-jump"
     DAEMON_KILL = "daemon-kill"
     HELPER_KILL = "helper-kill"
+    AGENT_KILL = "agent-kill"
+    AGENT_STOP = "agent-stop"
+    ALL_AGENTS_KILL = "all-agents-kill"
+    ALL_AGENTS_STOP = "all-agents-stop"
     SMBD_KILL = "smbd-kill"
     NFS_KILL = "nfs-kill"
     RESTART = "restart"
@@ -56,6 +60,7 @@ class Kind(StrEnum):
 
 
 ARBITER_KINDS: Final = frozenset(each for each in Kind if each.startswith("arbiter"))
+AGENT_KINDS: Final = frozenset((Kind.AGENT_KILL, Kind.AGENT_STOP, Kind.ALL_AGENTS_KILL, Kind.ALL_AGENTS_STOP))
 NFS_KINDS: Final = frozenset((Kind.NFS_KILL, Kind.EXPORT_ADD, Kind.APPLY))
 
 _WEIGHTS: Final = dict.fromkeys(Kind, 2) | {
@@ -83,6 +88,8 @@ _HITS_ALL: Final = (
     Kind.STORAGE_STALL,
     Kind.EXPORT_ADD,
     Kind.APPLY,
+    Kind.ALL_AGENTS_KILL,
+    Kind.ALL_AGENTS_STOP,
     *ARBITER_KINDS - {Kind.ARBITER_CUT},
 )
 _INSTANT: Final = (
@@ -92,12 +99,15 @@ _INSTANT: Final = (
 #: Leaks show only in a daemon that lives long. So one daemon is spared for this many bursts. The last of them
 #: has a blackout, and then it is the next daemon's turn.
 SPARED_BURSTS: Final = 16
+#: Among other faults, a session that the agent's failure has cost would go unnoticed. So these two of each
+#: `SPARED_BURSTS` have only faults of the agent: alone, and while a node loses power.
+AGENT_BURST, AGENT_FAILOVER_BURST = 3, 4
 #: Durations, as multiples of the time after which a silent node is lost.
 _SHORT, _LONG = (0.3, 0.7), (1.05, 1.3, 2.0)
 #: The cluster takes so much longer to act on the failure of a part.
 _STRETCH: Final = {
     **dict.fromkeys((Kind.STORAGE_CUT, Kind.DEAD_PUBLIC_PORT, Kind.LOSSY_PORT, Kind.STUCK_SMBD), 3),
-    **dict.fromkeys((Kind.DEAD_SWITCH, Kind.DEAD_DISK, Kind.ARBITER_READ_ONLY), 2),
+    **dict.fromkeys((Kind.DEAD_SWITCH, Kind.DEAD_DISK, Kind.ARBITER_READ_ONLY, *AGENT_KINDS), 2),
 }
 
 
@@ -130,13 +140,8 @@ def plan_burst(
     """Return the three to five faults of a burst. `lost_s`: after this time a silent node is lost."""
     random = Random(f"{seed}/{number}")
     spared = hosts[(number - 1) // SPARED_BURSTS % len(hosts)]
-    count = random.randint(3, 5)
-    chosen = [_choose(random, [each for each in _OPENERS if each in kinds] or kinds)]
-    chosen += [_choose(random, kinds) for _ in range(count - 1)]
-    if number % SPARED_BURSTS == 0 and Kind.BLACKOUT in kinds:
-        chosen[-1] = Kind.BLACKOUT
     faults: list[Fault] = []
-    for kind in chosen:
+    for kind in _choose_kinds(random, number % SPARED_BURSTS, kinds):
         host = random.choice([each for each in hosts if each != spared or kind not in _ENDS_DAEMON])
         peer = random.choice([each for each in hosts if each != host])
         duration_s = lost_s * random.choice(_SHORT + _LONG if faults else _LONG) + random.random()
@@ -147,6 +152,31 @@ def plan_burst(
             Fault(kind, host, peer, round(duration_s, 1), delay_s, recovery, random.getrandbits(32))
         )
     return faults
+
+
+def undisturbed_hosts(faults: Sequence[Fault], hosts: Sequence[str]) -> list[str]:
+    """Return the nodes whose clients have to keep their sessions in a burst that is about the agent."""
+    others = [each for each in faults if each.kind not in AGENT_KINDS]
+    if not others:
+        return list(hosts)
+    if [each.kind for each in others] == [Kind.POWER_LOSS]:
+        return [host for host in hosts if host != others[0].host]
+    return []
+
+
+def _choose_kinds(random: Random, turn: int, kinds: Collection[Kind]) -> list[Kind]:
+    openers = [each for each in _OPENERS if each in kinds]
+    agent_kinds = AGENT_KINDS.intersection(kinds)
+    if agent_kinds and turn == AGENT_BURST:
+        openers, kinds = [], agent_kinds
+    elif agent_kinds and turn == AGENT_FAILOVER_BURST and Kind.POWER_LOSS in kinds:
+        openers, kinds = [Kind.POWER_LOSS], agent_kinds
+    count = random.randint(3, 5)
+    chosen = [_choose(random, openers or kinds)]
+    chosen += [_choose(random, kinds) for _ in range(count - 1)]
+    if turn == 0 and Kind.BLACKOUT in kinds:
+        chosen[-1] = Kind.BLACKOUT
+    return chosen
 
 
 def _choose(random: Random, kinds: Collection[Kind]) -> Kind:

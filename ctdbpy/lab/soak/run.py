@@ -17,7 +17,7 @@ from ctdbpy.lab.soak.faults import Injector
 from ctdbpy.lab.soak.history import Burst, History, Level
 from ctdbpy.lab.soak.nas import Nas
 from ctdbpy.lab.soak.observers import Observers
-from ctdbpy.lab.soak.plan import Fault, Kind, plan_burst
+from ctdbpy.lab.soak.plan import Fault, Kind, plan_burst, undisturbed_hosts
 from ctdbpy.lab.soak.workloads import CONTESTED, Workloads
 from ctdbpy.lab.waiting import wait_until
 from ctdbpy.wire.tunables import Tunables
@@ -118,6 +118,7 @@ class Soak:
         """Cause the faults of a burst, and return when all hardware works again."""
         campaign, recoveries = self._campaign, len(self.history.recoveries_s)
         faults = plan_burst(campaign.seed, burst.number, self.nas.hosts, campaign.kinds, self.nas.spec.lost_s)
+        burst.undisturbed = undisturbed_hosts(faults, self.nas.hosts)
 
         def inject(fault: Fault) -> None:
             is_at_recovery = False
@@ -164,6 +165,7 @@ class Soak:
                 self._injector.undo_commands()
                 lacks = list(self._lacks_for_clients(since_s))
                 has_asked_nodes = not lacks or bool(self._injector.to_undo)
+                lacks = lacks or list(self._lacks_agents())
                 lacks = lacks or list(self._lacks_in_verdicts(worst)) or list(self._read_back())
                 if not lacks or time.monotonic() - since_s > self._campaign.patience_s:
                     return lacks
@@ -194,6 +196,11 @@ class Soak:
             each.file for each in self.history.holds[-200:] if each.granted_s > recent_s and each.written
         }
         yield from (f"no client gets '{file}'" for file in CONTESTED if file not in granted)
+
+    def _lacks_agents(self) -> Iterator[str]:
+        for host in self.nas.hosts:
+            if self.nas.is_ours and not self.nas.has_agent(host):
+                yield f"{host} has no agent that runs"
 
     def _lacks_in_verdicts(self, worst: Level) -> Iterator[str]:
         for host, verdict in zip(

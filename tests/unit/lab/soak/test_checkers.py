@@ -52,6 +52,16 @@ def read_back(acknowledged, found):
     return History(read_backs=[ReadBack(0, "commits", "n0", frozenset(acknowledged), frozenset(found))])
 
 
+def reset(client, at_s, *undisturbed):
+    return History(
+        bursts=[Burst(3, 10, 20, 30, undisturbed=list(undisturbed))],
+        writers={A: A, B: B},
+        progress={A: [], B: [], "iSCSI": []},
+        arp_rounds=[ArpRound(9, A, ("n0",)), ArpRound(9, B, ("n1",))],
+        errors=[(at_s, client, "connection reset")],
+    )
+
+
 FIRST = Hold("lock", A, 1, 5, found=0, written=[1, 2])
 INTERRUPTED = replace(FIRST, unanswered=3)
 SECOND = Hold("lock", B, 6, 7, found=2, written=[4])
@@ -69,6 +79,8 @@ WRONG = {
     "a lock that is gone": ("two holders", held(replace(FIRST, is_taken=True))),
     "a rival with an NFS lock": ("two holders", History(lock_losses=[LockLoss(1, "granted", True)])),
     "a refused reclaim": ("lost NFS locks", History(lock_losses=[LockLoss(1, "NO_GRACE", False)])),
+    "a reset without an agent": ("lost sessions", reset("iSCSI", 15, "n0", "n1")),
+    "a reset beside a failover": ("lost sessions", reset(A, 25, "n0")),
     "an old number": ("lost updates", held(FIRST, replace(SECOND, found=1))),
     "an empty file": ("lost updates", held(FIRST, replace(SECOND, found=0))),
     "a late write despite fencing": ("lost updates", held(*LATE_WRITE)),
@@ -105,6 +117,9 @@ RIGHT = {
     "ERROR without service": judged(ERROR, working_until_s=90),
     "ERROR during a fault": judged(ERROR, healed_s=None),
     "ERROR just after a fault": judged(ERROR, healed_s=95.0),
+    "a reset at a lost node": reset(B, 15, "n0"),
+    "a reset among other faults": reset(A, 15),
+    "a reset before the burst": reset(A, 5, "n0", "n1"),
     "a peak": grown("descriptors", [40] * 8 + [90]),
     "warming up": grown("memory_kb", [20_000, 40_000] + [50_000] * 8),
     "a new daemon": History(sizes=[SIZE] * 5 + [replace(SIZE, started_s=9, descriptors=90)] * 5),

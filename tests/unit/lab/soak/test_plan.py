@@ -3,7 +3,14 @@
 
 from __future__ import annotations
 
-from ctdbpy.lab.soak.plan import SPARED_BURSTS, Kind, plan_burst
+from ctdbpy.lab.soak.plan import (
+    AGENT_BURST,
+    AGENT_FAILOVER_BURST,
+    SPARED_BURSTS,
+    Kind,
+    plan_burst,
+    undisturbed_hosts,
+)
 
 HOSTS = ("n0", "n1", "n2")
 LOST_S = 12.0
@@ -43,3 +50,10 @@ def test_one_daemon_lives_until_the_blackout():
 def test_only_the_given_kinds_are_chosen():
     for kind in (Kind.DRAIN, Kind.BLACKOUT):
         assert {fault.kind for burst in bursts(range(1, 20), {kind}) for fault in burst} == {kind}
+
+
+def test_the_agent_fails_alone_and_during_a_failover():
+    mixed, alone, failover = bursts([1, AGENT_BURST, AGENT_FAILOVER_BURST])
+    assert not undisturbed_hosts(mixed, HOSTS)
+    assert undisturbed_hosts(alone, HOSTS) == list(HOSTS)
+    assert set(undisturbed_hosts(failover, HOSTS)) == set(HOSTS) - {failover[0].host}
