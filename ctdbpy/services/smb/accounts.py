@@ -53,7 +53,7 @@ def find(entry: str) -> Account:
             return by_id(grp.getgrnam(name).gr_gid, is_group=True)
         user = by_id(pwd.getpwnam(name).pw_uid, is_group=False)
         # winbindd presents each group as a user, too. But in `valid users` a group needs its '@'.
-        if not re.match(rf"{user.sid} SID_(DOM_GROUP|ALIAS)", _wbinfo(f"--name-to-sid={name}")):
+        if not re.match(rf"{user.sid} SID_(DOM_GROUP|ALIAS)", _look_up(f"--name-to-sid={name}")):
             return user
     with suppress(KeyError):
         grp.getgrnam(name)
@@ -64,7 +64,7 @@ def find(entry: str) -> Account:
 @cache
 def by_id(number: int, *, is_group: bool) -> Account:
     """The account of a uid or gid. For one that winbindd does not know, smbd derives the SID from the id."""
-    sid = _wbinfo(f"--{'gid' if is_group else 'uid'}-to-sid={number}")
+    sid = _look_up(f"--{'gid' if is_group else 'uid'}-to-sid={number}")
     return Account(is_group, number, sid or f"S-1-22-{2 if is_group else 1}-{number}")
 
 
@@ -147,6 +147,16 @@ def _domain_group(rid: int, timeout_s: float) -> Account | None:
         if gid := _wbinfo(f"--sid-to-gid={sid}", timeout_s):
             return Account(is_group=True, id=int(gid), sid=sid)
     return None
+
+
+def _look_up(option: str) -> str:
+    """Like `_wbinfo`. A grant looks up many accounts, so a node without winbindd finds that out only once."""
+    return _wbinfo(option) if _had_winbind() else ""
+
+
+@cache
+def _had_winbind() -> bool:
+    return has_winbind()
 
 
 def _wbinfo(option: str, timeout_s: float = _TIMEOUT_S) -> str:

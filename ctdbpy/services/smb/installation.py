@@ -5,13 +5,18 @@ from __future__ import annotations
 
 import re
 import shutil
-from functools import cache
 from pathlib import Path
 from typing import Final
 
 from ctdbpy.services.runtime import commands
+from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.services.runtime.state import StateFile
 
 _TIMEOUT_S: Final = 20
+#: The output of `smbd -b`, with the time at which that smbd was installed.
+_STORED: Final = StateFile("samba/build", tuple[int, str])
+#: The outputs that this process knows, by the path of smbd.
+_builds: dict[str, str] = {}
 
 
 def main_file() -> Path:
@@ -25,6 +30,20 @@ def build_option(name: str) -> str:
     return found[1] if found else ""
 
 
-@cache
+def recall(event: ScriptEvent) -> None:
+    """Learn these paths from an earlier process of this node. To start smbd for them delays each command."""
+    smbd = shutil.which("smbd")
+    if smbd is None:
+        return
+    installed_ns = Path(smbd).stat().st_ctime_ns
+    stored = _STORED.read(event)
+    if stored is not None and stored[0] == installed_ns:
+        _builds[smbd] = stored[1]
+    else:
+        _STORED.try_write(event, (installed_ns, _describe_build(smbd)))
+
+
 def _describe_build(smbd: str) -> str:
-    return commands.run([smbd, "-b"], timeout_s=_TIMEOUT_S, title="smbd -b").output
+    if smbd not in _builds:
+        _builds[smbd] = commands.run([smbd, "-b"], timeout_s=_TIMEOUT_S, title="smbd -b").output
+    return _builds[smbd]

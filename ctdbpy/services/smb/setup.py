@@ -23,6 +23,7 @@ from ctdbpy.services.smb import (
     accounts,
     conf_files,
     configuration_cache,
+    installation,
     registry,
     smbd,
     standalone,
@@ -38,6 +39,8 @@ SCRIPT: Final = "50.samba"
 @action("samba.inspect", script=SCRIPT, needs_trust=False)
 def inspect(event: ScriptEvent) -> SambaState:
     """Describe this node's Samba. Changes nothing."""
+    if configuration_cache.exists(event):
+        installation.recall(event)
     configuration, text = current_configuration(event), main_file().read_bytes()
     options = configuration.sections["global"]
     is_clustered = configuration.value("global", "clustering") == "yes"
