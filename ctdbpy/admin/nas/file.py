@@ -7,17 +7,15 @@ docs/how-to/desired-state.md has its format.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import MISSING, dataclass, field, fields, replace
+from dataclasses import MISSING, dataclass, field, fields
 from difflib import get_close_matches
 from typing import Any, Final, get_args, get_origin, get_type_hints
 
-from ctdbpy.config.parsing.addresses import parse_address
 from ctdbpy.config.parsing.quantities import parse_bool, parse_quantity
 from ctdbpy.config.parsing.values import InvalidValue
 from ctdbpy.config.yaml.parser import Mapping, Scalar, Sequence, Tree, describe_value, parse_yaml
 from ctdbpy.config.yaml.writer import quoted
 from ctdbpy.errors import ConfigError, InvalidArgument
-from ctdbpy.services.facts.directories import normalize
 from ctdbpy.services.nas import entries
 from ctdbpy.services.nas.document import BYTES_MAX, Document
 from ctdbpy.services.nas.entries import (
@@ -34,8 +32,6 @@ from ctdbpy.services.nas.entries import (
 from ctdbpy.services.nas.kinds.account.model import Group, NextId, User
 from ctdbpy.services.nas.kinds.share.model import option_name
 from ctdbpy.services.nas.kinds.target.model import BLOCK_BYTES
-from ctdbpy.services.nfs.client_rules import normalize_clients, normalize_sec
-from ctdbpy.services.storage import snapshot_schedule
 
 _HEADING: Final = "# The shares, exports, LUNs and services of the cluster. 'ctdbctl apply FILE' makes it so."
 _LISTS: Final[dict[str, type[Value]]] = {
@@ -196,40 +192,12 @@ def _read(file: NasFile, tree: Tree) -> None:
 
 def _add(file: NasFile, value: Value, tree: Tree) -> None:
     try:
-        value = _normalized(value)
+        value = value.normalized()
     except InvalidArgument as error:
         raise _Invalid(tree, error) from None
     if (key := value.key) in file.values:
         raise _Invalid(tree, f"{value} is on line {file.lines[key]} already")
     file.values[key], file.lines[key] = value, tree.line
-
-
-def _normalized(value: Value) -> Value:
-    match value:
-        case Share():
-            return replace(
-                value,
-                path=normalize(value.path, is_on_host=not value.client),
-                comment=value.comment.strip(" "),
-                snapshots=snapshot_schedule.normalize(value.snapshots),
-            )
-        case User():
-            return replace(value, groups=sorted(set(value.groups)))
-        case Export():
-            return replace(
-                value,
-                path=normalize(value.path),
-                clients=normalize_clients(value.clients),
-                sec=normalize_sec(value.sec),
-                versions=sorted(set(value.versions)),
-                snapshots=snapshot_schedule.normalize(value.snapshots),
-            )
-        case Target():
-            luns = [replace(each, file=normalize(each.file)) for each in value.luns]
-            luns.sort(key=lambda each: each.number)
-            return replace(value, address=parse_address(value.address) or value.address, luns=luns)
-        case _:
-            return value
 
 
 _HINTS: Final = {each: get_type_hints(each) for each in (*_LISTS.values(), Lun, Domain)}

@@ -52,6 +52,7 @@ def describe(event: ScriptEvent, *, names: list[str]) -> dict[str, Fields | str]
     together = set(map(canonical, names))
 
     def to_entry(identity: str) -> Fields | str:
+        """The entry for one share, or why it can have none."""
         if document.get(Share, identity):
             return "ctdbctl manages it already"
         name = known.get(identity)

@@ -1,5 +1,9 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The node actions with which a command reads the document, commits a change, and waits for the nodes."""
+"""The node actions with which a command reads the document, commits a change, and waits for the nodes.
+
+A command holds no lock while it plans. It names the revisions of the entries that it has read, and the commit
+fails if one has changed since. The command then begins again. After the commit, the command only watches.
+"""
 
 from __future__ import annotations
 

@@ -119,10 +119,15 @@ def take_over_records(document: DesiredState, fetch: Callable[[bytes], bytes]) -
 
 
 def _has_samba(document: DesiredState) -> bool:
+    """Release 0.2 has one switch for both the set-up and the script."""
     return document.is_on(SambaSetup()) and document.is_on(Service(SAMBA))
 
 
 def _older_rows(document: DesiredState) -> list[export_table.Export]:
+    """The table of exports as release 0.2 reads it.
+
+    That release knows no steps, so an export is left out until its directory is prepared.
+    """
     rows = []
     for export in sorted(document.prepared().values(Export), key=lambda each: each.id):
         access = older_access(export)
@@ -140,6 +145,7 @@ def _older_rows(document: DesiredState) -> list[export_table.Export]:
 
 
 def _take_over_exports(document: DesiredState, table: export_table.ExportTable) -> None:
+    """Follow the rows that differ from those that this release would have written."""
     document.next_export_id = max(document.next_export_id, table["next_id"])
     written = {row["path"]: row for row in _older_rows(document)}
     for row in table["exports"]:
@@ -156,6 +162,7 @@ def _take_over_exports(document: DesiredState, table: export_table.ExportTable) 
 
 
 def _take_over_export(document: DesiredState, row: export_table.Export) -> None:
+    """Replace an export by its row. Only its owners stay, because a row does not have them."""
     export = Export(
         row["path"],
         row["clients"],

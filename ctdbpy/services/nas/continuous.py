@@ -134,10 +134,12 @@ def _plan(
 
 
 def _read(event: ScriptEvent) -> SambaConfiguration:
+    """Run testparm now, because the settings may have changed a moment ago."""
     return configuration_cache.read_now(event)
 
 
 def _find_share(configuration: SambaConfiguration, name: str) -> str:
+    """The name of a share as testparm spells it. Raises ServiceError."""
     if name.casefold() in ("homes", "printers"):
         raise ServiceError(f"[{name}] stands for many shares; give an ordinary one")
     for share in configuration.sections.keys() - {"global"}:
@@ -150,6 +152,7 @@ def _find_share(configuration: SambaConfiguration, name: str) -> str:
 
 
 def _check_configuration(event: ScriptEvent) -> None:
+    """Add the findings of `ctdbctl config check` about Samba to the event."""
     try:
         configuration = _read(event)
     except CheckError as error:
@@ -168,6 +171,7 @@ def _check_configuration(event: ScriptEvent) -> None:
 
 
 def _configuration_warnings(event: ScriptEvent, configuration: SambaConfiguration) -> Iterator[Condition]:
+    """Find settings for handles that have no effect, are incomplete, or hide locks from NFS clients."""
     if PERSISTENT not in configuration.sections["global"]:
         output = testparm.dump(with_defaults=False).messages
         if re.search("continuous *availability|persistent *handles", output, re.IGNORECASE):
@@ -189,6 +193,7 @@ def _configuration_warnings(event: ScriptEvent, configuration: SambaConfiguratio
 
 
 def _missing_settings(configuration: SambaConfiguration, required: _Sections) -> list[str]:
+    """The lines that these sections lack, quoted for a message."""
     return [
         f"'{name} = {value}'"
         for section, options in required.items()
@@ -198,6 +203,7 @@ def _missing_settings(configuration: SambaConfiguration, required: _Sections) ->
 
 
 def _nfs_conflict(event: ScriptEvent, configuration: SambaConfiguration, share: str) -> Condition | None:
+    """The condition for a share without POSIX locks, if an export has some of its files."""
     if event.is_enabled("60.nfs") and (place := _place_of(configuration, share)):
         for export in configured_server(event).all_exports():
             if overlap.common_directory(export, place):
@@ -242,6 +248,7 @@ def _apply(event: ScriptEvent, before: SambaConfiguration, required: _Sections) 
 
 
 def _set_in_registry(section: str, options: Mapping[str, str], undo: ExitStack) -> None:
+    """Set parameters of a section, and remember its own values of SYNCED_WRITES beside them."""
     old = registry.read().get(section, {})
     changes: dict[str, str | None] = dict(options)
     for name in SYNCED_WRITES:

@@ -123,6 +123,7 @@ class Document(DesiredState):
             raise EntryError(value.key, error) from None
 
     def _new_entry(self, value: Value | None, steps: list[Step]) -> Entry:
+        """The entry for a changed value. What is wanted now becomes the value to return to."""
         if value is None:
             return Entry(self.revision, None, Phase.FINAL)
         entry = Entry(self.revision, self.encode(value), Phase.PROPOSED, steps=steps, undo=undo_of(steps))
@@ -131,6 +132,7 @@ class Document(DesiredState):
         return entry
 
     def _count(self) -> Counter[str]:
+        """The number of wanted entries of each kind."""
         return Counter(key.partition("/")[0] for key, each in self.entries.items() if each.wanted is not None)
 
     def _require_within_limits(self, before: Counter[str]) -> None:
@@ -156,6 +158,7 @@ def _entry_from_data(data: Mapping[str, Any]) -> Entry:
 
 
 def _entry_to_data(entry: Entry) -> dict[str, Any]:
+    """An entry for JSON. A settled one has only two fields, which keeps a large document small."""
     data: dict[str, Any] = {"revision": entry.revision, "wanted": entry.wanted}
     if not entry.is_settled:
         data |= {"phase": entry.phase, "good": entry.good}

@@ -102,12 +102,14 @@ def _reserve_fsids(document: Document, export: Export) -> None:
 
 
 def _directory_of(export: ConfiguredExport) -> str:
+    """The directory of an export by hand. Raises InvalidArgument if its path is not one of the host."""
     if not export["is_mounted"]:
         raise InvalidArgument(f"{export['path']!r} is no directory of the nodes; adopt each by its directory")
     return os.path.normpath(export["path"])
 
 
 def _serves(export: ConfiguredExport, path: str) -> bool:
+    """Whether an export by hand has this directory of the host, also through the FSAL CEPH or GLUSTER."""
     if export["is_mounted"] or "location" not in export:
         return os.path.normpath(export["path"]) == path
     kind, name, inside = export["location"]

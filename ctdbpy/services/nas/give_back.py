@@ -93,6 +93,7 @@ def update_document(event: ScriptEvent) -> None:
 
 
 def _turn_samba_off(event: ScriptEvent, document: Document) -> None:
+    """Make the document say what `serve --undo` has done. A later `serve` then imports the databases."""
     found = document.find(SambaSetup())
     if found and found.is_on:
         standalone.mark_imported(event)
@@ -113,6 +114,7 @@ def _keep_removals(document: Document) -> None:
 
 
 def _delete_passwords(run: Run) -> None:
+    """Finish the removals of users in the host's own passdb.tdb."""
     for user in removed_users(run):
         if user.identity in passwords.users(is_clustered=False):
             passwords.delete(user.name, is_clustered=False)
@@ -161,5 +163,6 @@ def _try_shares(document: Document, shares: Changes, configuration: SambaConfigu
 
 
 def _being_adopted(document: Document) -> set[str]:
+    """The shares that are in the registry now, and may still have a section in smb.conf."""
     adopted = (each for each in document.values(Share) if each.replaces_section)
     return {each.identity for each in adopted if not document.entries[each.key].is_settled}

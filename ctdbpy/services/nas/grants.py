@@ -1,5 +1,9 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The node actions with which `share grant` and `revoke` change the permissions of a share's files."""
+"""The node actions with which `share grant` and `revoke` change the permissions of a share's files.
+
+A large tree takes longer than one node action may. So each call works for some seconds, and returns where it
+has stopped. Each change of a file is idempotent, so a command that was interrupted can simply be repeated.
+"""
 
 from __future__ import annotations
 
@@ -137,6 +141,7 @@ def _creation_masks(event: ScriptEvent, share: Share) -> tuple[int, int]:
 
 @contextmanager
 def _opened(share: Share) -> Iterator[OpenDirectory]:
+    """Open a share's directory as smbd reaches it: through the mount, or through libcephfs."""
     if share.client and (location := share.location(setup.read_configuration().sections["global"])):
         with Sessions() as sessions, direct_directory.opened(sessions, location, creates=False) as found:
             yield found

@@ -234,6 +234,7 @@ def _check_accounts(names: dict[str, list[str]], grantees: dict[str, list[str]],
 
 
 def _check_options(options: dict[str, dict[str, str]], result: NodeCheck) -> None:
+    """Ask this node's Samba about each new option. The nodes may have different releases."""
     for key, parameters in options.items():
         with _blaming(result, key):
             for name, text in parameters.items():
@@ -257,6 +258,7 @@ def location_of(directory: Directory, defaults: Mapping[str, str]) -> DirectLoca
 
 
 def _describe_servers(event: ScriptEvent, host: Host, servers: list[str], result: NodeCheck) -> None:
+    """Describe those of these servers that this node has to run. Raises ServiceError if it lacks one."""
     for script in servers:
         if require_server(host.scripts, script):
             result["enabled"][script] = event.is_enabled(script)
@@ -281,6 +283,7 @@ def list_directories(event: ScriptEvent, *, prefix: str) -> list[str]:
         return sorted(each for each in roots if each.startswith(prefix))
 
     def scan(path: str) -> list[str]:
+        """List one directory. This runs in a child, because the file system may hang."""
         with os.scandir(path) if _is_servable(path) else nullcontext(()) as found:
             paths = (
                 each.path

@@ -1,5 +1,9 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The first part of a survey: gives new users and groups their ids, and has all nodes check them."""
+"""The first part of a survey: gives new users and groups their ids, and has all nodes check them.
+
+An id has to be free on all hosts, because files on the cluster file system carry only the number. The counter
+of ids is an entry of the same change, so of two commands that choose the same id, only one can commit.
+"""
 
 from __future__ import annotations
 

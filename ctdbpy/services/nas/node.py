@@ -109,7 +109,6 @@ def _monitor(event: ScriptEvent) -> None:
 def _apply(event: ScriptEvent, conditions: list[Condition]) -> bool:
     """Returns False if something has to be tried again."""
     with _connect(event) as connection:
-        pnn = connection.pnn
         has_started = connection.ask(Control.GET_RUNSTATE) == RunState.RUNNING
     return reconciler.apply_and_report(event, conditions, has_started=has_started)
 

@@ -93,6 +93,7 @@ def add_space(event: ScriptEvent, rows: list[Row]) -> None:
 
 
 def _describe_smb(event: ScriptEvent) -> tuple[list[Row], list[int]]:
+    """The file shares as of the last health check, and smbd's ports."""
     from ctdbpy.services.smb import configuration_cache
 
     configuration = configuration_cache.load(event)
@@ -111,6 +112,7 @@ def _describe_smb(event: ScriptEvent) -> tuple[list[Row], list[int]]:
 
 
 def _describe_nfs(event: ScriptEvent) -> tuple[list[Row], list[int]]:
+    """The exports in the server's files, by the paths that clients mount, and its port."""
     from ctdbpy.services.nfs.servers.selection import configured_server
 
     rows = {}
@@ -125,6 +127,7 @@ def _describe_nfs(event: ScriptEvent) -> tuple[list[Row], list[int]]:
 
 
 def _describe_iscsi(event: ScriptEvent) -> tuple[list[Row], list[int]]:
+    """The declared LUNs, and tgtd's port."""
     from ctdbpy.services.iscsi import events, stgt
 
     rows = []

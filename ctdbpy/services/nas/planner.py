@@ -1,5 +1,13 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Takes a change through the stages of all kinds that precede its commit. `survey` does the I/O for it."""
+"""Takes a change through the stages of all kinds that precede its commit. `survey` does the I/O for it.
+
+    ask                           the planning node collects the questions of all kinds
+    answer                        each active node checks its own servers
+    observe_directories, observe  the planning node looks at the file system
+    plan_change                   decides from those facts alone
+
+The facts can be outdated by the time of the commit. So a node can still refuse what the plan has accepted.
+"""
 
 from __future__ import annotations
 

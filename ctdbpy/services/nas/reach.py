@@ -65,6 +65,7 @@ def permitted_names(directory: str) -> list[str] | None:
 
 
 def _name(trustee: Trustee) -> str:
+    """The name of a user or @group, or its number if it has none."""
     name = str(trustee.id)
     with suppress(KeyError):
         name = grp.getgrgid(trustee.id).gr_name if trustee.is_group else pwd.getpwuid(trustee.id).pw_name

@@ -1,5 +1,9 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Keeps the document in a persistent database. All functions raise CtdbpyError."""
+"""Keeps the document in a persistent database. All functions raise CtdbpyError.
+
+Each active node has a complete copy, so reading needs no other node. Commands and the nodes' reports all
+write through `transaction`, which orders them, and adds each change to the audit trail.
+"""
 
 from __future__ import annotations
 

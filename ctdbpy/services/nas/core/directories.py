@@ -73,7 +73,10 @@ def plan_owners(
         return False
     if value.owner or value.group or has_grantees:
         group = value.group
-    elif directory.permissions or value.directory in plan.prepared:
+    elif directory.permissions:
+        return False
+    elif value.directory in plan.prepared:
+        plan.add_directory_step(value, Operation.CREATE)
         return False
     else:
         group = facts.nodes[facts.pnn]["default_groups"][value.KIND]

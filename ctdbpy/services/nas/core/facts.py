@@ -1,5 +1,9 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""What a change asks of the nodes, and what they and the file system have."""
+"""What a change asks of the nodes, and what they and the file system have.
+
+`Directory` and `NodeCheck` travel as JSON between nodes that may run different releases. Add fields as
+NotRequired, and never rename one. The dataclasses stay on the planning node.
+"""
 
 from __future__ import annotations
 

@@ -1,5 +1,9 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""How the kinds collect facts on the planning node."""
+"""How the kinds collect facts on the planning node.
+
+By then all nodes have shown how they see the directories, so one node can look into them for all. A kind
+observes only what its change concerns, because any look at the file system may hang.
+"""
 
 from __future__ import annotations
 

@@ -1,5 +1,15 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""One run of a node's reconciler: the document, what the node has applied before, and what goes wrong."""
+"""One run of a node's reconciler: the document, what the node has applied before, and what goes wrong.
+
+A kind compares the document with the node's record of what it has applied:
+
+    due      wanted, and not applied in this revision: apply it, and then `record` or refuse it
+    gone     applied or begun, and no longer wanted: remove it, and then `record` that
+    applied  nothing to do, except to look for drift
+
+A rollback is no case of its own. It is a new revision with the old value, or a removal. Only a kind that must
+undo no more than the refused change has done asks `to_revert`.
+"""
 
 from __future__ import annotations
 
@@ -161,9 +171,11 @@ class Run:
         return [each for each in values if each.key not in self.refused]
 
     def _has_failed(self, key: str) -> bool:
+        """Whether some node has refused the revision that this one has applied or begun with."""
         return key in self._applied and self.document.has_failed(key, self._applied[key]["revision"])
 
     def _as_applied(self, value: Value, changed: str) -> Applied:
+        """What to store for an entry in its present revision."""
         entry = self.document.entries[value.key]
         assert entry.wanted is not None
         applied = Applied(revision=entry.revision, wanted=entry.wanted)

@@ -17,6 +17,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
+from functools import cache
 from typing import ClassVar, Final, Self
 
 from ctdbpy.services.nas.core.needs import Needs
@@ -178,9 +179,11 @@ class DesiredState(ABC):
         """The needs of all entries together."""
         return Needs.union([each.needs() for each in self.values(Value)])
 
-    def prefixes_of(self, kind: type[Value]) -> tuple[str, ...]:
+    @classmethod
+    @cache
+    def prefixes_of(cls, kind: type[Value]) -> tuple[str, ...]:
         """How the keys of a class and its subclasses begin."""
-        return tuple(f"{name}/" for name, each in self.CLASSES.items() if issubclass(each, kind))
+        return tuple(f"{name}/" for name, each in cls.CLASSES.items() if issubclass(each, kind))
 
     def script_of(self, key: str) -> str:
         """The event script that serves an entry; "" for a kind of a later release."""
@@ -354,6 +357,7 @@ class DesiredState(ABC):
                 return
 
     def _is_basis(self, key: str) -> bool:
+        """Whether a server needs this entry to serve anything."""
         value = self.value(key)
         return value is not None and value.IS_BASIS
 
@@ -384,6 +388,7 @@ class DesiredState(ABC):
         return states == {(self.entries[key].revision, Phase.PROPOSED)}
 
     def _is_turning_on(self, key: str) -> bool:
+        """Whether a change that can still fail starts this service, or sets Samba up."""
         entry = self.entries[key]
         new = self.at(Switch, key)
         if not entry.is_proposed or new is None:
@@ -400,5 +405,6 @@ class DesiredState(ABC):
         return [key for key in keys if self.entries[key].wanted is not None]
 
     def _server_of(self, key: str) -> str:
+        """The script of the server with which an entry stands or falls."""
         script = self.script_of(key)
         return _ASSISTED.get(script, script)

@@ -1,5 +1,9 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""What a change needs done in the file system. `convergence.prepare` does it, after the commit."""
+"""What a change needs done in the file system. `convergence.prepare` does it, after the commit.
+
+Steps are stored with their entry, and not done by the command. So a refused plan has changed nothing, and
+another node can finish them if the planning one dies.
+"""
 
 from __future__ import annotations
 
@@ -8,8 +12,10 @@ from typing import NotRequired, TypedDict
 
 
 class Operation(StrEnum):
-    """What a step does. Each is idempotent, and the first three create their directory if needed."""
+    """What a step does. Each is idempotent, and the first four create their directory if needed."""
 
+    #: For an entry whose new directory gets its permissions from another entry, which may fail or go.
+    CREATE = "create"
     #: Give an empty directory an owner and a group.
     SET_OWNER = "set owner"
     #: The same, with the ACLs for the readers and writers of the entry's share.

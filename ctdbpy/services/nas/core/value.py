@@ -99,6 +99,10 @@ class Value:
         """Whether all nodes have to stop serving `old` before any of them serves this value."""
         return False
 
+    def normalized(self) -> Self:
+        """A value of nas.yaml in the one spelling that `check` accepts. Raises InvalidArgument."""
+        return self
+
     def completed(self, old: Self | None) -> Self:
         """A value of nas.yaml, with what the cluster has found out, and what the file need not say."""
         return self
@@ -167,6 +171,7 @@ class ServedDirectory(Value):
         return names_of_set({"quota": self.quota, "snapshots": self.snapshots})
 
     def _check_storage(self) -> None:
+        """Refuse a quota so small that its unit is probably missing, and a misspelled schedule."""
         if self.quota and self.quota not in _QUOTAS:
             raise InvalidArgument(f"cannot use {self}: its quota is {self.quota} bytes; give at least 1M")
         if snapshot_schedule.normalize(self.snapshots) != self.snapshots:
@@ -204,4 +209,4 @@ def changed_fields(instance: Any) -> Fields:
 
 def known_fields(dataclass: type[Any], stored: Fields) -> Fields:
     """The stored fields that a dataclass has."""
-    return {each.name: stored[each.name] for each in fields(dataclass) if each.name in stored}
+    return {name: item for name, item in stored.items() if name in dataclass.__match_args__}

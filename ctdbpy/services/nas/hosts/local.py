@@ -78,6 +78,7 @@ class Daemon:
             return bool(connection.try_ask(Control.GET_LEADER) == connection.pnn)
 
     def has_older_nodes(self) -> bool:
+        """Go by the features in the nodes' profiles. A node without a profile is older than those."""
         with store.connect(self.event) as connection:
             profiles = profiles_of(connection)
             nodes = connected(Cluster(connection).nodes())
@@ -100,6 +101,10 @@ class OwnDisk:
     event: ScriptEvent
 
     def read_applied(self) -> dict[str, Applied]:
+        """Read the file.
+
+        If it is lost or damaged, the node applies all entries again, which is idempotent.
+        """
         return store.APPLIED.read(self.event) or {}
 
     def write_applied(self, applied: Mapping[str, Applied]) -> None:

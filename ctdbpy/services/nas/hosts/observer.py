@@ -36,6 +36,7 @@ class HostObserver:
     probes: share_storage.Probes = field(default_factory=share_storage.Probes)
 
     def directory(self, path: str) -> DirectoryFacts:
+        """Describe a directory. Of a missing one, the nearest parent tells the file system and the space."""
         nearest = shared_directory.nearest_existing(path)
         space = os.statvfs(nearest)
         found = DirectoryFacts(
@@ -51,6 +52,7 @@ class HostObserver:
         return found
 
     def direct_directory(self, location: DirectLocation) -> DirectoryFacts:
+        """Look as the share's own Ceph user, who may see less than the node's mount does."""
         found = DirectoryFacts(location.file_system, kind=location.kind, location=location)
         session = self.sessions.of(location)
         path = location.path
@@ -69,6 +71,7 @@ class HostObserver:
         return self.probes.why_unsupported(need, path)
 
     def why_no_direct_quota(self, location: DirectLocation) -> str:
+        """Try a quota on a scratch directory."""
         try:
             direct_directory.require_quotas(self.sessions, location, secrets.token_hex(16))
         except ServiceError as error:
@@ -85,6 +88,7 @@ class HostObserver:
         return ganesha_acls.preview(path)
 
     def locate(self, path: str) -> Location | None:
+        """Go by the mount's options, or by the command line of its FUSE client."""
         if locations.kind_of(path):
             with suppress(ServiceError):
                 return locations.locate(path)
@@ -114,5 +118,6 @@ class HostObserver:
 
     @cached_property
     def _exports_by_hand(self) -> list[ConfiguredExport]:
+        """The exports in the administrator's own files. The options of 60.nfs say which server has them."""
         with script_options(NFS, self.event.name) as event:
             return managed_exports.inspect.function(event)["by_hand"]

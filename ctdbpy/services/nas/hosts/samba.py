@@ -1,5 +1,9 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""This node's Samba: the registry, smbd, the settings for handles, and the lines that make it clustered."""
+"""This node's Samba: the registry, smbd, the settings for handles, and the lines that make it clustered.
+
+Each of Samba's tools takes about a tenth of a second to start, and seconds with thousands of shares. So the
+results of `testparm` and `net conf list` are shared between the processes of a node while they are valid.
+"""
 
 from __future__ import annotations
 
@@ -48,6 +52,10 @@ class ClusterRegistry:
     event: ScriptEvent
 
     def read(self) -> Sections:
+        """List the registry, unless an earlier process has listed this very state.
+
+        A change by hand is a commit, too, so the stored listing hides no drift.
+        """
         with store.connect(self.event) as connection:
             generation = connection.ask(Control.GETVNNMAP).generation
             seqnum = connection.try_ask(Control.GET_DB_SEQNUM, db_id_of("registry.tdb"))
@@ -60,6 +68,10 @@ class ClusterRegistry:
         return sections
 
     def update(self, changes: Mapping[str, Mapping[str, str | None]]) -> None:
+        """Write with `net`.
+
+        Only a text that the registry cannot have refuses a share; other errors are retried.
+        """
         try:
             registry.update_sections(changes)
         except registry.Rejected as error:
@@ -77,6 +89,7 @@ class Smbd:
     options: ScriptOptions
 
     def load(self) -> SambaConfiguration:
+        """Run testparm, unless it has just run with the same files and registry."""
         try:
             return configuration_cache.current(self.event)
         except CheckError:
@@ -90,6 +103,7 @@ class Smbd:
         return configuration_cache.load(self.event)
 
     def reload(self, stamp: str, *, closed: Sequence[str], restricted: Sequence[str]) -> None:
+        """Tell smbd with smbcontrol. The stamp is stored last, so that a run that dies repeats the reload."""
         with self.options.loaded() as event:
             smbd.reload_shares(event, removed=list(closed), restricted=restricted)
         _RELOADED.write(self.event, stamp)
@@ -144,6 +158,10 @@ class SambaClustering:
         return setup.has_clustering_block()
 
     def add_lines(self, netbios_name: str, *, registry_globals: bool) -> bool:
+        """Edit smb.conf.
+
+        That is refused for a Samba whose domain or registry the cluster has not imported.
+        """
         is_imported = standalone.was_imported(self.options.event)
         return setup.configure_node(
             netbios_name=netbios_name, registry_globals=registry_globals, is_imported=is_imported
@@ -169,6 +187,10 @@ class SambaClustering:
             samba_daemons.start(event, [WINBIND] if with_winbind else [])
 
     def take_over(self, netbios_name: str, *, with_winbind: bool) -> None:
+        """Stop Samba, copy its databases into the cluster's, and edit smb.conf.
+
+        The daemons have to be stopped first, or a password that changes meanwhile would be lost.
+        """
         with self.options.loaded() as event:
             with ExitStack() as undo, store.connect(event) as connection:
                 setup.restart.function(event, start=False)

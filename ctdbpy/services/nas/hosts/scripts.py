@@ -80,6 +80,7 @@ class EventScripts:
         return script_setup.is_set_up(self.event, script)
 
     def enable(self, script: str, document: DesiredState) -> None:
+        """Bring a server up. winbindd gets the domain's settings first, also if it runs already."""
         if script == WINBIND:
             record = membership.read(self.event)
             if record:
@@ -94,12 +95,14 @@ class EventScripts:
         script_setup.disable.function(self.event, script=script)
 
     def take_back(self, script: str) -> None:
+        """Disable a script. Only 60.nfs changes more on the host: it starts helpers, and masks units."""
         self.disable(script)
         if script == NFS:
             with script_options(NFS, self.event.name) as event:
                 nfs_rollback.restore_host(event)
 
     def _start(self, script: str) -> None:
+        """Take a service from systemd. During `startup` a link is enough, because that event is repeated."""
         if self.is_starting:
             script_setup.disable_units(self.event, script)
             event_scripts.link(script)

@@ -1,5 +1,9 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""This node's NFS server and tgtds. Their event scripts do the work, from files that a run writes."""
+"""This node's NFS server and tgtds. Their event scripts do the work, from files that a run writes.
+
+Those scripts also run at a server's start and in a failover, when the cluster's databases may be frozen. So
+they never read the document themselves.
+"""
 
 from __future__ import annotations
 
@@ -47,6 +51,7 @@ class Tgtds:
     options: ScriptOptions
 
     def check(self, declaration: str) -> None:
+        """Parse the targets as 70.iscsi will, together with those of this node's iscsi.yaml."""
         # Imported here, because few commands need the YAML parser.
         from ctdbpy.config.services import iscsi_targets
 
@@ -62,6 +67,7 @@ class Tgtds:
                 raise ServiceError(f"cannot use {address!r}: {reason}")
 
     def write(self, declaration: str | None) -> None:
+        """Replace the file atomically, because an event may read it at any time."""
         path = iscsi.managed_file(self.options.event)
         if declaration is None:
             path.unlink(missing_ok=True)

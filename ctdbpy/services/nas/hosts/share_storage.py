@@ -138,6 +138,7 @@ def admit_admins(directory: OpenDirectory) -> None:
 
 
 def _require_streams(_path: str, scratch: str) -> None:
+    """Try the kind of attribute in which streams_xattr keeps a stream."""
     reason = _try_xattr(scratch, "user.DosStream.probe:$DATA", b"\0")
     if reason:
         raise ServiceError(
@@ -147,6 +148,7 @@ def _require_streams(_path: str, scratch: str) -> None:
 
 
 def _require_acls(path: str, scratch: str) -> None:
+    """Try both attributes that acl_xattr needs: the POSIX ACL, and the Windows ACL beside it."""
     entries = acls.posix_entries(0o700, [(Account(is_group=True, id=1, sid=""), Access.READ)])
     reason = _try_xattr(scratch, acls.DEFAULT_XATTR, acls.pack_posix(entries))
     if reason:

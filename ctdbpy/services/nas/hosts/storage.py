@@ -33,11 +33,18 @@ class SharedStorage:
         return shared_directory.mount_of(path).mount_point
 
     def carry_out(self, step: Step, key: str, document: DesiredState) -> None:
+        """Do one step. It may be repeated after a crash, also by another node.
+
+        A later release may have planned an operation that this one lacks. That refuses the entry.
+        """
         path = step["path"]
         share = document.at(Share, key)
         # Only a path without a location was checked as one of the host.
         is_on_host = "location" not in step
         match step["operation"]:
+            case Operation.CREATE:
+                with self._opened(step):
+                    pass
             case Operation.SET_OWNER:
                 with self._opened(step) as directory:
                     shared_directory.set_owner(directory, *step["ids"])
@@ -73,6 +80,7 @@ class SharedStorage:
 
     @contextmanager
     def _opened(self, step: Step, *, creates: bool = True) -> Iterator[OpenDirectory]:
+        """Open a step's directory without following links, which a client could have put there."""
         if "location" in step:
             location = DirectLocation(**step["location"])
             with direct_directory.opened(self.sessions, location, creates=creates) as directory:
@@ -83,6 +91,7 @@ class SharedStorage:
 
 
 def _lun_at(path: str, target: Target | None) -> Lun:
+    """The LUN whose file a step names. A step must not create any other file."""
     if target is None or path not in target.paths:
         raise ServiceError(f"cannot prepare {path!r}: it is no LUN of this entry")
     return target.luns[target.paths.index(path)]

@@ -42,6 +42,10 @@ class Multiprotocol(Kind):
                     return
 
     def conflicts(self, document: DesiredState, removed: Changes) -> Iterator[Conflict]:
+        """Find exports beside shares that take no POSIX locks, or that keep fewer snapshots.
+
+        There may be thousands of each, so each path looks up its parents, and no pairs are compared.
+        """
         exports = {each.path: each for each in document.values(Export)}
         without_locks = {}
         for share in document.values(Share):
@@ -58,6 +62,7 @@ class Multiprotocol(Kind):
 
 
 def _lock_conflicts(share: Share, export: Export) -> Iterator[Conflict]:
+    """Blame all three entries, because a change of any of them can bring the conflict about."""
     what = "for Time Machine" if share.time_machine else "continuously available"
     text = (
         f"cannot have {export} beside {share}, which is {what}: NFS and SMB clients could lock the same range"
@@ -75,6 +80,7 @@ def _snapshot_conflicts(share: Share, export: Export) -> Iterator[Conflict]:
 
 
 def _note_locks(plan: Plan, export: Export, share: str, *, is_managed: bool) -> None:
+    """Tell the administrator which locks hold between the clients of the two."""
     both = f"the share {share!r} and {export} have files in common"
     if export.fsal_name == GLUSTER:
         plan.warn(f"{both}, but on GlusterFS, NFS clients can get locks that SMB clients hold")

@@ -1,5 +1,12 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The set-up of smb.conf: it is clustered, and uses the registry. The first share or password brings it."""
+"""The set-up of smb.conf: it is clustered, and uses the registry. The first share or password brings it.
+
+A clustered Samba uses the cluster's databases, and no longer sees the host's own passwords, SIDs and
+registry. A cluster of one node imports those. Any other refuses a host that has some, because it cannot merge
+them.
+
+A node stores how far its set-up has gone: the file, smbd, and winbindd. A rollback undoes just that much.
+"""
 
 from __future__ import annotations
 
@@ -56,6 +63,7 @@ class SambaSetupKind(Kind):
     SCOPE = SAMBA
 
     def render(self, run: Run) -> None:
+        """Make smb.conf clustered. `ServiceKind` starts no smbd before that has succeeded."""
         if not has_samba(run):
             return
         for value in run.due(SambaSetup):
@@ -63,6 +71,10 @@ class SambaSetupKind(Kind):
                 run.apply(value, _set_up)
 
     def apply(self, run: Run) -> None:
+        """Undo a set-up that is turned off or rolled back, and check one that is in place.
+
+        An entry that is merely gone undoes nothing: its database may have been lost.
+        """
         if not has_samba(run):
             return
         for value in run.due(SambaSetup):

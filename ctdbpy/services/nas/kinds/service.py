@@ -1,5 +1,9 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Services: the event scripts that all nodes run. The first entry for a server brings its script along."""
+"""Services: the event scripts that all nodes run. The first entry for a server brings its script along.
+
+An entry that is off disables its script. An entry that is merely gone does not, unless it was rolled back: a
+lost or restored database must not stop the servers.
+"""
 
 from __future__ import annotations
 
@@ -113,6 +117,7 @@ def _waits_for_setup(run: Run, service: Service) -> bool:
 
 
 def _turn_on(run: Run, service: Service) -> str:
+    """Enable a script. Returns a word if a rollback has to disable it again."""
     scripts = run.host.scripts
     if run.was_set_up_earlier(service) or not require_server(scripts, service.script):
         return ""

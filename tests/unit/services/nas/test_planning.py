@@ -103,7 +103,8 @@ def test_a_target_at_every_address_leaves_no_port_for_one_at_a_single_address():
 
 
 def test_the_default_group_of_an_export_does_not_open_the_directory_of_a_share():
-    assert operations(plan(Document(), Export(PATH, ["*"]), replace(DOCS, write=["anna"]))) == ["grant"]
+    planned = plan(Document(), Export(PATH, ["*"]), replace(DOCS, write=["anna"]))
+    assert operations(planned) == ["grant", "create"]
 
 
 def test_new_lists_replace_only_an_acl_that_no_client_has_changed():
@@ -219,3 +220,9 @@ def test_an_export_keeps_no_snapshots_that_the_schedule_of_a_share_would_delete(
     with pytest.raises(CtdbpyError, match="cannot keep more snapshots"):
         settled(share, export)
     settled(share, replace(export, snapshots="hourly=6"))
+
+
+def test_the_slower_of_two_commands_that_add_one_share_is_refused():
+    document = settled(replace(DOCS, fileid={"fileid:algorithm": "fsname"}))
+    with pytest.raises(Refused, match="another command"):
+        plan(document, DOCS)

@@ -1,5 +1,11 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The stages of users and groups. Each node edits its own files; only Samba's database has the passwords."""
+"""The stages of users and groups. Each node edits its own files; only Samba's database has the passwords.
+
+Unlike a share, an account that was changed by hand is put back in each run: other ids or groups on one node
+would give a user other rights there. The status says so, and names the command for the same change.
+
+A host's own account is never overwritten. If it has the name or the id of a new one, the node refuses that.
+"""
 
 from __future__ import annotations
 
@@ -28,6 +34,7 @@ class AccountKind(Kind):
     SCOPE = NODE
 
     def ask(self, questions: Questions, document: DesiredState, changes: Changes) -> None:
+        """Tell the other kinds which accounts come with this change, so that the nodes do not miss them."""
         for account in select(Account, changes).values():
             questions.coming[account.list_entry] = account.id
 
@@ -35,6 +42,7 @@ class AccountKind(Kind):
         return model.conflicts(document.values(User), document.values(Group))
 
     def render(self, run: Run) -> None:
+        """Do all the work. No server has to load an account, so there is nothing left for `apply`."""
         # This comes first, because Samba needs an account to delete its password.
         _delete_passwords(run)
         write_accounts(run)

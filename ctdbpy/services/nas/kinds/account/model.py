@@ -74,6 +74,7 @@ class Account(Value):
             raise InvalidArgument(f"cannot give {self} the id {self.id}: it belongs to the system")
 
     def completed(self, old: Self | None) -> Self:
+        """Keep the spelling, the id and the origin, which never change."""
         if old is None:
             return self
         return replace(self, name=old.name, id=self.id or old.id, adopted=old.adopted)
@@ -99,7 +100,11 @@ class User(Account):
 
     @property
     def all_groups(self) -> set[str]:
+        """The primary group and the others."""
         return {self.group, *self.groups}
+
+    def normalized(self) -> User:
+        return replace(self, groups=sorted(set(self.groups)))
 
     def check(self, old: Account | None = None) -> None:
         Account.check(self, old)

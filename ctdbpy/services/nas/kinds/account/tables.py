@@ -153,11 +153,13 @@ class AccountTables:
         return refused
 
     def _put_group(self, group: Group) -> None:
+        """Add a group without members. One that has its row keeps it, with the host's own members."""
         if not self.has(group):
             self._group.put([group.name, self._group_password, str(group.id), ""])
             self._gshadow.put([group.name, _GROUP_MARK, "", ""])
 
     def _put_user(self, user: User, gid: str) -> None:
+        """Write the rows of a user who has no shell, no home and no Unix password."""
         if self.has(user) and not self.is_ours(User.KIND, user.name):
             return  # An adopted user keeps the shell, the home and the Unix password of this host.
         comment = user.description.replace(",", "") + _USER_MARK

@@ -30,6 +30,7 @@ class ExportKind(Kind):
     SCOPE = NFS
 
     def ask(self, questions: Questions, document: DesiredState, changes: Changes) -> None:
+        """Ask about the directories of new exports. An export's path is its identity, so it never changes."""
         for key, export in select(Export, changes).items():
             if document.find(export) is None:
                 questions.add_directory(key, export.path, export.owner, export.group)
@@ -71,6 +72,10 @@ class ExportKind(Kind):
         hand_over(run.host.nfs, run.document)
 
     def apply(self, run: Run) -> None:
+        """Update the server, and record what it shows.
+
+        A removal cannot be refused. If the server keeps the export, the stage fails, and is retried.
+        """
         due = run.due(Export)
         gone = run.gone(Export)
         # An export that the server has refused is neither due nor gone while it is rolled back.
@@ -94,6 +99,10 @@ def hand_over(nfs: Nfs, document: DesiredState) -> None:
 
 
 def _observe(observation: Observation, export: Export) -> None:
+    """Look at the directory only if it is new, or gets a quota or snapshots.
+
+    So the clients of an export can be changed while its file system hangs.
+    """
     old = observation.document.find(export)
     needs = set(export.storage_needs)
     if old is not None:
@@ -111,6 +120,7 @@ def _observe(observation: Observation, export: Export) -> None:
 
 
 def _free_id(document: DesiredState, export: Export, taken: Collection[int]) -> int:
+    """The lowest id that no export has had yet. Raises EntryError."""
     for number in range(document.next_export_id, IDS.stop):
         if number not in taken:
             return number

@@ -13,6 +13,7 @@ from ctdbpy.services.nas.core.value import NFS, Fields, ServedDirectory
 from ctdbpy.services.nfs import client_rules, export_table
 from ctdbpy.services.nfs.client_rules import Rule, normalize_clients, normalize_sec
 from ctdbpy.services.nfs.export_table import IDS, check_fsal, check_options
+from ctdbpy.services.storage import snapshot_schedule
 
 #: NFS-Ganesha's FSALs: for the node's mount, and for the file systems that it reaches itself.
 VFS: Final = "VFS"
@@ -82,7 +83,18 @@ class Export(ServedDirectory):
     def needs(self) -> Needs:
         return Needs(directories=self.paths)
 
+    def normalized(self) -> Export:
+        return replace(
+            self,
+            path=normalize(self.path),
+            clients=normalize_clients(self.clients),
+            sec=normalize_sec(self.sec),
+            versions=sorted(set(self.versions)),
+            snapshots=snapshot_schedule.normalize(self.snapshots),
+        )
+
     def check(self, old: Export | None = None) -> None:
+        """Raise InvalidArgument for what a server would misread, and for an id that would change."""
         if (normalize(self.path), normalize_clients(self.clients)) != (self.path, self.clients):
             raise InvalidArgument(f"cannot export {self.path!r}: its path or clients are not in normal form")
         if normalize_sec(self.sec) != self.sec:
@@ -99,6 +111,7 @@ class Export(ServedDirectory):
             raise InvalidArgument(f"cannot give {self} the id {self.id}: use {IDS[0]} to {IDS[-1]}")
 
     def completed(self, old: Export | None) -> Export:
+        """Keep the id and the FSAL, on which file handles depend, and what the file leaves open."""
         if old is None:
             # One with an id comes from a dump, and keeps the clients that it had.
             if self.privileged_port is None and not self.id:

@@ -1,5 +1,9 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Plans the exports of a change: whether the servers can serve them, by which FSAL, and with which locks."""
+"""Plans the exports of a change: whether the servers can serve them, by which FSAL, and with which locks.
+
+A client takes its file handles to the next node. So the plan chooses one FSAL for all nodes, when the export
+is added, and stores it in the entry. The FSALs CEPH and GLUSTER count only if all active nodes have them.
+"""
 
 from __future__ import annotations
 
@@ -256,6 +260,7 @@ def _forward_locks_if_possible(plan: Plan) -> None:
 
 
 def _forward_locks(plan: Plan) -> None:
+    """Add the service that sends all NFSv3 lock requests to one node."""
     service = Service(LOCK_FORWARDING)
     if not plan.will_have(service):
         plan.put(service)
@@ -268,8 +273,10 @@ def _some_have(states: Collection[NfsState], fact: str) -> bool:
 
 
 def _all_have(states: Collection[NfsState | None], fact: str) -> bool:
+    """Whether a fact is true of all nodes. A node without a server has none."""
     return all(state and state.get(fact) for state in states)
 
 
 def _package(kind: str) -> str:
+    """The package with NFS-Ganesha's FSAL for this kind of file system."""
     return f"nfs-ganesha-{_FSALS.get(kind, VFS).lower()}"

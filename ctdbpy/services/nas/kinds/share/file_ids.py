@@ -1,5 +1,10 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Plans how smbd identifies the files of a share: alike on all nodes, and in all shares that have them."""
+"""Plans how smbd identifies the files of a share: alike on all nodes, and in all shares that have them.
+
+Samba keeps share modes and locks by a file's device and inode number. The device number of a cluster file
+system can differ between nodes, so the module fileid replaces it by a number that one of `ALGORITHMS` derives
+from the mount. Two ids for one file would hide its locks. One id for two files would block their clients.
+"""
 
 from __future__ import annotations
 
@@ -37,7 +42,11 @@ def require_changeable(plan: Plan) -> None:
     used = set(staying)
     for key, share in changed.items():
         mount = facts.directories[share.path].mount
-        algorithm = (share.fileid or {})[PARAMETER]
+        algorithm = (share.fileid or {}).get(PARAMETER)
+        if algorithm not in ALGORITHMS:
+            # This command has read the document before the share had its file ids.
+            with blaming(key):
+                raise ServiceError(f"cannot use {share}: another command has just added or changed it")
         nodes = [each["file_ids"][share.path] for each in facts.nodes.values() if each["samba"]]
         overlapping = others[algorithm].overlapping(share.path) or _on_twin(found, staying, mount, algorithm)
         colliding = _colliding(plan, used, mount, algorithm)
@@ -86,6 +95,7 @@ def _on_twin(found: FileSystems, shares: dict[tuple[str, str], list[str]], mount
 
 
 def _for_file_system(plan: Plan, share: Share) -> dict[str, str] | None:
+    """The parameters that give a file the same id on all nodes, whatever other shares have."""
     facts, mount = plan.facts, plan.facts.directories[share.path].mount
     views = list(facts.views[share.key, share.path].values())
     has_module = all(each["has_fileid_module"] for each in facts.sambas)
@@ -103,6 +113,7 @@ def _for_file_system(plan: Plan, share: Share) -> dict[str, str] | None:
 
 
 def _choose_algorithm(plan: Plan, mount: str, possible: list[str]) -> str:
+    """Of the algorithms on which the nodes agree, take one that keeps this file system apart from others."""
     found = plan.facts.file_systems
     used = {*found.shares, *plan.algorithms}
     # A file system keeps its algorithm, because a later share may have the files of two earlier ones.

@@ -143,6 +143,7 @@ def report_drift(run: Run, configuration: SambaConfiguration) -> None:
 
 
 def _set_continuous(run: Run, value: Continuous) -> str:
+    """Change a share's settings. Returns a word if a rollback has to change them back."""
     with run.host.cluster.locked():
         kind, is_changed = run.host.handles.set_continuous(value.share, is_on=value.is_on)
     if value.is_on and kind == PERSISTENT_KIND:
@@ -151,6 +152,7 @@ def _set_continuous(run: Run, value: Continuous) -> str:
 
 
 def _set_open_ids(run: Run, value: LocalOpenIds) -> str:
+    """Change the setting. The lock also keeps the nodes from restarting their smbd at the same time."""
     with run.host.cluster.locked():
         run.host.handles.set_local_open_ids(is_on=value.is_on)
     return ""

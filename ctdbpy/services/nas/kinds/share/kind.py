@@ -1,5 +1,13 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The stages of a share. One node writes it to Samba's registry, and each has its smbd read that."""
+"""The stages of a share. One node writes it to Samba's registry, and each has its smbd read that.
+
+observing  the questions and facts for a change
+planning   decides, with `file_ids`, `direct_shares` and `served`
+registry   turns a share into parameters, and finds drift
+writing    stores those, and rolls back what Samba rejects
+lists      who may connect, and whom a change disconnects
+handles    continuous shares, and local open ids
+"""
 
 from __future__ import annotations
 
@@ -63,6 +71,11 @@ class ShareKind(Kind):
                     yield accounts[name].key, f"cannot remove {accounts[name]}: {share} names it"
 
     def render(self, run: Run) -> None:
+        """Write the registry and the settings for handles.
+
+        A starting node leaves new shares to its first run. But it repairs a configuration that does not
+        load, because its smbd could not start otherwise.
+        """
         if not samba_setup.has_samba(run):
             return
         # The registry is the cluster's, and may be newer than what this node has applied last.
@@ -76,6 +89,7 @@ class ShareKind(Kind):
         handles.after_shares(run)
 
     def apply(self, run: Run) -> None:
+        """Reload smbd, and record each share that Samba's configuration has now."""
         if run.is_starting or not samba_setup.has_samba(run):
             return
         due = run.accepted(run.due(Share))

@@ -93,11 +93,13 @@ def needs_new_connections(old: Share, new: Share) -> bool:
 
 
 def _all_lists(share: Share) -> tuple[object, ...]:
+    """All fields and options that decide whether a user may connect or write."""
     options = map((share.options or {}).get, (_READERS, _WRITERS, "invalid users"))
     return share.valid_users, share.read, share.write, *options
 
 
 def _admins(share: Share) -> set[str]:
+    """The names that work as root in a share."""
     return set(split_list(_option(share, _ADMINS).lower()))
 
 

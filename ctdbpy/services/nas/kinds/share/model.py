@@ -1,5 +1,10 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""An SMB share as a value of the document, and the text that Samba would misread in one."""
+"""An SMB share as a value of the document, and the text that Samba would misread in one.
+
+smbd runs as root, and expands variables and runs commands from its configuration. So `check` refuses text
+that would mean more to Samba than it says. It accepts what an earlier value has already, so that a share that
+was adopted with such text can still be changed.
+"""
 
 from __future__ import annotations
 
@@ -153,6 +158,7 @@ class Share(ServedDirectory):
         )
 
     def needs(self) -> Needs:
+        """Its directory, and the programs that its options have smbd run."""
         return Needs(
             directories=self.paths,
             files=programs_of((self.options or {}).items()),
@@ -261,6 +267,7 @@ class Share(ServedDirectory):
         return _new_parameters(self.options, old.options if old else None)
 
     def completed(self, old: Share | None) -> Share:
+        """Keep what the plan has found out. A file without `options` keeps those, too."""
         if old is None:
             return self
         share = replace(
@@ -287,6 +294,14 @@ class Share(ServedDirectory):
         return ""
 
     # -- checking --------------------------------------------------------------------------------
+
+    def normalized(self) -> Share:
+        return replace(
+            self,
+            path=normalize(self.path, is_on_host=not self.client),
+            comment=self.comment.strip(" "),
+            snapshots=snapshot_schedule.normalize(self.snapshots),
+        )
 
     def check(self, old: Share | None = None) -> None:
         """Raise InvalidArgument for text that Samba would misread. What `old` has already is accepted."""
@@ -345,6 +360,7 @@ class Share(ServedDirectory):
                 )
 
     def _check_purposes(self) -> None:
+        """Refuse fields that contradict each other."""
         if self.homes and (self.grantees or self.owner or self.group):
             self._refuse("each home belongs to its user; leave out --read, --write, --owner and --group")
         # smbd passes the path to a shell, and replaces such characters for that.
@@ -357,6 +373,7 @@ class Share(ServedDirectory):
             self._refuse(f"{self.admins!r} is no SID")
 
     def _check_lists(self, old: Share | None) -> None:
+        """Refuse new users, modules and parameters of fileid that Samba would split or expand."""
         for name in self.grantees | self.added("allow", old):
             reject_control_characters(name, "allow")
             if not name.strip("@+& ") or set(name) & set('"%,'):
@@ -421,6 +438,7 @@ def check_share_name(name: str) -> None:
 
 
 def _check_option(name: str, value: str, *, is_new_share: bool) -> None:
+    """Refuse an option that would add lines to the section, or override what a field or the plan decides."""
     reject_control_characters(f"{name} = {value}", "set")
     if not re.fullmatch(r"\w[\w :.*/-]*", name, re.ASCII) or value.endswith("\\"):
         raise InvalidArgument(f"cannot set {name!r} to {value!r}: Samba would misread that line")
@@ -434,6 +452,7 @@ def _check_option(name: str, value: str, *, is_new_share: bool) -> None:
 
 
 def _check_comment(comment: str) -> None:
+    """Refuse a comment that Samba would expand, or join with the next line."""
     reject_control_characters(comment, "use the comment")
     if len(comment) > _COMMENT_MAX or re.search(r'%[A-Za-z$]|\\ *$|"', comment):
         raise InvalidArgument(

@@ -70,6 +70,10 @@ def _observe_new(observation: Observation, share: Share) -> None:
 
 
 def _observe_directory(observation: Observation, share: Share, old: Share | None) -> None:
+    """Find the permissions of a share's directory, and try what the share newly needs of its file system.
+
+    old: None if the directory is new to the share.
+    """
     facts = observation.facts
     observer = observation.observer
     needs = share.added("storage_needs", old)

@@ -1,5 +1,12 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Plans the shares of a change: their file ids, the kind of their permissions, and their directories."""
+"""Plans the shares of a change: their file ids, the kind of their permissions, and their directories.
+
+What happens to a directory depends on what is there:
+
+    missing      it is created, for the named owners, or else for the default group
+    empty        it gets the named owners and lists; without any, it stays as it is
+    has files    it keeps its permissions; only `share grant` changes those of files
+"""
 
 from __future__ import annotations
 
@@ -60,6 +67,10 @@ def _check_name(plan: Plan, share: Share, sections: Collection[str]) -> None:
 
 
 def _plan_share(plan: Plan, share: Share, served: ServedDirectories) -> None:
+    """Complete one share, check it against the nodes, and plan its directory.
+
+    served: the shares that reach their files in the same way, with a mount or without one.
+    """
     old = plan.document.find(share)
     share = _complete(plan, share, old, served)
     plan.put(share)

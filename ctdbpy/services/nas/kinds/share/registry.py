@@ -248,6 +248,7 @@ class RegistryShares:
         return {MODULES: text, _COMPUTED: text}
 
     def _renewed_modules(self, share: Share, section: Section, *, is_leader: bool) -> Update:
+        """The change of a settled share's `vfs objects`, after one of [global] or by hand."""
         if _has_computed_modules(section):
             return self._modules(share) if is_leader else {}
         # The administrator's list stays. But without fileid the nodes would not see each other's locks.
@@ -432,9 +433,11 @@ class RegistryShares:
         return text.lower() in ("yes", "true", "on", "1")
 
     def _effective_modules(self, section: Section) -> list[str]:
+        """The modules that smbd loads. A section's list replaces that of [global], and does not add to it."""
         return split_list(section[MODULES]) if MODULES in section else self._global_modules
 
     def _settled(self) -> list[Share]:
+        """The shares whose sections have to be as rendered. Any other may be half written."""
         return [each for each in self.document.values(Share) if self.document.entries[each.key].is_settled]
 
     def _managed(self, key: str) -> Section:
@@ -503,6 +506,7 @@ def _normalized(name: str, text: str | None) -> object:
 
 
 def _has_computed_modules(section: Section) -> bool:
+    """Whether `vfs objects` is still as a node has written it."""
     return section.get(MODULES) == section.get(_COMPUTED, section.get(_COMPUTED_DIRECT))
 
 
@@ -529,6 +533,7 @@ def _without_clients(modules: Iterable[str]) -> list[str]:
 
 
 def _unless_default(text: str) -> str | None:
+    """The value of an option for the registry; None if the option leaves it to [global]."""
     return None if text == DEFAULT else text
 
 

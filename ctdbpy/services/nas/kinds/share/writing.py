@@ -190,6 +190,7 @@ def _refuse_in_run(run: Run, document: DesiredState, refused: Mapping[str, str])
 
 
 def _why_unloadable(host: Host) -> str:
+    """Why Samba rejects its configuration, or "". Raises CheckError if testparm gives no verdict."""
     try:
         host.samba.load()
     except Unloadable as error:

@@ -28,12 +28,14 @@ class TargetKind(Kind):
     SCOPE = ISCSI
 
     def ask(self, questions: Questions, document: DesiredState, changes: Changes) -> None:
+        """Ask about the directories of new LUNs. Only tgtd opens their files, so any owner will do."""
         for key, target in select(Target, changes).items():
             questions.others[key] = document.encode(target)
             for path in sorted({lun.directory for lun in target.new_luns(document.find(target))}):
                 questions.add_directory(key, path)["is_strict"] = False
 
     def answer(self, host: Host, changes: Changes, check: NodeCheck) -> None:
+        """Check each target on each node, because a failover can bring its address to any of them."""
         if ISCSI in check["enabled"]:
             for target in select(Target, changes).values():
                 host.iscsi.check(declare([target]))
@@ -93,6 +95,10 @@ class TargetKind(Kind):
         run.host.iscsi.write(declare(written) if written else None)
 
     def apply(self, run: Run) -> None:
+        """Reload the tgtds, and wait for the new and the grown LUNs.
+
+        Only the node with a target's address can refuse it. A LUN that was missing before refuses nothing.
+        """
         due = run.due(Target)
         if _has_changed(run) and run.is_serving(ISCSI):
             run.host.iscsi.load()
@@ -118,6 +124,7 @@ def why_not_grow(document: DesiredState, public: Collection[str]) -> str:
 
 
 def _observe_files(observation: Observation, target: Target) -> None:
+    """Find the files that exist, with their sizes and the identifiers that they were created with."""
     for lun in target.luns:
         found = observation.observer.lun_file(lun.file)
         if found is None:

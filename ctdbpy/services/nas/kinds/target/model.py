@@ -8,6 +8,7 @@ from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, replace
 from typing import Final, Self
 
+from ctdbpy.config.parsing.addresses import parse_address
 from ctdbpy.errors import InvalidArgument
 from ctdbpy.services.facts.directories import normalize
 from ctdbpy.services.nas.core.needs import Needs
@@ -109,7 +110,13 @@ class Target(Value):
             addresses=[self.address],
         )
 
+    def normalized(self) -> Target:
+        luns = [replace(lun, file=normalize(lun.file)) for lun in self.luns]
+        luns.sort(key=lambda lun: lun.number)
+        return replace(self, address=parse_address(self.address) or self.address, luns=luns)
+
     def check(self, old: Target | None = None) -> None:
+        """Raise InvalidArgument for what iscsi.yaml would not accept. Only a node can read the password."""
         # Imported here, because few commands need the YAML parser.
         from ctdbpy.config.services import iscsi_targets
 
@@ -121,6 +128,7 @@ class Target(Value):
                 raise InvalidArgument(f"cannot use {lun.file!r}: give a plain path, and blocks of 512 bytes")
 
     def completed(self, old: Target | None) -> Target:
+        """Keep the size and the identifier of each file, unless nas.yaml gives others."""
         if old is None:
             return self
         by_file = {lun.file: lun for lun in old.luns}

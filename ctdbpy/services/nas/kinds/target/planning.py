@@ -193,4 +193,5 @@ class _Luns:
         return old.lun(lun.number) if old else None
 
     def _new_identifier(self, target: Target, lun: Lun) -> str:
+        """An identifier that no earlier disk had, even one with this target and number."""
         return replace(target, name=f"{target.name} {self._plan.facts.seed}").identifier_of(lun)
