@@ -174,7 +174,7 @@ def _job_inputs(event: ScriptEvent) -> float | None:
     return time.monotonic()
 
 
-JOB: Final = Job("testparm", timeout_s=3 * testparm.TIMEOUT_S, inputs=_job_inputs)
+JOB: Final = Job("smb-conf", timeout_s=3 * testparm.TIMEOUT_S, inputs=_job_inputs)
 
 
 def _has_agent(event: ScriptEvent) -> bool:
