@@ -360,7 +360,8 @@ def test_shares_and_exports_of_the_last_release_are_taken_over_and_going_back_wo
             {"path": "/cluster/a", "clients": ["10.78.0.0/24"], "read only": True, "id": 1001}
         ]
         after = [line for line in lab.shell("n0", "testparm -s").splitlines() if "ctdbpy:vfs" not in line]
-        assert after == before.splitlines()
+        # The upgrade turns this off, so that users can change their passwords.
+        assert after == [line for line in before.splitlines() if "unix password sync" not in line]
         nas.ctl("share add new /cluster/new")
         nas.ctl("export add /cluster/b '*'")
 

@@ -13,7 +13,7 @@ from ctdbpy.lab import Lab, wait_until
 from ctdbpy.services.smb.smb_conf import MANAGED, SambaConfiguration
 from tests.cluster.empty_nas import ADDRESSES, LIMIT_S, SMB_CONF, Nas, prepare_ganesha
 from tests.cluster.initiators import Initiator
-from tests.releases import ROOT, build_release
+from tests.releases import RELEASE_0_4, ROOT, build_release
 from tests.simulation.nas import checkers, contract
 from tests.simulation.nas.models import CHARSET
 
@@ -118,7 +118,7 @@ def change_release(nas, tree):
 @pytest.fixture
 def broken():
     """A node of release 0.4, which has written a share that stops all others, and cannot take it back."""
-    old = build_release("808864d5")
+    old = build_release(RELEASE_0_4)
     with Lab(nodes=1, clients=1) as lab:
         nas = OldCharsetNas(lab, "50.samba")
         lab.shell("n0", "mkdir -p /var/lib/samba/printers")
