@@ -87,6 +87,10 @@ class Simulation:
         """Take back all that has changed since these were the accepted values."""
         now = self.checker.accepted
         changes = {key: values.get(key) for key in values | now if values.get(key) != now.get(key)}
+        for key, value in changes.items():
+            if hasattr(value, "id"):
+                # An entry that was removed and added again has a new id, which never changes.
+                changes[key] = replace(value, id=0)
         if changes:
             self.world.say("THAT IS TAKEN BACK")
             assert self.change(changes, "irreversible"), f"irreversible: {sorted(self.checker.refused)}"

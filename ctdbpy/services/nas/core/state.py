@@ -17,7 +17,6 @@ from abc import ABC, abstractmethod
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
-from functools import cache
 from typing import ClassVar, Final, Self
 
 from ctdbpy.services.nas.core.needs import Needs
@@ -179,11 +178,9 @@ class DesiredState(ABC):
         """The needs of all entries together."""
         return Needs.union([each.needs() for each in self.values(Value)])
 
-    @classmethod
-    @cache
-    def prefixes_of(cls, kind: type[Value]) -> tuple[str, ...]:
+    def prefixes_of(self, kind: type[Value]) -> tuple[str, ...]:
         """How the keys of a class and its subclasses begin."""
-        return tuple(f"{name}/" for name, each in cls.CLASSES.items() if issubclass(each, kind))
+        return tuple(f"{name}/" for name, each in self.CLASSES.items() if issubclass(each, kind))
 
     def script_of(self, key: str) -> str:
         """The event script that serves an entry; "" for a kind of a later release."""
