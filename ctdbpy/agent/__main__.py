@@ -84,6 +84,7 @@ def _serve(files: AgentFiles, daemon: socket.socket, starting_lock: int) -> None
 
     modules.load()
     agent = Agent(files, daemon, JOBS, is_outdated=lambda: modules.installed_version() != version)
+    os.ftruncate(starting_lock, 0)
     os.close(starting_lock)
     log.info("the agent has started")
     agent.run()

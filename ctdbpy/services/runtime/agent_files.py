@@ -30,7 +30,7 @@ class AgentFiles:
         self.directory = agent_calls.agent_directory(daemon_socket)
         #: The agent keeps this file locked.
         self.pid = self.directory / "pid"
-        #: A new agent keeps this one locked until it serves.
+        #: A new agent keeps this one locked, with its pid in it, until it serves.
         self.starting = self.directory / "starting"
         self.socket = self.directory / "socket"
         #: A link to the program that hands a command to the agent.
@@ -84,19 +84,29 @@ def ensure_agent(files: AgentFiles) -> None:
         return
     # Not `touch`, which would change the time.
     os.close(os.open(files.unanswered, os.O_WRONLY | os.O_CREAT, 0o600))
-    if _age_s(files.starting) > _START_TIMEOUT_S:
+    if _age_s(files.starting) > _START_TIMEOUT_S or _is_stopped(files.starting):
         # If an agent still has this locked, it hangs in its start.
         files.starting.unlink(missing_ok=True)
     with suppress(BlockingIOError), checks.locked(files.starting, blocking=False) as lock:
         os.utime(lock)
         argv = [sys.executable, "-P", "-m", "ctdbpy.agent", str(files.daemon_socket), str(lock)]
-        commands.spawn_detached(argv, pass_fds=[lock])
+        pid = commands.spawn_detached(argv, pass_fds=[lock])
+        os.write(lock, b"%10d" % pid)
 
 
 def start_without_agent(files: AgentFiles, job: str, arguments: list[str]) -> None:
     """Start a job in a new interpreter, unless it runs. This writes no data. Raises OSError, CheckError."""
     if not checks.is_locked(files.lock(" ".join([job, *arguments]))):
         commands.spawn_detached([sys.executable, "-P", "-m", "ctdbpy.agent.run_job", job, *arguments])
+
+
+def _is_stopped(starting: Path) -> bool:
+    """Whether a signal has stopped the agent that was started last, before it could serve."""
+    try:
+        status = Path(f"/proc/{int(starting.read_bytes())}/stat").read_bytes()
+    except (OSError, ValueError):
+        return False
+    return status.rpartition(b")")[2].split()[0] == b"T"
 
 
 def _age_s(path: Path) -> float:

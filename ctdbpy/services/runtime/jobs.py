@@ -93,13 +93,19 @@ def follow(event: ScriptEvent, job: Job, *arguments: str) -> None:
             return
         request = _request(event, job, arguments)
         event.conditions.extend(_last_conditions(files, request.key))
-        if files.unanswered_s > _AGENT_DOWN_AFTER_S:
-            event.conditions.append(codes.AGENT_DOWN())
         try:
             digest = zlib.crc32(ascii(job.inputs(event)).encode())
         except ClientError:
             return  # The daemon is busy or recovers. The next health check asks again.
         _post(files, "offer", job, replace(request, inputs=str(digest)))
+
+
+def check_agent(event: ScriptEvent) -> None:
+    """Add a condition to this event if no agent has answered for long. One script of a node calls this."""
+    with checks.tolerate_check_errors(event):
+        files = AgentFiles.of(event)
+        if files.has_daemon and files.unanswered_s > _AGENT_DOWN_AFTER_S:
+            event.conditions.append(codes.AGENT_DOWN())
 
 
 def trigger(event: ScriptEvent, job: Job, *arguments: str) -> None:

@@ -35,6 +35,7 @@ _DAEMON_TIMEOUT_S, _SURVEY_TIMEOUT_S = 5.0, 45.0
 def run(event: ScriptEvent) -> None:
     """Handle `monitor`."""
     jobs.follow(event, JOB)
+    jobs.check_agent(event)  # Each health check of 00.ctdb comes here.
 
 
 def inputs(event: ScriptEvent) -> int:

@@ -199,6 +199,18 @@ def test_a_hung_agent_is_replaced(node):
     assert "has not answered" in (node.directory / "log").read_text()
 
 
+@pytest.mark.ci
+def test_an_agent_that_is_stopped_while_it_starts_is_replaced(node):
+    node.kill_agent()
+    node.check()
+    wait(lambda: checks.is_locked(node.files.pid) and node.files.pid.read_text() and not is_gone(node.agent))
+    hung = node.agent
+    os.kill(hung, signal.SIGSTOP)
+    node.check()
+    node.wait_for_agent()
+    assert is_gone(hung)
+
+
 def test_a_new_agent_takes_a_running_job_over_and_reports_its_result(node):
     node.program("tool", f"{node.wait_for_gate}; echo it is broken; exit 1")
     options = {"CTDB": "tool", "CTDB_PERSISTENT_DB_BACKUP_DIR": str(node.directory / "backups")}

@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import os
+import signal
 import socket
 import subprocess
 import time
@@ -71,7 +72,7 @@ def test_the_health_check_shows_why_a_job_has_failed(event, function, error):
 
 def test_a_hung_job_is_killed(event):
     jobs.trigger(event, JOB)
-    run_until_idle(event, lambda _event: readable([], 60), replace(JOB, timeout_s=0.1))
+    run_until_idle(event, lambda _event: signal.pause(), replace(JOB, timeout_s=0.1))
     assert reported(event) == ["it did not finish within 0.1 s"]
 
 
@@ -93,6 +94,5 @@ def test_the_status_names_an_agent_that_stays_away(event):
     files = AgentFiles.of(event)
     files.unanswered.touch()
     os.utime(files.unanswered, (0, 0))
-    with checks.locked(files.starting):
-        jobs.follow(event, JOB)
+    jobs.check_agent(event)
     assert event.conditions == [codes.AGENT_DOWN()]
