@@ -27,12 +27,10 @@ class Service(Node):
         return self.run(f"pgrep --runstates R,S,D --pidfile /run/samba/{self.name}.pid").stdout.strip()
 
     def kill(self, signal: str = "KILL") -> None:
-        """End the main process, and wait until its watcher has done all that it does."""
-        (watcher,) = self.run("pgrep -f '[e]xit_watch.py'").stdout.split()
-        self.lab.shell("n0", f"kill -{signal} {self.pid()}")
-        wait_until(
-            "the watcher has ended", lambda: self.run(f"kill -0 {watcher}").returncode != 0, timeout_s=LIMIT_S
-        )
+        """End the main process, and wait until the agent has done all that it does then."""
+        outcome = "/run/ctdb/agent/outcome.service-ended*"
+        self.lab.shell("n0", f"rm -f {outcome}; kill -{signal} {self.pid()}")
+        self.lab.wait_for("n0", f"test -e {outcome}", timeout_s=LIMIT_S)
 
     def is_healthy(self) -> bool:
         return self.cluster.tool("n0", "nodestatus", check=False).returncode == 0
@@ -116,10 +114,10 @@ def test_a_service_that_cannot_start_makes_the_node_unhealthy(lab: Lab) -> None:
 
 
 @pytest.mark.long
-def test_the_watcher_ends_with_a_killed_daemon_and_the_next_daemon_has_its_own(lab: Lab) -> None:
+def test_the_agent_ends_with_a_killed_daemon_and_the_next_daemon_has_its_own(lab: Lab) -> None:
     service = Service(lab)
     service.cluster.kill("n0")
-    wait_until("no watcher", lambda: not service.run("pgrep -f '[s]ervice-ended'").stdout, timeout_s=LIMIT_S)
+    wait_until("no agent", lambda: not service.run("pgrep -x ctdbpy-agent").stdout, timeout_s=LIMIT_S)
     service.start()
     assert service.monitor() == (0, "")
     service.kill()
