@@ -83,11 +83,10 @@ class ServiceKind(Kind):
                 scripts.take_back(service.script)
             run.record(service)
         for service in run.document.values(Service):
-            if run.is_applied(service):
-                if service.is_on and _is_missed(scripts, service.script):
-                    run.conditions.append(codes.SERVICE_DISABLED(script=service.script, option=SKIP_OPTION))
-            elif not _waits_for_setup(run, service):
+            if not (run.is_applied(service) or _waits_for_setup(run, service)):
                 run.apply(service, _turn_on if service.is_on else _turn_off)
+            if run.is_applied(service) and service.is_on and _is_missed(scripts, service.script):
+                run.conditions.append(codes.SERVICE_DISABLED(script=service.script, option=SKIP_OPTION))
 
 
 def require_server(scripts: Scripts, script: str) -> bool:

@@ -80,7 +80,8 @@ class ShareKind(Kind):
             return
         # The registry is the cluster's, and may be newer than what this node has applied last.
         may_write = not run.is_fallback
-        if may_write:
+        starts_without_smbd = run.is_starting and run.host.scripts.is_skipped(SAMBA)
+        if may_write and not starts_without_smbd:
             writing.ensure_loadable(run)
         handles.before_shares(run)
         if may_write and not run.is_starting:
