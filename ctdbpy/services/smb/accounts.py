@@ -7,6 +7,7 @@ import grp
 import pwd
 import re
 import shutil
+import time
 from collections import defaultdict
 from collections.abc import Collection, Iterator
 from contextlib import suppress
@@ -150,12 +151,13 @@ def _domain_group(rid: int, timeout_s: float) -> Account | None:
 
 
 def _look_up(option: str) -> str:
-    """Like `_wbinfo`. A grant looks up many accounts, so a node without winbindd finds that out only once."""
-    return _wbinfo(option) if _had_winbind() else ""
+    """Like `_wbinfo`. A grant looks up many accounts, so a node without winbindd does not ask for each."""
+    return _wbinfo(option) if _had_winbind(int(time.monotonic())) else ""
 
 
 @cache
-def _had_winbind() -> bool:
+def _had_winbind(_second: int) -> bool:
+    """The answer counts only within this second, because winbindd may just be restarting."""
     return has_winbind()
 
 
