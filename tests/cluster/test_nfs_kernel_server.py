@@ -56,7 +56,7 @@ def shell(lab):
             print(node.run(START, timeout_s=TIMEOUT_S))
             yield partial(node.run, timeout_s=TIMEOUT_S)
         finally:
-            print(node.run("cat /var/log/ctdb/* /run/ctdb/*/history", timeout_s=TIMEOUT_S, check=False))
+            print(node.run("cat /var/log/ctdb/*", timeout_s=TIMEOUT_S, check=False))
 
 
 def test_the_first_export_has_only_nfsv3_and_demands_a_privileged_port(lab, shell):
