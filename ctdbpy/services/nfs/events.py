@@ -70,6 +70,7 @@ def _start(event: ScriptEvent, server: NfsServer) -> None:
     event.warnings.extend(map(format_advice, server.configuration_warnings()))
     managed_exports.write_file(event, server)
     with tolerate_check_errors(event):
+        kerberos.follow(event)  # A script before this one may keep `monitor` from getting here.
         kerberos.update(event, registers=False)
     managed_exports.write_file(event, server)  # The mapping of users depends on whose keys there are.
     mount_guard.before_start(event, _file_server(server))

@@ -32,7 +32,7 @@ from ctdbpy.wire.maintenance import DATABASE, TEXT_MAX, Maintenance, record_key
 from ctdbpy.wire.nodes import NodeEntry
 
 _TIMEOUT_S: Final = 10.0
-FINISH_DRAIN: Final = Job("drain", timeout_s=600)
+FINISH_DRAIN: Final = Job("drain", timeout_s=600, is_essential=True)
 
 
 @dataclass(frozen=True, slots=True)
