@@ -35,6 +35,16 @@ from ctdbpy.wire.constants import HANDLE_BACKUP_SUFFIX
 
 #: Hash chains of a new file: upstream's tunable DatabaseHashSize.
 HASH_SIZE: Final = 100001
+#: These volatile databases have a record for each client or named lock, and not for each open file. A chain
+#: costs 44 bytes of locked memory, and each recovery locks it. So by default they get a tenth of the chains.
+_SMALL_VOLATILE: Final = (
+    "g_lock.tdb",
+    "smbXsrv_client_global.tdb",
+    "smbXsrv_session_global.tdb",
+    "smbXsrv_tcon_global.tdb",
+    "smbXsrv_version_global.tdb",
+)
+_SMALL_HASH_SIZE: Final = 10007
 #: The most hash chains of persistent databases, by the ends of their names.
 _HASH_SIZES_MAX: Final = {
     # libtdb copies the whole hash table for each transaction; an open of a persistent handle takes five.
@@ -129,6 +139,8 @@ def open_database(
     flags = open_flags(kind, mutexes=mutexes)
     if kind is DatabaseKind.PERSISTENT:
         return _open_persistent(path, name, flags, hash_size, now or datetime.now(UTC))
+    if name in _SMALL_VOLATILE and hash_size == HASH_SIZE:
+        hash_size = _SMALL_HASH_SIZE
     require_space(os.fspath(path), hash_size * _CHAIN_SIZE)
     tdb = Tdb.open(path, hash_size=hash_size, flags=flags)
     if not _is_empty(tdb):

@@ -190,7 +190,10 @@ class Tunables(Structure):
         "the longest automatic ban, also of a flapping node; the default for an administrator's ban",
     )
     database_hash_size: int = _tunable(
-        "DatabaseHashSize", 100001, "chains", "number of hash chains in a new TDB file"
+        "DatabaseHashSize",
+        100001,
+        "chains",
+        "number of hash chains in a new TDB file; at the default, those of sessions and g_lock.tdb get 10007",
     )
     # Dead records are reused only in their own hash chain, so with random keys they make a file grow.
     database_max_dead: int = _no_effect(

@@ -190,6 +190,15 @@ def test_the_hash_table_fits_the_database(tmp_path, name, chains):
         assert tdb.hash_size == chains
 
 
+@pytest.mark.parametrize(
+    ("name", "tunable", "chains"),
+    [("locking.tdb", 100001, 100001), ("g_lock.tdb", 100001, 10007), ("g_lock.tdb", 200003, 200003)],
+)
+def test_small_volatile_databases_get_fewer_chains_unless_the_tunable_is_set(tmp_path, name, tunable, chains):
+    with open_database(tmp_path, name, 0, DatabaseKind.VOLATILE, hash_size=tunable) as tdb:
+        assert tdb.hash_size == chains
+
+
 @pytest.mark.parametrize("is_disk_full", [False, True])
 def test_an_existing_file_gets_the_smaller_hash_table_and_loses_nothing(tmp_path, is_disk_full):
     path, records = (
