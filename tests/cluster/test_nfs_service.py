@@ -48,7 +48,7 @@ def test_the_lock_node_sees_clients_and_not_forwarders(nfs: NfsCluster, held: He
     clients = {nfs.lab.address("c0"), nfs.lab.address("c1")}
     assert nfs.holders(held.c) == clients, "noted before their locks were granted"
     for host in nfs.lab.nodes:
-        watched = list(nfs.lab.path(host, "/var/lib/ctdb/nfs/statd/sm").iterdir())
+        watched = list(nfs.lab.path(host, "/run/ctdb/nfs-statd/sm").iterdir())
         assert len(watched) == (2 if host == held.lock_node else 0), host
 
 

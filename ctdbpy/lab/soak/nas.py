@@ -49,7 +49,7 @@ _MEASURE: Final = f"""{FIND_DAEMON}
     ls /proc/$pid/fd | wc -l
     ls -d /proc/[0-9]* | wc -l
     # rpc.statd has a file for each NFSv3 client, on the node that is the lock node now.
-    find {DATABASE_DIR} -type f ! -path '*/statd/sm/*' | wc -l
+    find {DATABASE_DIR} -type f | wc -l
     du -sk {DATABASE_DIR} | cut -f1"""
 _TRACEBACK: Final = re.compile(
     r"Traceback \(most recent call last\)(?:.*\n)+?.*?(\w+(?:Error|Exception)\b.*)"

@@ -35,6 +35,9 @@ COMMAND_TIMEOUT_S: Final = 10.0
 #: The lock manager's procedure that the status monitor calls when a client has restarted.
 NLM_SM_NOTIFY: Final = 16
 _STATUS_MONITOR: Final = oncrpc.RpcService("status", oncrpc.STATUS, 1)
+#: Not on a disk: if that is full, rpc.statd cannot note a client, and the lock manager refuses its reclaims.
+_STATD_DIR: Final = Path("/run/ctdb/nfs-statd")
+_OLD_STATD_DIR: Final = Path("/var/lib/ctdb/nfs/statd")
 _PING_TIMEOUT_S: Final = 1.0
 _RPCBIND: Final = Daemon(("rpcbind",), ("rpcbind", "-w"), "rpcbind")
 #: systemd starts this unit with rpcbind, and would start rpcbind again for the next call to its port.
@@ -75,16 +78,23 @@ class NfsServer(ABC):
         self.etc = Path(event.option("CTDB_SYS_ETCDIR", "/etc"))
         self._lock_port = event.option_int("CTDB_NFS_LOCK_PORT", 599, minimum=1, maximum=65535)
         self.status_port = event.option_int("CTDB_NFS_STATUS_PORT", 595, minimum=1, maximum=65535)
-        state = event.option("CTDB_NFS_STATD_DIR", "/var/lib/ctdb/nfs/statd")
-        callout = event.base / "statd-callout"
-        command = ["rpc.statd", "--no-notify", "--port", str(self.status_port)]
-        command += ["--state-directory-path", state]
-        if callout.exists():
-            command += ["--ha-callout", str(callout)]
-        self._statd_state = Path(state)
         self._statd_cwd: Path | None = None
         self._restarted: set[str] = set()
-        self._statd = Daemon(("rpc-statd", "nfs-statd"), tuple(command), "rpc.statd")
+
+    @property
+    def _statd(self) -> Daemon:
+        command = ["rpc.statd", "--no-notify", "--port", str(self.status_port)]
+        command += ["--state-directory-path", str(self._statd_state)]
+        callout = self.event.base / "statd-callout"
+        if callout.exists():
+            command += ["--ha-callout", str(callout)]
+        return Daemon(("rpc-statd", "nfs-statd"), tuple(command), "rpc.statd")
+
+    @property
+    def _statd_state(self) -> Path:
+        """A server that an older release has started keeps its lists where they are, until `start`."""
+        default = _STATD_DIR if _STATD_DIR.exists() else _OLD_STATD_DIR
+        return Path(self.event.option("CTDB_NFS_STATD_DIR") or default)
 
     @property
     def lock_port(self) -> int:
@@ -102,6 +112,8 @@ class NfsServer(ABC):
         """Start the server and its helpers. Raises ServiceError."""
         if not service_control.is_running(self.event, _RPCBIND):
             service_control.start(self.event, _RPCBIND)
+        if not self.event.option("CTDB_NFS_STATD_DIR"):
+            _create_statd_directory()
         _clear_statd_lists(self._statd_state)
         service_control.restart(self.event, self._statd)
         # A systemd unit has a directory of its own, which only the running process shows.
@@ -356,6 +368,15 @@ class NfsServer(ABC):
 
         changed: the paths of new, changed and removed exports, by id.
         """
+
+
+def _create_statd_directory() -> None:
+    """rpc.statd runs as the owner of its directory, so one that the site has chosen carries over."""
+    for name in ("", "sm", "sm.bak"):
+        (_STATD_DIR / name).mkdir(parents=True, exist_ok=True)
+        with suppress(FileNotFoundError):
+            old = (_OLD_STATD_DIR / name).stat()
+            os.chown(_STATD_DIR / name, old.st_uid, old.st_gid, follow_symlinks=False)
 
 
 def _clear_statd_lists(directory: Path) -> bool:
