@@ -48,7 +48,6 @@ _MEASURE: Final = f"""{FIND_DAEMON}
     grep RssAnon /proc/$pid/status | tr -dc '0-9\\n'
     ls /proc/$pid/fd | wc -l
     ls -d /proc/[0-9]* | wc -l
-    # rpc.statd has a file for each NFSv3 client, on the node that is the lock node now.
     find {DATABASE_DIR} -type f | wc -l
     du -sk {DATABASE_DIR} | cut -f1"""
 _TRACEBACK: Final = re.compile(
