@@ -69,6 +69,21 @@ def cut_off(bed, mounts):
 
 
 @pytest.mark.release
+def test_a_lock_node_with_a_full_disk_grants_the_reclaims():
+    with Bed(2, ["nfs"]) as bed, Lockers(bed, [3]) as lockers:
+        old = lock_node(bed)
+        bed.lab.shell(
+            other_than(bed, old),
+            """cd /var/lib/ctdb; touch filler
+            for size in 1G 64M 4M 256K 4K; do
+                while fallocate -o $(stat -c %s filler) -l $size filler; do :; done
+            done""",
+        )
+        bed.stop_daemon(old)
+        assert not lockers.report().problems
+
+
+@pytest.mark.release
 def test_an_nfsv3_lock_is_released_after_its_address_has_moved_to_the_lock_node_or_away():
     with Bed(3, ["nfs"]) as bed, NfsHost(bed.lab) as one, NfsHost(bed.lab) as two:
         bed.wait_no_grace()

@@ -9,7 +9,7 @@ import signal
 import socket
 import subprocess
 import sys
-from contextlib import suppress
+from contextlib import closing, suppress
 from pathlib import Path
 
 import psutil
@@ -221,8 +221,32 @@ def test_a_new_agent_takes_a_running_job_over_and_reports_its_result(node):
     node.wait_for_agent()
     node.gate.touch()
     wait(lambda: "it is broken" in node.run("95.database", "monitor", **options).said)
+    done = node.run("95.database", "monitor", **options)
+    assert done.status == 0 and done.said.startswith("TROUBLE: cannot back up all persistent databases: ")
     assert node.calls("tool") == []
     assert "WARNING: agent: job 'backup'" in (node.directory / "log").read_text()
+
+
+@pytest.mark.release
+def test_keytabs_are_updated_without_delaying_the_event_and_a_failure_is_reported(tmp_path_factory):
+    with closing(Node(tmp_path_factory.mktemp("k"))) as node:
+        node.check()
+        node.wait_for_agent()
+        node.program(
+            "testparm", "echo security = ADS; echo realm = LAB.TEST; echo sync machine password script = x"
+        )
+        node.program("net", f'[ "$1" = ads ] || exit 0; {node.wait_for_gate}; echo disk full; exit 1')
+        # The job asks the daemon, which refuses that. The agent keeps its connection.
+        with node.daemon.accept()[0]:
+            node.daemon.close()
+            assert node.run("46.update-keytabs", "monitor") == Ended(0, "")
+            node.gate.touch()
+            warning = "TROUBLE: cannot update the keytabs: 'net ads keytab' failed: disk full\n"
+            wait(lambda: node.run("46.update-keytabs", "monitor") == Ended(0, warning))
+        assert node.calls("net")[:2] == [
+            "net ads keytab create --machine-pass --option=sync machine password script=",
+            "net cache search NEG_CONN_CACHE/*",
+        ]
 
 
 @pytest.mark.ci

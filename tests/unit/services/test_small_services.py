@@ -3,12 +3,10 @@
 
 from __future__ import annotations
 
-import os
 from pathlib import Path
 
 import pytest
 
-from ctdbpy.services.runtime import checks
 from tests.unit.services.stand import Ended, Stand
 
 
@@ -87,24 +85,6 @@ def test_an_invalid_check_is_reported(stand: Stand, check: str) -> None:
 
 
 # -- keytabs -------------------------------------------------------------------------------------------
-
-
-@pytest.mark.release
-def test_keytabs_are_updated_without_delaying_the_event_and_a_failure_is_reported(stand: Stand) -> None:
-    os.mkfifo(stand.directory / "go")
-    stand.program(
-        "testparm", "echo security = ADS; echo realm = LAB.TEST; echo sync machine password script = x"
-    )
-    stand.program("net", f'[ "$1" = ads ] || exit 0; read _ <"{stand.directory}/go"; echo disk full; exit 1')
-    assert stand.run("46.update-keytabs", "monitor") == Ended(0, "")
-    (stand.directory / "go").write_text("\n")
-    with checks.locked(stand.state / "keytabs" / "lock"):
-        warning = "TROUBLE: cannot update the keytabs: 'net ads keytab' failed: disk full\n"
-        assert stand.run("46.update-keytabs", "monitor") == Ended(0, warning)
-    assert stand.calls("net") == [
-        "net ads keytab create --machine-pass --option=sync machine password script=",
-        "net cache search NEG_CONN_CACHE/*",
-    ]
 
 
 # -- clamd -----------------------------------------------------------------------------------------------

@@ -240,10 +240,6 @@ def test_a_failed_backup_is_reported_and_the_others_are_made(stand: Stand) -> No
     assert "cannot back up all persistent databases: cannot run 'ctdb backupdb one.tdb" in done.said
     with tarfile.open(backups(stand)[0]) as tar:
         assert tar.getnames() == ["two.tdb.backup"]
-    # The node is healthy nevertheless.
-    done = stand.run("95.database", "monitor", **options(stand))
-    assert done.status == 0
-    assert done.said.startswith("TROUBLE: cannot back up all persistent databases: ")
 
 
 def test_the_leader_makes_one_backup_a_day(stand: Stand) -> None:
