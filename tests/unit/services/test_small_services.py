@@ -84,9 +84,6 @@ def test_an_invalid_check_is_reported(stand: Stand, check: str) -> None:
     assert done.said.startswith(f"cannot check '{check}' of CTDB_MONITOR_HOSTS: ")
 
 
-# -- keytabs -------------------------------------------------------------------------------------------
-
-
 # -- clamd -----------------------------------------------------------------------------------------------
 
 
