@@ -36,7 +36,7 @@ from ctdbpy.wire.constants import HANDLE_BACKUP_SUFFIX
 #: Hash chains of a new file: upstream's tunable DatabaseHashSize.
 HASH_SIZE: Final = 100001
 #: These volatile databases have a record for each client or named lock, and not for each open file. A chain
-#: costs 44 bytes of locked memory, and each recovery locks it. So by default they get a tenth of the chains.
+#: costs 44 bytes of locked memory, and each recovery locks it. So by default they get fewer chains.
 _SMALL_VOLATILE: Final = (
     "g_lock.tdb",
     "smbXsrv_client_global.tdb",
@@ -44,7 +44,9 @@ _SMALL_VOLATILE: Final = (
     "smbXsrv_tcon_global.tdb",
     "smbXsrv_version_global.tdb",
 )
-_SMALL_HASH_SIZE: Final = 10007
+#: No fewer: if a recovery changes less than 100 KiB, libtdb grows the file by a hundred times that, and not
+#: by twice. That is more than the file's reserve, so the recovery would fail on a full disk.
+_SMALL_HASH_SIZE: Final = 26003
 #: The most hash chains of persistent databases, by the ends of their names.
 _HASH_SIZES_MAX: Final = {
     # libtdb copies the whole hash table for each transaction; an open of a persistent handle takes five.

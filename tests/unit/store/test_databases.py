@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from ctdbpy.errors import StoreError
+from ctdbpy.store import reserves
 from ctdbpy.store.databases import (
     CorruptDatabase,
     DatabaseKind,
@@ -192,11 +193,22 @@ def test_the_hash_table_fits_the_database(tmp_path, name, chains):
 
 @pytest.mark.parametrize(
     ("name", "tunable", "chains"),
-    [("locking.tdb", 100001, 100001), ("g_lock.tdb", 100001, 10007), ("g_lock.tdb", 200003, 200003)],
+    [("locking.tdb", 100001, 100001), ("g_lock.tdb", 100001, 26003), ("g_lock.tdb", 200003, 200003)],
 )
 def test_small_volatile_databases_get_fewer_chains_unless_the_tunable_is_set(tmp_path, name, tunable, chains):
     with open_database(tmp_path, name, 0, DatabaseKind.VOLATILE, hash_size=tunable) as tdb:
         assert tdb.hash_size == chains
+
+
+@pytest.mark.parametrize("name", ["locking.tdb", "g_lock.tdb"])
+def test_the_first_recovery_of_a_volatile_database_fits_into_its_reserve(tmp_path, name):
+    with open_database(tmp_path, name, 0, DatabaseKind.VOLATILE) as tdb:
+        limit = tdb.map_size + reserves._wanted_bytes(tdb)
+        tdb.store(b"key", bytes(100))
+        with tdb.transaction():
+            tdb.wipe_all()
+            tdb.store(b"key", bytes(100))
+        assert tdb.map_size <= limit
 
 
 @pytest.mark.parametrize("is_disk_full", [False, True])
