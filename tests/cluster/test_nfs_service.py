@@ -183,7 +183,7 @@ def test_a_lock_outlives_the_lock_node(nfs: NfsCluster, held: Held) -> None:
     steps = ["a grace period begins", "clients of lock-node may reclaim", "notified clients"]
     # The node that has taken the client's address notifies it. That need not be the new lock node.
     logs = [nfs.log(host).rpartition("is silent")[2] for host in (held.b, held.c)]
-    first = [min(re.findall(rf"at ([\d:.]+): {step}", "".join(logs))) for step in steps]
+    first = [min(re.findall(rf"(?m)^(\S+) .*: {step}", "".join(logs))) for step in steps]
     assert first == sorted(first)
 
 
