@@ -167,6 +167,7 @@ def test_a_lock_outlives_the_lock_node(nfs: NfsCluster, held: Held) -> None:
     thief = Repeated(held.thief, *held.steal())
     worker = Repeated(held.worker, "write", held.address_c, held.file, 0, "again")
     thief.wait_for("denied")
+    log_sizes = {host: len(nfs.log(host)) for host in (held.b, held.c)}
     nfs.lab.power_off(held.lock_node)
     try:
         assert held.told() % 2 == 1, "a state in which the server is up"
@@ -182,7 +183,7 @@ def test_a_lock_outlives_the_lock_node(nfs: NfsCluster, held: Held) -> None:
     assert worker.answers() == {"5"}, "each write at another address was done"
     steps = ["a grace period begins", "clients of lock-node may reclaim", "notified clients"]
     # The node that has taken the client's address notifies it. That need not be the new lock node.
-    logs = [nfs.log(host).rpartition("is silent")[2] for host in (held.b, held.c)]
+    logs = [nfs.log(host)[size:] for host, size in log_sizes.items()]
     first = [min(re.findall(rf"(?m)^(\S+) .*: {step}", "".join(logs))) for step in steps]
     assert first == sorted(first)
 
