@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import importlib
 from typing import Final
 
 from ctdbpy.admin import risk_survey
@@ -16,17 +15,11 @@ from ctdbpy.services.nas import node, previous_versions
 from ctdbpy.services.network import address_conflict
 from ctdbpy.services.nfs import kerberos
 from ctdbpy.services.runtime import configured, supervisor
-from ctdbpy.services.runtime.event import SERVICES, ScriptEvent
+from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.jobs import Job
 from ctdbpy.services.smb import configuration_cache
-from ctdbpy.services.storage import mount_guard
+from ctdbpy.services.storage import mount_watcher
 from ctdbpy.services.system import backup, maintenance, risks
-
-
-def _watch_mounts(event: ScriptEvent) -> None:
-    """Each file server handles this as an event, because only it knows its shares."""
-    (service,) = event.arguments
-    importlib.import_module(SERVICES[service]).run(event)
 
 
 def _finish_drain(event: ScriptEvent) -> None:
@@ -51,7 +44,7 @@ JOBS: Final[dict[Job, JobFunction]] = {
     supervisor.JOB: supervisor.run_exit_event,
     # Watchers.
     alerts.JOB: watcher.watch,
-    mount_guard.WATCH_JOB: _watch_mounts,
+    mount_watcher.JOB: mount_watcher.watch,
     kerberos.JOB: kerberos.watch,
     address_conflict.JOB: address_conflict.watch,
 }

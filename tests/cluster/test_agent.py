@@ -101,11 +101,7 @@ def test_addresses_move_without_agents_and_no_session_or_lock_is_lost(bed, signa
         assert signal in bed.lab.shell("n1", "net conf showshare share")
     bed.ctl("node enable 1")
     watchers = bed.lab.shell("n0", "pgrep -af '^ctdbpy job (watch|alerts)' | cut -d' ' -f4-")
-    assert sorted(map(str.strip, watchers.splitlines())) == [
-        "alerts",
-        "watch-mounts nfs",
-        "watch-mounts samba",
-    ]
+    assert sorted(map(str.strip, watchers.splitlines())) == ["alerts", "watch-mounts"]
 
 
 @contextmanager
@@ -147,8 +143,8 @@ def test_a_node_whose_run_directory_is_full_applies_changes_and_guards_its_mount
     lab.shell("n1", f"cat /dev/zero >{HOME}/filler || true")
     try:
         for _ in range(2):  # The agent restarts a watcher once without a request.
-            lab.shell("n1", "pkill -KILL -f '^ctdbpy job watch-mounts nfs'")
-            lab.wait_for("n1", "sleep 1; pgrep -f '^ctdbpy job watch-mounts nfs'")
+            lab.shell("n1", "pkill -KILL -f '^ctdbpy job watch-mounts'")
+            lab.wait_for("n1", "sleep 1; pgrep -f '^ctdbpy job watch-mounts'")
         bed.ctl("group add late")
         assert lab.shell("n1", "getent group late")
     finally:

@@ -46,8 +46,6 @@ EXPORTS = {
 LIMIT_S = 180
 #: Each node has one of each, by the command lines of both releases.
 WATCHERS = (
-    "samba watch-mounts|job watch-mounts samba",
-    "nfs watch-mounts|job watch-mounts nfs",
     r"alerts\.watcher|job alerts",
     r"iscsi\.supervisor",
 )
@@ -232,8 +230,10 @@ def check_changes(bed, host, name):
 def check_processes(bed, host, tree, *, is_restarted):
     """Each watcher runs once. Those of the other release may stay until the daemon is restarted."""
     wanted = dict.fromkeys(WATCHERS, 1) | {r"-m ctdbpy\.agent": int(tree == ROOT)}
-    if tree != ROOT:
-        wanted["exit_watch"] = 2
+    if tree == ROOT:
+        wanted["job watch-mounts"] = 1
+    else:
+        wanted |= {"exit_watch": 2, "samba watch-mounts": 1, "nfs watch-mounts": 1}
     if is_restarted:
         wanted[r"exit_watch|alerts\.watcher|(nfs|samba) watch-mounts" if tree == ROOT else "ctdbpy job"] = 0
         wanted["statd handover"] = 2  # The second one restarts the first.

@@ -55,7 +55,7 @@ def run(event: ScriptEvent) -> None:
         case mount_guard.LOST_EVENT:
             mount_guard.on_storage_lost(event, _file_server(configured_server(event)))
         case mount_guard.WATCH_EVENT:
-            mount_guard.watch_mounts(event, _file_server(configured_server(event)))
+            mount_guard.on_mounts_changed(event, _file_server(configured_server(event)))
         case _:
             pass  # other events are ignored
 

@@ -79,7 +79,7 @@ def run(event: ScriptEvent) -> None:
         case mount_guard.LOST_EVENT:
             mount_guard.on_storage_lost(event, _file_server(event, smbd))
         case mount_guard.WATCH_EVENT:
-            mount_guard.watch_mounts(event, _file_server(event, smbd))
+            mount_guard.on_mounts_changed(event, _file_server(event, smbd))
         case _:
             pass  # other events are ignored
 

@@ -10,31 +10,23 @@ upgrade, the watcher of the last release still runs. So the lock and the markers
 
 from __future__ import annotations
 
-import os
-import select
-import socket
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
 from typing import Final
 
 from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition
-from ctdbpy.config.schema import mounts
 from ctdbpy.errors import CtdbpyError, ServiceError
-from ctdbpy.services.runtime import checks, configured, supervisor
+from ctdbpy.services.runtime import checks, supervisor
 from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.runtime.jobs import Job
 from ctdbpy.services.runtime.state import Marker
-from ctdbpy.services.storage import expected_mounts
+from ctdbpy.services.storage import expected_mounts, mount_watcher
 from ctdbpy.services.storage.expected_mounts import Obstacle
 from ctdbpy.services.storage.file_server import FileServer
 
-#: The event of the process that watches the mounts. No daemon sends it.
-WATCH_EVENT: Final = "watch-mounts"
-WATCH_JOB: Final = Job(WATCH_EVENT, timeout_s=None, is_essential=True)
+WATCH_EVENT: Final = mount_watcher.EVENT
 #: The daemon's event for a dead mount, which it is about to replace.
 LOST_EVENT: Final = "storagelost"
-_RETRY_MS: Final = 1000
 
 #: This module has stopped the server, and only this module may start it.
 _STOPPED: Final = Marker("shares/{}/stopped")
@@ -102,34 +94,17 @@ def is_stopped(event: ScriptEvent, service: str) -> bool:
     return _STOPPED.of(service).exists(event)
 
 
-def watch_mounts(event: ScriptEvent, file_server: FileServer) -> None:
-    """Call `enforce_mounts` at each change of the mounts, until the daemon exits.
-
-    The next `monitor` event would be seconds late, and does not reach this script if an earlier one fails.
-    If the watcher of the last release still runs, this one stands by: that one can fail on upgraded modules.
-    """
-    script = event.base / "events" / "legacy" / f"{file_server.script}.script"
-    with (
-        checks.locked(file_server.state_dir(event) / WATCH_EVENT),
-        socket.socket(socket.AF_UNIX) as daemon,
-        mounts.MOUNTS.open("rb") as table,
-    ):
-        daemon.connect(str(configured.daemon_socket(event)))
-        poll = select.poll()
-        poll.register(daemon, select.POLLRDHUP)
-        poll.register(table, select.POLLPRI)
-        while os.access(script, os.X_OK):
-            timeout_ms, was_stopped = None, is_stopped(event, file_server.service)
-            try:
-                enforce_mounts(event, file_server)
-            except CtdbpyError:
-                # `monitor` reports it. A program may yet create the share's directory on the local disk.
-                timeout_ms = None if is_stopped(event, file_server.service) else _RETRY_MS
-            if is_stopped(event, file_server.service) is not was_stopped:
-                with suppress(CtdbpyError):
-                    supervisor.request_check(event)
-            if daemon.fileno() in dict(poll.poll(timeout_ms)):
-                return
+def on_mounts_changed(event: ScriptEvent, file_server: FileServer) -> None:
+    """Handle the watcher's event. Raises CtdbpyError to have it repeated."""
+    was_stopped = is_stopped(event, file_server.service)
+    try:
+        enforce_mounts(event, file_server)
+    except CtdbpyError:
+        if not is_stopped(event, file_server.service):
+            raise  # A program may yet create the share's directory on the local disk.
+    finally:
+        if is_stopped(event, file_server.service) is not was_stopped:
+            supervisor.request_check(event)
 
 
 def is_skipped(event: ScriptEvent, file_server: FileServer) -> bool:

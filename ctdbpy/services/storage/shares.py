@@ -19,10 +19,10 @@ from ctdbpy.conditions.condition import Condition
 from ctdbpy.config.schema import mounts
 from ctdbpy.errors import ServiceError
 from ctdbpy.services.facts.locations import Share
-from ctdbpy.services.runtime import checks, directories, jobs
+from ctdbpy.services.runtime import checks, directories
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.state import Lifetime, StateFile
-from ctdbpy.services.storage import expected_mounts, mount_guard, share_probes, space
+from ctdbpy.services.storage import expected_mounts, mount_guard, mount_watcher, share_probes, space
 from ctdbpy.services.storage.expected_mounts import MountPoints
 from ctdbpy.services.storage.file_server import FileServer
 from ctdbpy.services.storage.share_probes import PROBES_MAX, Probe
@@ -221,7 +221,7 @@ def _guard_mounts(event: ScriptEvent, file_server: FileServer, mount_points: Mou
     if mount_points != expected_mounts.remembered(event, file_server):
         expected_mounts.REMEMBERED.of(file_server.service).write(event, mount_points)
     if mount_points:
-        jobs.follow(event, mount_guard.WATCH_JOB, file_server.service)
+        mount_watcher.follow(event, file_server.service)
 
 
 def _remember_writable(

@@ -1,0 +1,117 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The one process of a node that waits for changes of the mounts, and passes each on to the file servers.
+
+The next `monitor` event would be seconds late, and does not reach a script if an earlier one fails. Each
+server gets its event in a child process, with its own script's options. So one that hangs delays no other.
+"""
+
+from __future__ import annotations
+
+import importlib
+import logging
+import os
+import select
+import socket
+from dataclasses import dataclass
+from typing import Final, NoReturn
+
+from ctdbpy.config.schema import mounts
+from ctdbpy.errors import CheckError, CtdbpyError
+from ctdbpy.services.runtime import configured, jobs
+from ctdbpy.services.runtime.event import SERVICES, ScriptEvent
+from ctdbpy.services.runtime.jobs import Job
+from ctdbpy.services.runtime.state import Marker, StateFile
+
+log = logging.getLogger(__name__)
+
+#: The event for a change of the mounts. No daemon sends it. If it fails, it is repeated.
+EVENT: Final = "watch-mounts"
+JOB: Final = Job(EVENT, timeout_s=None, is_essential=True)
+_SCRIPTS: Final = {"samba": "50.samba", "nfs": "60.nfs"}
+_OPTION_PREFIX: Final = "CTDB"
+_RETRY_MS: Final = 1000
+
+#: The options of each service that wants the event. On a full disk, the file is empty.
+_OPTIONS: Final = StateFile("shares/{}/watched", dict[str, str])
+_WATCHED: Final = Marker("shares/{}/watched")
+
+
+def follow(event: ScriptEvent, service: str) -> None:
+    """Have a service get EVENT from now on, with the options of this event."""
+    options = {name: value for name, value in event.environ.items() if name.startswith(_OPTION_PREFIX)}
+    try:
+        _OPTIONS.of(service).write(event, options)
+    except CheckError:
+        _WATCHED.of(service).set(event)
+    jobs.follow(event, JOB)
+
+
+def watch(event: ScriptEvent) -> None:
+    """The job. It ends with the daemon, or when no file server's script is enabled."""
+    servers = [_Server(event, service) for service in _SCRIPTS]
+    with socket.socket(socket.AF_UNIX) as daemon, mounts.MOUNTS.open("rb") as table:
+        daemon.connect(str(configured.daemon_socket(event)))
+        while any(map(event.is_enabled, _SCRIPTS.values())):
+            poll = select.poll()
+            poll.register(daemon, select.POLLRDHUP)
+            poll.register(table, select.POLLPRI)
+            for server in servers:
+                server.start_if_due()
+                if server.pidfd is not None:
+                    poll.register(server.pidfd, select.POLLIN)
+
+            ready = dict(poll.poll(_RETRY_MS))
+            if daemon.fileno() in ready:
+                return
+            for server in servers:
+                if server.pidfd in ready:
+                    server.reap()
+                if table.fileno() in ready or (not ready and server.needs_retry):
+                    server.is_due = True
+
+
+@dataclass(slots=True)
+class _Server:
+    """The events of one service. pid, pidfd: of the child that handles one now."""
+
+    event: ScriptEvent
+    service: str
+    is_due: bool = True
+    needs_retry: bool = False
+    pid: int = 0
+    pidfd: int | None = None
+
+    def start_if_due(self) -> None:
+        if not self.is_due or self.pidfd is not None:
+            return
+        if _WATCHED.of(self.service).exists(self.event) and self.event.is_enabled(_SCRIPTS[self.service]):
+            self.is_due = self.needs_retry = False
+            self.pid = os.fork()
+            if self.pid == 0:
+                _handle_in_child(self.event, self.service)
+            self.pidfd = os.pidfd_open(self.pid)
+
+    def reap(self) -> None:
+        assert self.pidfd is not None
+        os.close(self.pidfd)
+        self.pidfd = None
+        self.needs_retry = os.waitpid(self.pid, 0)[1] != 0
+
+
+def _handle_in_child(watcher: ScriptEvent, service: str) -> NoReturn:
+    status = 1
+    try:
+        if options := _OPTIONS.of(service).read(watcher):
+            for name in list(os.environ):
+                if name.startswith(_OPTION_PREFIX):
+                    del os.environ[name]
+            os.environ.update(options)
+        event = ScriptEvent.from_environment(EVENT, (), os.environ)
+        importlib.import_module(SERVICES[service]).run(event)
+        status = 0
+    except (CtdbpyError, OSError):
+        pass  # `monitor` reports it.
+    except Exception:
+        log.exception("cannot guard the mounts of %s", _SCRIPTS[service])
+    finally:
+        os._exit(status)
