@@ -57,6 +57,14 @@ NO_SERVICE_IN_REACH: Final = _code(
     "see 'ctdbctl why' and the log of the leader",
     cause=Cause.NO_SERVICE,
 )
+CLUSTER_PAUSED: Final = _code(
+    "cluster_paused",
+    _WARNING,
+    "the cluster is paused until {until}",
+    "An administrator has run 'ctdbctl cluster pause'. Addresses stay on a node whose check or part fails, "
+    "and do not fail back. A lost node still fails over.",
+    "run 'ctdbctl cluster resume' when the work is done",
+)
 NODE_CUT_OFF: Final = _code(
     "node_cut_off",
     _ERROR,
@@ -746,7 +754,7 @@ DATABASE_DISK_FAILING: Final = _code(
 PUBLIC_PORT_DEAD: Final = _code(
     "public_port_dead",
     _WARNING,
-    "'{interface}' has a link, but no other node or router answers there any more",
+    "'{interface}' has a link, but no node, router or client answers there any more",
     "If the public side of the other nodes works, this one gives up its addresses until it gets answers "
     "again.",
     "check the switch port, its VLAN and the cable",
@@ -792,7 +800,8 @@ NODE_SLOW: Final = _code(
     _WARNING,
     "{peers:nodes} often answered this node late",
     "Packets of the private network are lost, or a host keeps pausing. A node that is late for all others, "
-    "while these are prompt among themselves, is banned until that ends.",
+    "while these are prompt among themselves, is banned until that ends. Pauses have to go on for "
+    "three minutes for that.",
     "check the private ports and cables, and the load of that host",
 )
 NODE_CLEARLY_WORSE: Final = _code(

@@ -8,6 +8,7 @@ from typing import Protocol
 from ctdbpy.conditions.condition import Condition
 from ctdbpy.core.arbitration.client import ArbiterClient
 from ctdbpy.core.configuration.cluster_keys import ClusterKeys
+from ctdbpy.core.configuration.cluster_pause import ClusterPause
 from ctdbpy.core.configuration.drift import ConfigurationDrift
 from ctdbpy.core.configuration.rollback import CommitConfirm
 from ctdbpy.core.diagnostics.memory import shallow_size, talloc_report
@@ -32,7 +33,7 @@ from ctdbpy.core.fencing.power_status import PowerStatus
 from ctdbpy.core.fencing.shared_disk import SharedDisk
 from ctdbpy.core.fencing.storage import StorageRelease
 from ctdbpy.core.fencing.watchdogs import Watchdogs
-from ctdbpy.core.inputs import PeerStateChanged, PublicAddressEntry
+from ctdbpy.core.inputs import InterfacesChanged, PeerStateChanged, PublicAddressEntry
 from ctdbpy.core.jobs import Jobs
 from ctdbpy.core.leader.monitor import ClusterMonitor
 from ctdbpy.core.leader.partial_failures import PartialFailures
@@ -174,6 +175,7 @@ class Components:
             self.placement_reasons,
             self.home_nodes.read,
         )
+        self.cluster_pause = ClusterPause(state, self.runner, self.routing, self.takeovers.schedule)
         self.notifications = MembershipNotifier(state)
         self.statistics_collector = StatisticsCollector(state)
         self.cluster_lock = ClusterLock(
@@ -271,6 +273,7 @@ class Components:
             self.addresses,
             self.address_repair,
             self.connections,
+            self.cluster_pause,
             self.takeovers,
             self.traverses,
             self.seqnums,
@@ -300,6 +303,13 @@ class Components:
         if reason:
             self.state.emit(Disconnect(event.pnn, reason.text))
             self.link_down(event.pnn, reason)
+
+    def on_host_changed(self, report: InterfacesChanged) -> None:
+        """Interfaces or addresses have changed. A carrier that returns outdates the last health check."""
+        without_link = [each for each in self.addresses.table.interfaces.values() if not each.has_link]
+        self.address_repair.on_host_changed(report)
+        if any(each.has_link for each in without_link):
+            self.health.check_now()
 
     async def reload_nodes(self) -> str:
         """Reload the list of nodes from the configuration. Returns an error, or ""."""
@@ -347,6 +357,7 @@ class Components:
         self.profiles.reconcile()
         self.older_releases.reconcile()
         self.keys.reconcile()
+        self.cluster_pause.reconcile()
         self.freezes.reconcile()
         self.cluster_lock.reconcile()
         self.lock_consistency.reconcile()

@@ -267,7 +267,7 @@ class Node:
             case inputs.ConnectionsEnded(connections):
                 components.connections.add_orphans(connections)
             case inputs.InterfacesChanged():
-                components.address_repair.on_host_changed(event)
+                components.on_host_changed(event)
             case inputs.DuplicateIpDetected():
                 components.address_repair.on_duplicate_ip(event)
             case inputs.Started():

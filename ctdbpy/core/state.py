@@ -24,6 +24,7 @@ from ctdbpy.core.model.roles import Leadership
 from ctdbpy.core.ports import RecordEngine
 from ctdbpy.core.quorum import Quorum as Quorum
 from ctdbpy.core.quorum import QuorumConfig, QuorumRule
+from ctdbpy.policy.action import ActionPolicy
 from ctdbpy.wire.constants import (
     BROADCAST_ACTIVE,
     BROADCAST_ALL,
@@ -340,6 +341,8 @@ class State:
         self.has_fence_devices = config.has_fence_devices
         self.storage = facts.StorageFacts()
         self.parts = PartFacts()
+        #: From `configuration.cluster_pause`.
+        self.is_cluster_paused = False
         self.scripts_first = bool(config.scripts_first)
         self.history = NodeHistory(config.pnn, config.first_event)
         self._listeners: dict[int, Callable[[int, bytes], None]] = {}
@@ -607,6 +610,7 @@ class State:
     def record_pause(self, pnn: int, seconds: float) -> None:
         """Record a pause that caused no failover. Nothing else would explain why clients had to wait."""
         if seconds >= _NOTICEABLE_PAUSE_S:
+            self.liveness.last_pause_s[pnn] = self.now_s
             code = codes.PAUSE_TOLERATED if pnn == self.pnn else codes.SILENCE_TOLERATED
             self.record_event("pause", pnn, code(seconds=f"{seconds:.1f}"))
 
@@ -729,6 +733,11 @@ class State:
     def link_allowance_s(self) -> int:
         """What PauseTolerance adds to a timeout that waits for another node and is no tunable."""
         return link_allowance_s(self.tunables.pause_tolerance)
+
+    @property
+    def action_policy(self) -> ActionPolicy:
+        """Decides which automatic actions are due."""
+        return ActionPolicy(self.tunables.pause_tolerance, self.is_cluster_paused)
 
     def remote_lease_s(self, pnn: int) -> float:
         """On the leader: for how many seconds a remote node that gets no more leases may still serve."""

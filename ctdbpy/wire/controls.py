@@ -382,6 +382,7 @@ _SPECS: Final = (
         "ours; what it serves if no other node can",
     ),
     _live(Control.RUN_ACTION, Text, Text, "ours; JSON; answers late"),
+    _live(Control.PAUSE_CLUSTER, "extensions.PauseRequest", Nothing, "ours; answers late"),
     _live(Control.SET_REQUESTER, Text, Nothing, "ours"),
     _obsolete(Control.GET_NODEMAPv4),
     _obsolete(Control.SET_DMASTER),

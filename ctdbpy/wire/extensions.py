@@ -21,6 +21,7 @@ from ctdbpy.wire.buffers import Reader, Writer, encode_text, read_list, write_li
 from ctdbpy.wire.codecs import Numbers, Structure
 from ctdbpy.wire.fields import (
     Bool32,
+    CountedText,
     Fields,
     UInt32,
     UInt64,
@@ -177,6 +178,19 @@ class ReasonReport(Structure):
         silent_ms = reader.u64("silent_ms") if reader.remaining >= 8 else 0
         count = len(standing)
         return cls(Reasons(reasons[:count]), Reasons(reasons[count:]), recovering_ms, silent_ms)
+
+
+@dataclass(frozen=True, slots=True)
+class PauseRequest(Fields):
+    """Pauses the cluster's automatic actions, or resumes them if no time remains.
+
+    serial: 0 from a tool. Between nodes, the request with the highest one counts.
+    until: the end of the pause, in words for the status.
+    """
+
+    serial: UInt64
+    remaining_ms: UInt32
+    until: CountedText
 
 
 @dataclass(frozen=True, slots=True)

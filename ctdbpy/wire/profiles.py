@@ -31,6 +31,8 @@ PERSISTENT_HANDLES: Final = "persistent-handles"
 EARLY_COMMITS: Final = "early-commits"
 #: Feature: the node answers CHECK_HEALTH and GET_FALLBACK_IPS.
 HEALTH_CHECKS: Final = "health-checks"
+#: Feature: the node answers PAUSE_CLUSTER.
+CLUSTER_PAUSE: Final = "cluster-pause"
 #: Feature: the node reconciles itself with the desired state.
 DESIRED_STATE: Final = "desired-state"
 #: Feature: the node knows the ACLs, purposes, quotas and snapshots of shares, and the FSALs of exports.

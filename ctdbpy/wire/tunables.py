@@ -323,7 +323,7 @@ class Tunables(Structure):
         "PauseTolerance",
         10,
         "s",
-        "how long a host may be paused, or the private network down, without a failover; it extends the "
+        "how long a host may be paused, or a network down, without a failover; it extends the "
         "other timeouts, and delays the failover of a dead host unless its fence device reports it off",
     )
     heartbeat_interval: int = _tunable(

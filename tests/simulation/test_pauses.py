@@ -261,3 +261,14 @@ def test_a_tolerated_pause_that_clients_notice_is_an_event(seconds: float, count
     for node, words in zip(cluster.nodes, ("was silent for 4.", "was paused for 4."), strict=False):
         pauses = [each for each in node.node.state.history.events if each.kind == "pause"]
         assert [(each.pnn, words in each.text) for each in pauses] == [(1, True)] * count
+
+
+@pytest.mark.release
+@pytest.mark.parametrize("trouble", ["member", "leader"])
+def test_tolerated_pauses_ban_a_node_only_when_they_have_gone_on_for_minutes(trouble: str) -> None:
+    cluster = running(3, parts=True)
+    pauses = 0
+    while pauses < 60 and not (harm := harm_of(cluster, trouble, 2)):
+        pauses += 1
+    assert 4 * pauses > 180
+    assert any("its link fails" in line for line in harm)

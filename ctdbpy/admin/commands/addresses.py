@@ -9,6 +9,7 @@ from dataclasses import dataclass, replace
 from ctdbpy.admin.commands.answers import Answer, Done, pnn_or_none
 from ctdbpy.admin.commands.confirmation import predict, warned
 from ctdbpy.admin.commands.definition import Role, command
+from ctdbpy.admin.commands.pause import is_paused
 from ctdbpy.admin.commands.targets import SHORT_TIMEOUT_S, resolve_node
 from ctdbpy.admin.maintenance import impact
 from ctdbpy.client import addresses
@@ -263,6 +264,8 @@ def _served(cluster: Cluster) -> set[str]:
 def distribute(cluster: Cluster) -> Done:
     """Redistribute the public addresses, and wait for the takeover run to finish."""
     cluster.take_over()
+    if is_paused(cluster):
+        return Done("the cluster is paused, so addresses stay on their nodes until 'ctdbctl cluster resume'")
     return Done("the public addresses are distributed")
 
 

@@ -21,6 +21,7 @@ from ctdbpy.admin.commands import luns as _luns
 from ctdbpy.admin.commands import membership as _membership
 from ctdbpy.admin.commands import nas as _nas
 from ctdbpy.admin.commands import nodes as _nodes
+from ctdbpy.admin.commands import pause as _pause
 from ctdbpy.admin.commands import reasons as _reasons
 from ctdbpy.admin.commands import risks as _risks
 from ctdbpy.admin.commands import scripts as _scripts
@@ -82,6 +83,8 @@ class ClusterService(Service[C]):
     lock_status = Method(_cluster.lock_status)
     recover = Method(_cluster.recover)
     activity = Method(_counters.activity)
+    pause_cluster = Method(_pause.pause_cluster)
+    resume_cluster = Method(_pause.resume_cluster)
     why = Method(_reasons.why)
     why_recovery = Method(_reasons.why_recovery)
     why_address = Method(_reasons.why_address)

@@ -19,6 +19,7 @@ from ctdbpy.wire.structures import (
     DbGeneration,
     DbGenerations,
     EventsWanted,
+    PauseRequest,
     Profile,
     Profiles,
     ServedConnections,
@@ -31,6 +32,8 @@ from ctdbpy.wire.text import reason_text
 _CONNECTIONS_WAIT_S = 1.0
 #: GET_EVENTS waits no longer than this for a new event. It is far shorter than any control timeout.
 _EVENTS_WAIT_S = 10.0
+#: Later requests need room for higher numbers.
+_PAUSE_SERIAL_LIMIT = 1 << 63
 #: In GET_PLACEMENTS this address asks for all addresses.
 _ALL_ADDRESSES = "0.0.0.0"
 
@@ -168,6 +171,18 @@ async def _run_action(components: Components, request: ControlRequest, _text: st
     return refuse(finished.error, ACTION_FAILED) if finished.error else ControlReply(data=finished.result)
 
 
+async def _pause_cluster(
+    components: Components, _request: ControlRequest, args: PauseRequest
+) -> ControlReply:
+    if args.serial >= _PAUSE_SERIAL_LIMIT:
+        return refuse(f"the serial number {args.serial} is too high")
+    if args.serial:
+        components.cluster_pause.on_request(args)
+        return OK
+    failure = await components.cluster_pause.request(args)
+    return refuse(failure) if failure else OK
+
+
 def _confirm_fenced(components: Components, request: ControlRequest, pnn: int) -> ControlReply:
     if components.state.peer(pnn) is None:
         return refuse(f"there is no node {pnn}")
@@ -270,6 +285,7 @@ HANDLERS: dict[Control, Handler] = {
     Control.GET_EVENTS: _get_events,
     Control.GET_SCRIPTS: _get_scripts,
     Control.RUN_ACTION: _run_action,
+    Control.PAUSE_CLUSTER: _pause_cluster,
     Control.GET_FENCES: _get_fences,
     Control.CHECK_FENCE: _check_fence,
     Control.GET_SILENCES: _get_silences,

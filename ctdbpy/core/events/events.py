@@ -113,6 +113,10 @@ class Events:
             progress.note_start(state)
         return promise
 
+    def is_running(self, name: str) -> bool:
+        """Whether an event runs, or waits for its turn."""
+        return any(running == name for running, _promise in self._running.values())
+
     def stop(self, name: str) -> None:
         """Cancel every run of an event, whether it has begun or not."""
         for event_id, (running, _promise) in self._running.items():

@@ -17,6 +17,7 @@ from ctdbpy.core.failover.table import AddressEntry, name_addresses
 from ctdbpy.core.inputs import DuplicateIpDetected, InterfacesChanged
 from ctdbpy.core.procedures import Runner
 from ctdbpy.core.state import NOBODY, State
+from ctdbpy.policy import actions
 from ctdbpy.wire.constants import BROADCAST_CONNECTED
 from ctdbpy.wire.srvids import SRVID_TAKEOVER_RUN
 from ctdbpy.wire.structures import SrvidMessage
@@ -75,12 +76,12 @@ class AddressRepair:
             self._state.log(LogLevel.ERROR, duplicate.text)
         self._state.set_warning(f"address {report.address}", duplicate)
 
-    def mark_interface(self, name: str, is_up: bool) -> bool:
+    def mark_interface(self, name: str, is_up: bool, *, is_fault: bool) -> bool:
         """A script or an administrator marks an interface up or down. Returns False if no address uses it."""
         interface = self._table.interfaces.get(name)
         if interface is None:
             return False
-        if self._table.mark(interface, is_up):
+        if self._table.mark(interface, is_up, is_fault=is_fault):
             self._addresses.takeover_run_reason = f"interface {name} is marked {'up' if is_up else 'down'}"
             self._state.log(LogLevel.WARNING, self._addresses.takeover_run_reason)
             for entry in list(self._table.local.values()):
@@ -129,13 +130,21 @@ class AddressRepair:
         if not error or error == SUPERSEDED:
             if self._table.find(entry.address) is not entry:
                 self._repaired_s.pop(entry.address, None)
-        elif failures + 1 >= REPAIRS_MAX and self._is_unreachable(entry):
+        elif self._is_unreachable(entry) and self._has_failed_too_often(entry, failures + 1):
             self._state.log(LogLevel.ERROR, f"{error}; leaving the address to other nodes")
             self._addresses.give_up(entry, error)
             self._addresses.takeover_run_reason = f"this host cannot assign {entry.address}"
         else:
             self._state.log(LogLevel.ERROR, f"{error}; trying again")
             self._schedule_repair(entry, failures + 1)
+
+    def _has_failed_too_often(self, entry: AddressEntry, failures: int) -> bool:
+        """A restart of the network deletes a VLAN or a bond, which gets as long as a lost carrier."""
+        if failures < REPAIRS_MAX:
+            return False
+        if self._table.interfaces[entry.interface].has_link:
+            return True
+        return self._state.action_policy.is_due(actions.MOVE_FOR_CARRIER, (failures - 1) * REPAIR_INTERVAL_S)
 
     def _is_unreachable(self, entry: AddressEntry) -> bool:
         """True if this node is to serve the address, but no working interface has it."""

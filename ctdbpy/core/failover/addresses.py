@@ -417,13 +417,8 @@ class LocalAddresses:
         state = self._state
         if state.runstate is not RunState.RUNNING or state.own.flags & ~NodeFlag.UNHEALTHY:
             return []
-        # If an interface is removed or set down, the kernel may have removed its addresses, too.
-        kept = [
-            entry
-            for entry in self.table.local.values()
-            if self.table.may_keep(entry)
-            and (self.table.can_host(entry) or self.operations.interfaces_with(entry.address))
-        ]
+        # An address that has vanished with its link counts, until `address_repair` gives it up.
+        kept = [entry for entry in self.table.local.values() if self.table.may_keep(entry)]
         return kept + [entry for entry in self._candidates() if may_take and not entry.is_local]
 
     def _candidates(self) -> list[AddressEntry]:

@@ -17,7 +17,7 @@ Source: docs/decisions/027.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from itertools import product, starmap
 from typing import Final
@@ -25,10 +25,11 @@ from typing import Final
 from ctdbpy.core.effects import LogLevel
 from ctdbpy.core.failover.allocation import AddressState
 from ctdbpy.core.messaging.routing import ControlRouter
-from ctdbpy.core.model.parts import Report, has_lost_to, parse_report
+from ctdbpy.core.model.parts import has_lost_to, parse_report
 from ctdbpy.core.procedures import Procedure, Promise, Runner
 from ctdbpy.core.quorum import format_ranges
 from ctdbpy.core.state import State
+from ctdbpy.policy.comparison import Report
 from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.controls import Control
@@ -94,6 +95,11 @@ class HealthComparison:
         for pnn, (before, after) in enumerate(changes):
             if not before and after == NodeFlag.UNHEALTHY:
                 self._failed_s[pnn] = self._state.now_s
+
+    def distrust_last_checks(self, pnns: Iterable[int]) -> None:
+        """These nodes may have failed for a fault that is over already. A comparison checks them again."""
+        for pnn in pnns:
+            self._failed_s.pop(pnn, None)
 
     def targets(self, addresses: Sequence[AddressState]) -> dict[str, frozenset[int]]:
         """For each of these addresses of unhealthy nodes, the nodes that are shown to be better.

@@ -73,6 +73,11 @@ class Survey:
         """The addresses that could stay on one of these nodes, but that a plan would move to another."""
         return [each for each in self.addresses if each.may_stay and each.available_on and each.pnn in pnns]
 
+    def pinned(self) -> Survey:
+        """The same survey, in which an address moves only if its node cannot keep it."""
+        kept = (each for each in self.addresses if each.may_stay or each.pnn in each.available_on)
+        return self.restricted_to({each.ip: self.holders[each.ip] for each in kept})
+
     def restricted_to(self, targets: Mapping[str, frozenset[int]]) -> Survey:
         """The same survey, in which the addresses in `targets` may go only to the nodes named there."""
         addresses = (

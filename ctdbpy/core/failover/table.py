@@ -219,12 +219,15 @@ class AddressTable:
         entry.pnn = pnn
         self.changes += 1
 
-    def mark(self, interface: InterfaceState, is_up: bool) -> bool:
-        """A script or an administrator marks an interface up or down. Returns True if that is a change."""
+    def mark(self, interface: InterfaceState, is_up: bool, *, is_fault: bool) -> bool:
+        """Mark an interface up or down. Returns True if that is a change.
+
+        is_fault: a health check reports this, and not an administrator.
+        """
         changed = interface.is_marked_up is not is_up
         interface.is_marked_up = is_up
         if changed:
-            interface.is_withdrawn = not is_up and interface.has_link
+            interface.is_withdrawn = not is_up and interface.has_link and not is_fault
         self.changes += 1
         return changed
 

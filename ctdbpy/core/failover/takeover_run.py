@@ -16,6 +16,7 @@ from typing import Final
 from ctdbpy.core.effects import LogLevel
 from ctdbpy.core.failover.addresses import ADDRESS_REFUSED, IN_RECOVERY
 from ctdbpy.core.failover.allocation import Algorithm, AllocationPlan, Rules, allocate
+from ctdbpy.core.failover.carrier_wait import CarrierWait
 from ctdbpy.core.failover.health_comparison import HealthComparison
 from ctdbpy.core.failover.moves import (
     NodeAddresses,
@@ -34,10 +35,11 @@ from ctdbpy.core.procedures import Promise, Runner
 from ctdbpy.core.progress import with_work_timeout
 from ctdbpy.core.state import State
 from ctdbpy.errors import ProtocolError
+from ctdbpy.policy import actions
 from ctdbpy.wire.constants import ControlFlag, NodeFlag
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.profiles import HEALTH_CHECKS
-from ctdbpy.wire.structures import PublicIpList
+from ctdbpy.wire.structures import IfaceList, PublicIpList
 
 #: The node's history keeps the reasons for at most this many moved addresses of a run; the log has all.
 HISTORY_MAX: Final = 20
@@ -67,6 +69,7 @@ class TakeoverRun:
         has_new_requests: Returns True if a run was requested after the last `consume_requests`.
         reasons: Knows the owners of addresses, and records the plan.
         comparison: Says which nodes are better than an unhealthy one.
+        carrier_wait: Says which addresses still wait for their carrier.
         homes: Reads the home nodes of addresses.
         verify_only: Move addresses only if one is unserved, or is on several nodes.
     """
@@ -79,6 +82,7 @@ class TakeoverRun:
     _has_new_requests: Callable[[], bool]
     _reasons: PlacementReasons
     _comparison: HealthComparison
+    _carrier_wait: CarrierWait
     _homes: Callable[[], Awaitable[Mapping[str, int]]]
     _verify_only: bool
 
@@ -100,6 +104,8 @@ class TakeoverRun:
         self.has_moves = False
         #: Suspended nodes that have addresses. These stay: the node resumes with them, or drops them itself.
         self.suspended: set[int] = set()
+        #: Nodes that have addresses, and may be worse than the others only for a lost carrier.
+        self._without_carrier: set[int] = set()
 
     # -- the run --------------------------------------------------------------------------------------
 
@@ -160,7 +166,7 @@ class TakeoverRun:
             if self._verify_only and not survey.needs_repair:
                 self.was_unnecessary = True
                 return None
-            survey = self._restrict_to_healthier(survey, flags)
+            survey = self._restrict_to_better(survey, flags)
             plan = await self._slicer.run(allocate(survey.addresses, self._rules(rebalance, homes, flags)))
             if not self._check_continue():
                 return None
@@ -168,15 +174,20 @@ class TakeoverRun:
                 return _Decision(nodes, answers, survey, plan)
         raise AssertionError("the last survey always ends the loop")
 
-    def _restrict_to_healthier(self, survey: Survey, flags: Mapping[int, NodeFlag]) -> Survey:
-        """Let an address leave an unhealthy node only for one that is shown to be better."""
-        unhealthy = {
-            pnn for pnn, node_flags in flags.items() if node_flags == NodeFlag.UNHEALTHY
-        } - self.suspended
-        targets = self._comparison.targets(survey.leaving(unhealthy))
-        return survey.restricted_to(
-            targets | {each.ip: frozenset() for each in survey.leaving(self.suspended)}
-        )
+    def _restrict_to_better(self, survey: Survey, flags: Mapping[int, NodeFlag]) -> Survey:
+        """Let an address that could stay on its node leave only for one that is shown to be better."""
+        if not self._state.action_policy.allows(actions.MOVE_FOR_HEALTH):
+            survey = survey.pinned()
+
+        cut_off = [
+            each for each in survey.leaving(self._without_carrier) if each.pnn not in each.available_on
+        ]
+        staying = self._carrier_wait.select_waiting(cut_off) + survey.leaving(self.suspended)
+        survey = survey.restricted_to({each.ip: frozenset() for each in staying})
+
+        self._comparison.distrust_last_checks(self._without_carrier)
+        unhealthy = {pnn for pnn, node_flags in flags.items() if node_flags == NodeFlag.UNHEALTHY}
+        return survey.restricted_to(self._comparison.targets(survey.leaving(unhealthy)))
 
     async def _run_transfers(self, transfers: Iterable[Transfer], views: dict[int, dict[str, int]]) -> None:
         """Send the requests for all addresses concurrently. The daemon can do other work between batches."""
@@ -234,6 +245,7 @@ class TakeoverRun:
         ]
         answers = []
         self.suspended.clear()
+        self._without_carrier.clear()
         for pnn, known, available in pending:
             lists = [self._decode_ips(pnn, await each) for each in (known, available)]
             await self._slicer.spend(sum(DECODE_COST * len(each.ips) for each in lists if each is not None))
@@ -268,7 +280,17 @@ class TakeoverRun:
         if fallback is None:
             return None
         await self._slicer.spend(DECODE_COST * len(fallback.ips))
+        if held and (not is_unhealthy or await self._has_interface_down(pnn)):
+            self._without_carrier.add(pnn)
         return replace(answer, fallback=fallback.ips)
+
+    async def _has_interface_down(self, pnn: int) -> bool:
+        """10.interface marks an interface down before it fails, and up only in a later check."""
+        reply = await self._call(pnn, Control.GET_IFACES)
+        try:
+            return not all(each.link_state for each in IfaceList.unpack(reply.data).ifaces)
+        except ProtocolError:
+            return False
 
     def _decode_ips(
         self, pnn: int, reply: ControlReply, opcode: Control = Control.GET_PUBLIC_IPS

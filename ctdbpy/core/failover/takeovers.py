@@ -17,6 +17,7 @@ from typing import Final
 
 from ctdbpy.core.deadlines import earliest
 from ctdbpy.core.effects import LogLevel
+from ctdbpy.core.failover.carrier_wait import CarrierWait
 from ctdbpy.core.failover.health_comparison import HealthComparison
 from ctdbpy.core.failover.placements import PlacementReasons
 from ctdbpy.core.failover.takeover_run import TakeoverRun
@@ -78,6 +79,7 @@ class Takeovers:
 
     def __post_init__(self) -> None:
         self._comparison = HealthComparison(self._state, self._runner, self._routing, self.schedule)
+        self._carrier_wait = CarrierWait(self._state)
         self._requests: deque[_Request] = deque()
         self._disabled_since_s = 0.0
         self._disabled_until_s: float | None = None
@@ -196,8 +198,8 @@ class Takeovers:
 
     @property
     def deadline_s(self) -> float | None:
-        """When `wake` is due: to enable runs, to retry a failed one, or because a node's last lease ends."""
-        return earliest(self._reenable_s, self._retry_s, self._lease_expiry_s)
+        """When `wake` is due: to enable runs, to retry a failed one, or because a lease or a wait ends."""
+        return earliest(self._reenable_s, self._retry_s, self._lease_expiry_s, self._carrier_wait.deadline_s)
 
     def wake(self, now_s: float) -> None:
         """Enable runs again, and retry a failed one, if it is time."""
@@ -207,6 +209,9 @@ class Takeovers:
         if self._retry_s is not None and now_s >= self._retry_s:
             self._retry_s = None
             self.is_scheduled = True
+        if self._carrier_wait.deadline_s is not None and now_s >= self._carrier_wait.deadline_s:
+            self._carrier_wait.deadline_s = None
+            self.schedule()
 
     def _reenable_if_due(self) -> None:
         """Clear the pause completely once it is over.
@@ -246,6 +251,7 @@ class Takeovers:
         self._needs_verify = False
         if self._last_flags:
             self._comparison.flags_changed((), ())
+            self._carrier_wait = CarrierWait(state)
         self._last_flags = ()
         self._rebalance.clear()
         if not state.active():
@@ -318,6 +324,7 @@ class Takeovers:
             has_new_requests,
             self._reasons,
             self._comparison,
+            self._carrier_wait,
             self._homes,
             verify_only,
         )

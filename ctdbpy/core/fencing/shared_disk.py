@@ -16,6 +16,7 @@ from ctdbpy.core.deadlines import earliest
 from ctdbpy.core.effects import LogLevel
 from ctdbpy.core.inputs import DiskChanged, DiskPeerChanged, DiskPeerState, DiskState
 from ctdbpy.core.state import State
+from ctdbpy.policy.comparison import Report, is_better
 from ctdbpy.wire.constants import NodeFlag
 
 _KIND: Final = "disk"
@@ -23,6 +24,8 @@ _KIND: Final = "disk"
 SELF_FENCE_LEAD_S: Final = 3.0
 #: A node that has stopped writing counts as silent within this time. So any other node still writes.
 DETECTION_MAX_S: Final = 7.0
+#: By the state of a node's path to the disk. A slow path neither works nor fails.
+_REPORTS: Final = {DiskState.WORKS.value: {_KIND: True}, DiskState.LOST.value: {_KIND: False}}
 #: What the disk says about a node that cannot be reached.
 _EXPLANATIONS: Final = {
     DiskPeerState.ALIVE: "its network is cut: it still writes to the shared disk",
@@ -68,7 +71,7 @@ class SharedDisk:
         disk = self._state.disk
         if disk.state is None:
             return
-        is_alone = disk.state is DiskState.LOST and self._peers_reach_disk()
+        is_alone = disk.state is DiskState.LOST and self._has_better_peer(_REPORTS[disk.state.value])
         if is_alone != bool(disk.lost):
             disk.lost = codes.SHARED_DISK_LOST(error=self._error) if is_alone else None
             self._is_reported = False
@@ -85,12 +88,12 @@ class SharedDisk:
 
     # -- helpers --------------------------------------------------------------------------------------
 
-    def _peers_reach_disk(self) -> bool:
+    def _has_better_peer(self, own: Report) -> bool:
         state = self._state
         if not state.lease.is_held:
             return False  # What is known about the others may be old.
         profiles = (state.profiles.get(node.pnn) for node in state.others() if node.is_active)
-        return any(profile is not None and profile.disk == DiskState.WORKS.value for profile in profiles)
+        return any(is_better(_REPORTS.get(profile.disk, {}), own) for profile in profiles if profile)
 
     def _report(self) -> None:
         disk, code = self._state.disk, codes.SHARED_DISK_SLOW

@@ -2,7 +2,7 @@
 """Takes the least step that helps against a node that is clearly worse than the others.
 
 Each node probes its parts, warns of a fault, and reports it in its profile. If one node alone has a fault for
-some time, then
+the delay of `policy.actions`, then
 
 1. that node turns unhealthy, so that `failover.health_comparison` moves its addresses to a better node;
 2. the leader bans it, if the fault also harms the clients of other nodes;
@@ -16,6 +16,7 @@ Source: docs/decisions/027.
 
 from __future__ import annotations
 
+import math
 from dataclasses import dataclass
 from typing import Final
 
@@ -25,12 +26,11 @@ from ctdbpy.core.failover.table import AddressTable
 from ctdbpy.core.fencing.storage import StorageRelease
 from ctdbpy.core.inputs import HostProbed
 from ctdbpy.core.membership.bans import Bans
-from ctdbpy.core.membership.promptness import Promptness
+from ctdbpy.core.membership.promptness import WINDOW, Promptness
 from ctdbpy.core.model.parts import (
     COMPARISON,
     WRITE,
     Part,
-    Report,
     format_report,
     is_clearly_worse,
     is_storage_stalled,
@@ -40,12 +40,12 @@ from ctdbpy.core.model.parts import (
 )
 from ctdbpy.core.procedures import Runner
 from ctdbpy.core.state import NOBODY, State
+from ctdbpy.policy import actions
+from ctdbpy.policy.comparison import Report
 from ctdbpy.wire.constants import NodeFlag
 
 INTERVAL_S: Final = 0.5
-#: Another node with the same fault reports it within this time. PauseTolerance is added.
-CONFIRM_S: Final = 6.0
-#: The same for an I/O error of this node's disk, which no pause explains. It only makes the node unhealthy.
+#: An I/O error of this node's disk makes it unhealthy after this time, because no pause explains that.
 ERROR_CONFIRM_S: Final = 3.0
 #: A node without storage leaves the leader this long to ban it. Only the ban ends its hung smbd processes.
 BAN_FIRST_S: Final = 2.0
@@ -53,6 +53,8 @@ BAN_FIRST_S: Final = 2.0
 CATCH_UP_MAX_S: Final = 30.0
 #: A ban ends when the part has worked for this time, and twice as long after each relapse.
 RECOVERED_S: Final = 10.0
+#: For this time, a pause shows in the reports as late answers.
+_PAUSE_SHOWS_S: Final = WINDOW * INTERVAL_S + actions.REPORT_S
 #: With these, the node holds up the records or the files of all nodes.
 _HARMS_OTHERS: Final = (Part.STORAGE, Part.DISK, Part.LINK)
 
@@ -99,16 +101,11 @@ class PartialFailures:
             pnns = [pnn for pnn in state.connected() if pnn not in state.sites.remote]
             self._probe(pnns)
             if not state.own.is_remote:
-                worse = self._compare(pnns)
-                self._set_fault([part for pnn, part in worse if pnn == state.pnn and part is not Part.LINK])
-                self._leave_out(
-                    [
-                        (pnn, part)
-                        for pnn, part in worse
-                        if part in _HARMS_OTHERS and pnn in state.main_active()
-                    ]
-                )
-                self._evict({pnn for pnn, part in worse if part is Part.STORAGE})
+                self._compare(pnns)
+                self._set_fault()
+                due = [key for key in self._worse_since_s if self._is_ban_due(*key)]
+                self._leave_out([(pnn, part) for pnn, part in due if pnn in state.main_active()])
+                self._evict({pnn for pnn, part in due if part is Part.STORAGE})
             state.parts.text = format_report(
                 self._own_report | ({COMPARISON: False} if state.parts.fault else {})
             )
@@ -178,8 +175,8 @@ class PartialFailures:
     def _others(self, pnn: int) -> list[int]:
         return [each for each in self._state.main_active() if each != pnn and each in self._reports]
 
-    def _compare(self, pnns: list[int]) -> list[tuple[int, Part]]:
-        """The nodes and parts that have been clearly worse for long enough."""
+    def _compare(self, pnns: list[int]) -> None:
+        """Note which parts of which nodes are clearly worse."""
         state = self._state
         self._reports = reports = {pnn: self._report_of(pnn) for pnn in pnns}
         has_fault = not all(all(each.values()) for each in reports.values())
@@ -190,11 +187,6 @@ class PartialFailures:
             if is_clearly_worse(pnn, part, reports, self._others(pnn))
         }
         self._count_shared_stalls()
-        return [
-            key
-            for key, since_s in self._worse_since_s.items()
-            if state.now_s - since_s >= self._confirm_s(*key)
-        ]
 
     def _count_shared_stalls(self) -> None:
         waiting = [pnn for pnn, report in self._reports.items() if may_wait_for_storage(report)]
@@ -203,27 +195,41 @@ class PartialFailures:
             if any(is_storage_stalled(self._reports[each]) for each in self._others(pnn)):
                 self._shared_stall_s[pnn] += INTERVAL_S
 
-    def _confirm_s(self, pnn: int, part: Part) -> float:
-        """For how long a node has to be clearly worse."""
-        confirm_s = CONFIRM_S + self._state.tunables.pause_tolerance
+    def _worse_for_s(self, pnn: int, part: Part) -> float:
+        """For how long a node has been clearly worse, less its time to catch up after a stall."""
+        worse_s = self._state.now_s - self._worse_since_s[pnn, part]
         if part in (Part.STORAGE, Part.CHECK):
-            confirm_s += min(self._shared_stall_s.get(pnn, 0.0), CATCH_UP_MAX_S)
-        return confirm_s
+            worse_s -= min(self._shared_stall_s.get(pnn, 0.0), CATCH_UP_MAX_S)
+        return worse_s
 
-    def _set_fault(self, parts: list[Part]) -> None:
+    def _is_ban_due(self, pnn: int, part: Part) -> bool:
+        state = self._state
+        if part not in _HARMS_OTHERS:
+            return False
+        action = actions.BAN_FOR_PART
+        last_pause_s = state.liveness.last_pause_s.get(pnn, -math.inf)
+        is_pausing = pnn in state.liveness.late or state.now_s - last_pause_s < _PAUSE_SHOWS_S
+        if part is Part.LINK and is_pausing:
+            action = actions.BAN_FOR_PAUSES
+        return state.action_policy.is_due(action, self._worse_for_s(pnn, part))
+
+    def _makes_unhealthy(self, part: Part) -> bool:
+        state = self._state
+        if part is Part.LINK or (state.pnn, part) not in self._worse_since_s:
+            return False
+        worse_s = self._worse_for_s(state.pnn, part)
+        if part is Part.DISK and state.parts.has_disk_error:
+            return worse_s >= ERROR_CONFIRM_S
+        if part is Part.STORAGE:
+            worse_s -= BAN_FIRST_S
+        return state.action_policy.is_due(actions.UNHEALTHY_FOR_PART, worse_s)
+
+    def _set_fault(self) -> None:
         """It lasts as long as the probe fails, whatever the other nodes find once they have its work."""
         state, facts = self._state, self._state.parts
-        worse_s = state.now_s - self._worse_since_s.get((state.pnn, Part.DISK), state.now_s)
-        if facts.has_disk_error and worse_s >= ERROR_CONFIRM_S:
-            parts = [*parts, Part.DISK]
-        lost_s = self._worse_since_s.get((state.pnn, Part.STORAGE))
-        facts.has_lost_storage = lost_s is not None
-        if (
-            lost_s is not None
-            and state.now_s < lost_s + self._confirm_s(state.pnn, Part.STORAGE) + BAN_FIRST_S
-        ):
-            parts = [each for each in parts if each is not Part.STORAGE]
-        self._failed_part = next((e for e in (self._failed_part, *parts) if e and facts.probes.get(e)), None)
+        facts.has_lost_storage = (state.pnn, Part.STORAGE) in self._worse_since_s
+        parts = [self._failed_part, *filter(self._makes_unhealthy, Part)]
+        self._failed_part = next((each for each in parts if each and facts.probes.get(each)), None)
         facts.fault = facts.probes[self._failed_part] if self._failed_part else None
 
     def _leave_out(self, worse: list[tuple[int, Part]]) -> None:
@@ -249,7 +255,7 @@ class PartialFailures:
 
     def _review(self, ban: _Ban) -> None:
         state = self._state
-        is_pending = state.now_s < ban.renew_s - state.tunables.recovery_ban_period / 2 + CONFIRM_S
+        is_pending = state.now_s < ban.renew_s - state.tunables.recovery_ban_period / 2 + actions.REPORT_S
         is_banned = ban.pnn in self._reports and (is_pending or state.nodes[ban.pnn].flags & NodeFlag.BANNED)
         if not is_banned or not (state.is_leader or ban.pnn == state.pnn):
             ban.is_over = True  # `membership.flags` ends the ban of a leader that has gone.

@@ -17,6 +17,7 @@ from ctdbpy.core.state import State
 from ctdbpy.errors import ProtocolError
 from ctdbpy.wire.constants import Capability
 from ctdbpy.wire.profiles import (
+    CLUSTER_PAUSE,
     DESIRED_STATE,
     EARLY_COMMITS,
     HEALTH_CHECKS,
@@ -56,6 +57,7 @@ FEATURES: Final = (
     UNDECIDED_COPIES,
     VERIFIED_COPIES,
     ARBITERS,
+    CLUSTER_PAUSE,
 )
 
 
@@ -72,6 +74,7 @@ def own_profile(state: State) -> Profile:
         "file": state.file_digest,
         "storage_cost": state.storage.delay_reason,
         "parts": state.parts.text,
+        "paused": "yes" if state.is_cluster_paused else "",
         "arbiter": _arbiter_field(state),
     }
     return Profile.of(
@@ -140,6 +143,7 @@ class NodeProfiles:
             *(state.data_status, state.storage.addresses, state.storage.delay_reason, state.file_digest),
             state.storage.mounts,
             state.parts.text,
+            state.is_cluster_paused,
             _arbiter_field(state),
         )
         if inputs != self._last_inputs:

@@ -55,6 +55,8 @@ class PeerLiveness:
     peers: dict[int, PeerState] = field(default_factory=dict)
     #: By pnn: when the guard last heard a node that has been quiet for half a second or more.
     quiet_since_s: dict[int, float] = field(default_factory=dict)
+    #: By pnn, this node included: when its last tolerated pause has ended.
+    last_pause_s: dict[int, float] = field(default_factory=dict)
     #: Nodes whose UDP heartbeats are blocked, so that heartbeats come only over the node link.
     blocked: set[int] = field(default_factory=set)
     #: By pnn: nodes that have no link to this one because large packets are lost.

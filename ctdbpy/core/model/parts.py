@@ -1,5 +1,8 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The parts of a node that can fail while its heartbeats go on, and what nodes report of them."""
+"""The parts of a node that can fail while its heartbeats go on, and what nodes report of them.
+
+In a report, a link has the pnn of its other end as its name.
+"""
 
 from __future__ import annotations
 
@@ -9,10 +12,8 @@ from enum import StrEnum
 from typing import Final
 
 from ctdbpy.conditions.condition import Condition
+from ctdbpy.policy.comparison import Report, fails_alone
 
-#: Whether each part works, by its name. A link has the pnn of its other end as its name. What a node does not
-#: know is missing.
-Report = Mapping[str, bool]
 #: In a report, this fails while the node is unhealthy because it was clearly worse than the others.
 COMPARISON: Final = "comparison"
 #: Whether the node can write data to the storage. It tries that only while another node may wait for it.
@@ -76,15 +77,15 @@ def is_clearly_worse(pnn: int, part: Part, reports: Mapping[int, Report], others
         return False  # The checks of the others may pass from a cache.
     if part in (Part.STORAGE, Part.CHECK) and any(is_storage_stalled(reports[each]) for each in others):
         return False  # It may only have more clients, or wait for another node's locks.
-    theirs = {reports[each].get(part) for each in others}
-    return reports[pnn].get(part) is False and True in theirs and False not in theirs
+    return fails_alone(part, reports[pnn], (reports[each] for each in others))
 
 
 def has_lost_to(report: Report, other: Report) -> bool:
     """Whether a node is unhealthy for its parts, while those of another one work."""
     failed = [part for part in Part if report.get(part) is False]
-    is_other_well = all(other.get(part, part not in failed) for part in Part)
-    return report.get(COMPARISON) is False and bool(failed) and is_other_well
+    if report.get(COMPARISON) is not False or any(other.get(part) is False for part in Part):
+        return False
+    return bool(failed) and all(fails_alone(part, report, [other]) for part in failed)
 
 
 def still_fails(pnn: int, part: Part, reports: Mapping[int, Report], others: Collection[int]) -> bool:

@@ -14,8 +14,9 @@ from typing import Final
 
 from ctdbpy.conditions import codes
 from ctdbpy.core.model.parts import Part
-from ctdbpy.core.records.lock_holders import IDLE_S, awaits_daemon, kill_holder
+from ctdbpy.core.records.lock_holders import awaits_daemon, kill_holder
 from ctdbpy.core.state import FreezeState, State
+from ctdbpy.policy import actions
 from ctdbpy.wire.lock_holders import ContendedLock
 from ctdbpy.wire.sites import LOCKS
 
@@ -49,7 +50,9 @@ class StuckHolders:
                 is_stuck = lock.cpu_time == wait.cpu_time and self._waits_for_nothing(lock)
                 wait.cpu_time, wait.waited_s = lock.cpu_time, wait.waited_s + gap_s
                 wait.idle_s = wait.idle_s + gap_s if is_stuck else 0.0
-            if wait.idle_s >= max(KILL_AFTER_S, IDLE_S + state.tunables.pause_tolerance):
+            if wait.idle_s >= KILL_AFTER_S and state.action_policy.is_due(
+                actions.KILL_RECORD_HOLDER, wait.idle_s
+            ):
                 reason = f"has done nothing for {wait.idle_s:.0f} s, while others wait"
                 kill_holder(state, state.databases[lock.db_id], lock.holder, reason)
         self._warn()

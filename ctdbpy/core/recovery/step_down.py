@@ -17,11 +17,12 @@ from ctdbpy.core.effects import LogLevel
 from ctdbpy.core.membership.bans import Bans
 from ctdbpy.core.recovery.control_round import RecoveryError
 from ctdbpy.core.state import NOBODY, State
+from ctdbpy.policy import actions
 from ctdbpy.wire.constants import Capability
 
 #: The leader acts when recoveries have failed for GRACE_PERIOD_S, and more often than FAILURES_MAX or the ban
 #: limit, whichever is lower.
-GRACE_PERIOD_S: Final = 10.0
+GRACE_PERIOD_S: Final = actions.STEP_DOWN.delay_s
 FAILURES_MAX: Final = 12
 #: How long a leader that has stepped down does not lead: the first value, doubled each time up to the second.
 BACKOFF_S: Final = (30.0, 300.0)

@@ -11,10 +11,11 @@ from itertools import permutations
 from random import Random
 from typing import Final
 
-from ctdbpy.core.leader.partial_failures import CONFIRM_S, INTERVAL_S
+from ctdbpy.core.leader.partial_failures import INTERVAL_S
 from ctdbpy.core.membership.promptness import WINDOW
 from ctdbpy.core.state import NOBODY, Quorum
 from ctdbpy.net.heartbeats.protocol import Heartbeats
+from ctdbpy.policy import actions
 from ctdbpy.sim.faults import intruders
 from ctdbpy.sim.faults.arbiter import ARBITER_FAULTS, ArbiterFaults
 from ctdbpy.sim.faults.background import BackgroundFaults
@@ -517,7 +518,7 @@ class FaultInjector:
         self._wait_for_comparison(node)
 
     def _wait_for_comparison(self, node: SimNode) -> None:
-        self._world.run(CONFIRM_S + node.node.state.tunables.pause_tolerance + INTERVAL_S)
+        self._world.run(node.node.state.action_policy.delay_s(actions.BAN_FOR_PART) + INTERVAL_S)
 
     # -- faults during a recovery --------------------------------------------------------------------
 

@@ -87,6 +87,12 @@ class Addressed(Cluster):
         for address, (pnn,) in holders.items():
             assert self.nodes[pnn].node.components.addresses.table.entries[address].pnn == pnn
 
+    def set_carrier(self, pnn: int, is_up: bool) -> None:
+        """Plug or unplug all public interfaces of a node."""
+        host = self.nodes[pnn].host
+        host.links = dict.fromkeys(host.links, is_up)
+        self.give(pnn, host.seen())
+
     def give_all(self, pnn: int, happened: list[Input]) -> None:
         """Give a node these inputs one right after the other. Their effects are carried out later."""
         self._queue += [(pnn, each) for each in happened]

@@ -163,6 +163,7 @@ STRUCTURES: dict[type[Structure], st.SearchStrategy[Any]] = {
     structures.TrialRequest: build(structures.TrialRequest, u32, u32, u32),
     structures.EventStatus: build(structures.EventStatus, i32, tuples_of(_script_status)),
     structures.Reason: reason,
+    structures.PauseRequest: build(structures.PauseRequest, u64, u32, text),
     structures.EventsWanted: build(structures.EventsWanted, u64, u32),
     structures.NodeEvent: build(structures.NodeEvent, u64, reason),
     structures.NodeEvents: build(

@@ -126,6 +126,7 @@ def test_our_own_numbers_are_far_from_upstreams() -> None:
         "CHECK_HEALTH": 0x43540060,
         "GET_FALLBACK_IPS": 0x43540061,
         "RUN_ACTION": 0x43540062,
+        "PAUSE_CLUSTER": 0x43540063,
         "SET_REQUESTER": 0x43540070,
     }
 
@@ -178,6 +179,7 @@ def test_a_request_of_another_size_is_refused(size: int) -> None:
 def test_sizes_are_checked_only_where_upstream_checks_them() -> None:
     ignored = {control.name for control in LIVE if CONTROLS[control].request.size is None}
     assert ignored == {
+        "PAUSE_CLUSTER",
         *("GETVNNMAP", "GET_DBMAP", "GET_NODEMAP", "GET_NODES_FILE", "GET_RECMODE", "GET_PID", "GET_PNN"),
         *("REGISTER_SRVID", "DEREGISTER_SRVID", "SHUTDOWN", "LIST_TUNABLES", "UPTIME", "START_RECOVERY"),
         *("END_RECOVERY", "GET_CAPABILITIES", "TUNNEL_REGISTER", "TUNNEL_DEREGISTER"),

@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 from ctdbpy.admin.commands import cluster as commands
+from ctdbpy.admin.commands import pause
 from ctdbpy.admin.commands.answers import to_json_data
 from ctdbpy.cli.ctdbctl.framework.commands import Answer, group, node_option, prints_result
 from ctdbpy.cli.ctdbctl.framework.derived import derive
@@ -11,7 +12,7 @@ from ctdbpy.cli.ctdbctl.framework.remote import supports_api
 from ctdbpy.cli.ctdbctl.framework.session import Session
 
 cluster = group(
-    "Create and upgrade a cluster; its key, lock and sites.",
+    "Create, upgrade and pause a cluster; its key, lock and sites.",
     "ctdbpy.cli.ctdbctl.cluster.force_quorum",
     "ctdbpy.cli.ctdbctl.cluster.init",
     "ctdbpy.cli.ctdbctl.cluster.key",
@@ -36,3 +37,5 @@ derive(cluster, commands.leader)
 derive(cluster, commands.lmasters)
 derive(cluster, commands.mode)
 derive(cluster, commands.recover)
+derive(cluster, pause.pause_cluster, "pause", positional=["minutes"])
+derive(cluster, pause.resume_cluster, "resume")

@@ -1,0 +1,64 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""`python -m ctdbpy.policy.manual` prints the reference page of automatic actions."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from ctdbpy.policy import actions
+from ctdbpy.policy.action import Action, Purpose
+
+_HEAD: Final = """\
+# The policy of automatic actions
+<!-- Generated from ctdbpy/policy/actions.py. Do not edit. -->
+
+These tables list what the cluster does by itself, and
+[Automatic actions](../concepts/automatic-actions.md) explains their rules.
+An action starts when its evidence has lasted for the delay.
+The last column names a harmless event that looks similar, and does not start it.
+"""
+_SECTIONS: Final = {
+    Purpose.AVAILABILITY: (
+        "For a better service",
+        "These cost some clients their sessions. During `ctdbctl cluster pause` the cluster only warns.",
+    ),
+    Purpose.FAILOVER: ("So that the other nodes can go on", "These also happen in a paused cluster."),
+    Purpose.DATA: ("To protect data", "These also happen in a paused cluster, and can end the service."),
+    Purpose.REPAIR: ("At no cost to a client that works", "These also happen in a paused cluster."),
+}
+_COLUMNS: Final = ("scope", "step", "evidence", "delay", "ends when", "not when")
+
+
+def all_actions() -> dict[str, Action]:
+    """The rows of the policy by name, in their order."""
+    return {name: value for name, value in vars(actions).items() if isinstance(value, Action)}
+
+
+def render() -> str:
+    lines = [_HEAD]
+    for purpose, (title, introduction) in _SECTIONS.items():
+        lines += [f"## {title}", "", introduction, "", _row(*_COLUMNS), "|---" * len(_COLUMNS) + "|"]
+        for each in all_actions().values():
+            if each.purpose is purpose:
+                lines.append(
+                    _row(each.scope, each.step, each.evidence, _delay(each), each.end, each.look_alike)
+                )
+        lines.append("")
+    return "\n".join(lines)
+
+
+def _delay(action: Action) -> str:
+    terms = []
+    if action.delay_s:
+        terms.append(f"{action.delay_s:g} s")
+    if action.adds_tolerance:
+        terms.append("`PauseTolerance`")
+    return " plus ".join(terms) or "none"
+
+
+def _row(*cells: str) -> str:
+    return f"| {' | '.join(cells)} |"
+
+
+if __name__ == "__main__":
+    print(render(), end="")
