@@ -175,7 +175,7 @@ class Components:
             self.placement_reasons,
             self.home_nodes.read,
         )
-        self.cluster_pause = ClusterPause(state, self.runner, self.routing, self.takeovers.schedule)
+        self.cluster_pause = ClusterPause(state, self.routing, self._on_cluster_resumed)
         self.notifications = MembershipNotifier(state)
         self.statistics_collector = StatisticsCollector(state)
         self.cluster_lock = ClusterLock(
@@ -310,6 +310,11 @@ class Components:
         self.address_repair.on_host_changed(report)
         if any(each.has_link for each in without_link):
             self.health.check_now()
+
+    def _on_cluster_resumed(self) -> None:
+        """A node without storage is banned before its addresses move. Only that ends its hung smbds."""
+        self.partial_failures.evaluate()
+        self.takeovers.schedule()
 
     async def reload_nodes(self) -> str:
         """Reload the list of nodes from the configuration. Returns an error, or ""."""

@@ -10,12 +10,10 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass, replace
-from typing import Final
 
 from ctdbpy.conditions import codes
 from ctdbpy.core.effects import LogLevel
 from ctdbpy.core.messaging.routing import ControlRouter
-from ctdbpy.core.procedures import Runner
 from ctdbpy.core.quorum import format_ranges
 from ctdbpy.core.state import State
 from ctdbpy.wire.controls import Control
@@ -23,18 +21,14 @@ from ctdbpy.wire.extensions import PauseRequest
 from ctdbpy.wire.profiles import CLUSTER_PAUSE
 from ctdbpy.wire.text import reason_text
 
-#: After a pause, a node without storage is banned before its addresses move. Only that ends its hung smbds.
-_BANS_FIRST_S: Final = 1.0
-
 
 @dataclass(eq=False, repr=False)
 class ClusterPause:
-    """Keeps `state.is_cluster_paused`. request_run(): requests a takeover run, if this node leads."""
+    """Keeps `state.is_cluster_paused`. on_resumed(): takes the actions that the pause has held back."""
 
     _state: State
-    _runner: Runner
     _routing: ControlRouter
-    _request_run: Callable[[], None]
+    _on_resumed: Callable[[], None]
 
     def __post_init__(self) -> None:
         self._newest = PauseRequest(0, 0, "")
@@ -94,7 +88,7 @@ class ClusterPause:
         self.deadline_s, state.is_cluster_paused = None, False
         state.log(LogLevel.NOTICE, f"the cluster resumes its automatic actions: {reason}")
         state.set_warning("cluster pause", None)
-        self._runner.sleep(_BANS_FIRST_S).when_done(self._request_run)
+        self._on_resumed()
 
     def _able_peers(self) -> set[int]:
         return {pnn for pnn in self._state.linked if self._state.has_feature(pnn, CLUSTER_PAUSE)}

@@ -98,21 +98,29 @@ class PartialFailures:
         state = self._state
         while True:
             await self._runner.sleep(INTERVAL_S)
-            pnns = [pnn for pnn in state.connected() if pnn not in state.sites.remote]
-            self._probe(pnns)
-            if not state.own.is_remote:
-                self._compare(pnns)
-                self._set_fault()
-                due = [key for key in self._worse_since_s if self._is_ban_due(*key)]
-                self._leave_out([(pnn, part) for pnn, part in due if pnn in state.main_active()])
-                self._evict({pnn for pnn, part in due if part is Part.STORAGE})
+            self._probe(self._main_connected())
+            self.evaluate()
             state.parts.text = format_report(
                 self._own_report | ({COMPARISON: False} if state.parts.fault else {})
             )
 
+    def evaluate(self) -> None:
+        """Compare the last reports, and take the steps that are due."""
+        state = self._state
+        if state.own.is_remote:
+            return
+        self._compare(self._main_connected())
+        self._set_fault()
+        due = [key for key in self._worse_since_s if self._is_ban_due(*key)]
+        self._leave_out([(pnn, part) for pnn, part in due if pnn in state.main_active()])
+        self._evict({pnn for pnn, part in due if part is Part.STORAGE})
+
     def on_probed(self, probed: HostProbed) -> None:
         self._probed, self._state.parts.probes[Part.DISK] = probed, probed.disk_fault
         self._state.parts.has_disk_error = probed.has_disk_error
+
+    def _main_connected(self) -> list[int]:
+        return [pnn for pnn in self._state.connected() if pnn not in self._state.sites.remote]
 
     def _evaluate_public_side(self) -> None:
         probed, probes = self._probed, self._state.parts.probes

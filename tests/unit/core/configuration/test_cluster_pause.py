@@ -8,13 +8,20 @@ import errno
 import pytest
 
 from ctdbpy.conditions import codes
-from ctdbpy.core.inputs import HostProbed
+from ctdbpy.core.inputs import ClientConnected, HostProbed, StoragePrepared
 from ctdbpy.core.membership import profiles
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.extensions import PauseRequest
+from ctdbpy.wire.lock_holders import ContendedLock
+from ctdbpy.wire.srvids import SRVID_TAKEOVER_RUN
+from ctdbpy.wire.structures import SrvidMessage
 from ctdbpy.wire.tunables import Tunables
 from tests.unit.core.addressed import Addressed
+from tests.unit.core.fencing.test_storage import releases
+from tests.unit.core.leader.test_partial_failures import OnCeph, banned
+from tests.unit.core.records.test_held_records import OUTER, STOPPED, sample
+from tests.unit.core.test_clusters import attach
 
 DEAD_PORT = HostProbed(None, codes.PUBLIC_PORT_DEAD(interface="eth0"), True)
 HUNG_DISK = HostProbed(codes.DATABASE_DISK_FAILING(path="/var", error="it hangs"), None, True)
@@ -85,3 +92,41 @@ def test_a_cluster_with_an_older_release_refuses(monkeypatch):
     monkeypatch.setattr(profiles, "FEATURES", features)
     cluster = Addressed()
     assert pause(cluster, 60) != 0 and not paused(cluster)
+
+
+def test_a_stuck_record_holder_is_named_at_once_and_killed_after_the_pause():
+    cluster = Addressed()
+    attach(cluster, 0, "outer.tdb", Control.DB_ATTACH)
+    lock = ContendedLock(OUTER, STOPPED, 1)
+    pause(cluster, 40)
+    assert sample(cluster, 39, lambda _: lock) == (True, False)
+    assert sample(cluster, 2, lambda _: lock) == (True, True)
+
+
+@pytest.mark.parametrize("is_leader", [False, True])
+@pytest.mark.parametrize("is_run_requested", [False, True])
+def test_a_node_without_storage_is_evicted_after_the_pause_and_its_smbd_goes_first(
+    is_leader, is_run_requested
+):
+    cluster = OnCeph()
+    for pnn in range(3):
+        cluster.give(pnn, StoragePrepared((f"10.9.0.{pnn}",), evicts=True))
+    pnn = cluster.leader if is_leader else (cluster.leader + 1) % 3
+    cluster.give(pnn, ClientConnected(101, 101, 0, "smbd"))
+    smbd = cluster.nodes[pnn].node.state.clients[101]
+    smbd.has_served = True
+
+    pause(cluster, 3600)
+    cluster.hung = {pnn}
+    cluster.advance(20)
+    assert cluster.counts() == [4, 4, 4]
+    assert not (banned(cluster) or releases(cluster) or smbd.is_killed)
+
+    pause(cluster, 0)
+    if is_run_requested:
+        cluster.message(SRVID_TAKEOVER_RUN, SrvidMessage(0, 0).pack())
+    for _ in range(80):
+        assert smbd.is_dropped or cluster.counts()[pnn] == 4
+        cluster.advance(0.05)
+    assert banned(cluster) == [pnn] and cluster.counts()[pnn] == 0
+    assert [each.pnn for each in releases(cluster) if each.is_leader] == [pnn]
