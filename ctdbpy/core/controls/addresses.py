@@ -72,11 +72,12 @@ def _get_ifaces(components: Components, _request: ControlRequest, _value: None) 
     return ControlReply(data=components.addresses.table.ifaces().pack())
 
 
-def _set_iface(components: Components, _request: ControlRequest, iface: Iface) -> ControlReply:
+def _set_iface(components: Components, request: ControlRequest, iface: Iface) -> ControlReply:
     if iface.link_state not in (0, 1) or iface.references:
         return refuse(f"an interface is marked up (1) or down (0), not {iface.link_state}")
     # A check may see a short loss of carrier before the daemon does, or report it when it is over.
-    is_fault = components.events.is_running("monitor")
+    is_local_program = request.client is not None and not request.client.requester
+    is_fault = is_local_program and components.events.is_running("monitor")
     if components.address_repair.mark_interface(iface.name, bool(iface.link_state), is_fault=is_fault):
         return OK
     return refuse(f"no public address uses interface {iface.name!r}")

@@ -9,6 +9,7 @@ import pytest
 
 from ctdbpy.core.effects import RemoveAddress
 from ctdbpy.core.inputs import EventEnded
+from ctdbpy.wire.codecs import Text
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.structures import Iface
 from ctdbpy.wire.tunables import Tunables
@@ -87,3 +88,28 @@ def test_a_check_that_sees_the_loss_before_the_daemon_is_no_order_to_move(cluste
 def test_an_administrator_does_not_wait(cluster):
     mark(cluster, 1, 0)
     assert cluster.counts() == [6, 0, 6]
+
+
+@pytest.mark.parametrize("seconds", [8, 12])
+def test_an_interface_that_is_deleted_with_its_addresses_gets_the_same_time(cluster, seconds):
+    host = cluster.nodes[1].host
+    links = host.links
+    host.links, host.refusing, host.carried = {}, set(host.carried), {}
+    cluster.give(1, host.seen())
+    cluster.advance(seconds)
+    assert cluster.counts() == ([6, 0, 6] if seconds > 10 else [4, 0, 4])
+    host.links, host.refusing = links, set()
+    cluster.give(1, host.seen())
+    cluster.advance(15)
+    assert cluster.counts() == [4, 4, 4] and has_moved(cluster) == (seconds > 10)
+
+
+def test_an_order_through_the_api_is_not_taken_for_the_report_of_a_running_check(cluster):
+    node = cluster.nodes[1]
+    node.hold_events = True
+    cluster.send(1, Control.CHECK_HEALTH)
+    node.hold_events = False
+    client = node.connect()
+    node.send(client, Control.SET_REQUESTER, Text.pack("alice"))
+    node.send(client, Control.SET_IFACE_LINK_STATE, Iface("eth0", 0).pack())
+    assert node.node.components.addresses.table.interfaces["eth0"].is_withdrawn
