@@ -23,7 +23,7 @@ MOVE_FOR_HEALTH: Final = Action(
     purpose=Purpose.AVAILABILITY,
     scope=Scope.NODE,
     step="Its addresses [move to a healthy node](../concepts/failover.md)",
-    evidence="it is unhealthy, and that node passes a new check",
+    evidence="it is unhealthy, and that node passes a new check, or the probe of the part that has failed",
     end="it is healthy again, and gets its addresses back",
     look_alike="all nodes share the fault, but check at different times",
 )
@@ -76,7 +76,7 @@ BAN_FOR_CUT_LINK: Final = Action(
     scope=Scope.NODE,
     step="One of two nodes is banned",
     evidence="they [cannot reach each other](../how-to/fencing.md#when-one-link-is-cut), or a nodes file "
-    "lacks one of them",
+    "lacks one of them. They get up to 2 s to connect",
     end="they reach each other; after repeated cuts, for 5 s to 60 s",
     look_alike="their link is silent within `PauseTolerance`",
 )
@@ -134,7 +134,7 @@ KILL_NFS_SERVER: Final = Action(
     purpose=Purpose.FAILOVER,
     scope=Scope.SERVER,
     step="NFS-Ganesha is killed, and evicted from CephFS",
-    evidence="it has not freed the locks of an address that leaves within 20 s",
+    evidence="a request to free the locks of an address that leaves fails, or gets no answer for 20 s",
     end="it is restarted as after a crash, and clients reclaim their locks",
     look_alike="it frees them late, but in time",
 )
@@ -156,11 +156,12 @@ DROP_ADDRESSES: Final = Action(
     step="It drops its addresses. An smbd that has [lost its "
     "client](../decisions/026-go-silent-first.md#an-smbd-that-has-lost-its-client) ends, and winbindd is "
     "stopped, so that [logins](../how-to/maintenance.md) do not wait for it",
-    evidence="it stays suspended. It does not wait if it is banned, stopped or left out, or if no recovery "
-    "has ended for `RecoveryDropAllIPs`. A NAT gateway or LVS director drops its address when another host "
-    "announces that",
+    evidence="it stays suspended. Its addresses go at once if it is banned, stopped or left out, or if no "
+    "recovery has ended for `RecoveryDropAllIPs`. A NAT gateway or LVS director that does not serve drops "
+    "its address when another host announces that",
     delay_s=60.0,
-    end="a recovery includes it. It is unhealthy until winbindd answers",
+    end="a recovery includes it, and a gateway or director is chosen again. It is unhealthy until winbindd "
+    "answers",
     look_alike="all nodes are suspended together, and go on together",
 )
 FENCE: Final = Action(
@@ -212,7 +213,7 @@ BAN_FOR_CLUSTER_LOCK: Final = Action(
     evidence="it can take the cluster lock while the leader [holds "
     "it](../decisions/006-cluster-lock-beside-the-recovery.md)",
     end="it sees the leader's lock",
-    look_alike="the leader has just released the lock, or taken it again",
+    look_alike="the lock is free for a moment, because the leader takes it again",
 )
 CLOSE_SHARE: Final = Action(
     purpose=Purpose.DATA,
@@ -250,12 +251,13 @@ NFS_GRACE: Final = Action(
 REPLACE_DATABASE: Final = Action(
     purpose=Purpose.DATA,
     scope=Scope.DATABASE,
-    step="Its file is written again. A damaged copy is kept, and programs that hold a lost or old file open "
-    "are ended",
+    step="Its file is written again, and a damaged copy is kept. Programs that hold a lost file open are "
+    "disconnected, and those with the last daemon's records are killed",
     evidence="it [was deleted or replaced](../troubleshooting/databases.md#a-file-was-deleted-or-replaced), "
     "or [is not what its commits have written](../decisions/024-databases-have-a-history.md#damage), or has "
     "the volatile records of the last daemon",
-    end="one recovery is over, and smbd and winbindd are restarted. `ctdbctl db dismiss` ends the warning",
+    end="smbd and winbindd are restarted; for damage, one recovery is over instead. `ctdbctl db dismiss` "
+    "ends the warning",
     look_alike="a commit changes the file while it is checked",
 )
 EXIT: Final = Action(
@@ -331,9 +333,9 @@ ROLL_BACK: Final = Action(
     scope=Scope.SHARE,
     step="A change of the [desired state](../how-to/desired-state.md#what-happens-to-a-change) is rolled "
     "back",
-    evidence="a server refuses it before all nodes have applied it",
+    evidence="a server refuses it before all nodes have applied it, or its directory cannot be prepared",
     end="all nodes have its last good value again",
-    look_alike="a node is away, or lacks the mount",
+    look_alike="a node is away",
 )
 USE_LOOPBACK: Final = Action(
     purpose=Purpose.REPAIR,
