@@ -129,3 +129,12 @@ def test_it_does_not_if_the_drained_node_has_lost_power_before_it_knew():
     assert serving(cluster) == [0]
     assert len(cluster.lineage.acknowledged) == before
     cluster.heal_and_verify()
+
+
+def test_two_nodes_that_work_commit_without_their_arbiter():
+    cluster = booted()
+    cluster.arbiter.power_off()
+    cluster.world.run(7)
+    before = len(cluster.lineage.acknowledged)
+    cluster.world.run(2)
+    assert len(cluster.lineage.acknowledged) > before

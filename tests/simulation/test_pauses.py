@@ -272,3 +272,15 @@ def test_tolerated_pauses_ban_a_node_only_when_they_have_gone_on_for_minutes(tro
         pauses += 1
     assert 4 * pauses > 180
     assert any("its link fails" in line for line in harm)
+
+
+@pytest.mark.release
+def test_one_link_that_is_silent_within_the_tolerance_bans_neither_end() -> None:
+    cluster = running(3)
+    known = len(cluster.world.trace)
+    for one, other in combinations(range(3), 2):
+        cluster.network.cut(one, other)
+        cluster.world.run(TOLERANCE_S - 1)
+        cluster.network.heal()
+        cluster.world.run(TOLERANCE_S + 2)
+    assert [line for line in cluster.world.trace[known:] if any(word in line for word in _HARM)] == []

@@ -120,3 +120,13 @@ def test_only_the_share_that_breaks_samba_is_refused_and_it_is_tried_once():
     assert history.count("write Verträge to the registry") == history.count("write old to the registry") == 1
     (warning,) = (line for line in history if line.startswith("WARNING"))
     assert warning.startswith("WARNING refused the share 'Verträge', and rolled it back")
+
+
+def test_a_node_that_is_off_does_not_cause_a_rollback():
+    with closing(Simulation(seed=1)) as simulation:
+        simulation.world.nodes[-1].power_off()
+        simulation.start([partial(completed, put(OLD))])
+        simulation.wait(40)
+        simulation.heal()
+        simulation.rest()
+        assert OLD.key in simulation.checker.accepted and not simulation.checker.refused

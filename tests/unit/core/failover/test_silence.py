@@ -87,3 +87,13 @@ def test_addresses_that_another_program_puts_are_dropped_at_once():
     harness.give(Paused(2.0))
     assert not harness.node.components.addresses.table.local
     assert not of_kind(harness.effects, SilenceAddresses)
+
+
+def test_a_suspended_node_does_not_put_back_an_address_that_it_has_lost():
+    harness = serving()
+    harness.pause_recoveries()
+    harness.give(Paused(2.0))
+    harness.host.carried.clear()
+    harness.give(harness.host.seen())
+    harness.advance(3)
+    assert not harness.host.carried

@@ -587,3 +587,15 @@ def test_a_node_that_has_never_had_a_map_fences_the_leader_that_it_has_followed(
     lose(cluster, 2)
     cluster.advance(10)
     assert orders(cluster, 1) == [2]
+
+
+def test_no_recovery_waits_for_the_failed_device_of_a_node_that_works() -> None:
+    cluster = running()
+    (check,) = of_kind(cluster.nodes[2].effects, CheckFence)
+    cluster.give(2, FenceChecked(check.check_id, (DeviceState("ipmi 10.0.9.1", 0, "", "no answer"),)))
+    state = cluster.nodes[2].node.state
+    generation = state.generation
+    state.request_recovery("a test")
+    cluster.advance(3)
+    agree(cluster, 0, 1, 2)
+    assert state.generation != generation and not orders(cluster, 2)

@@ -20,6 +20,7 @@ from ctdbpy.core.inputs import (
     StoragePrepared,
 )
 from ctdbpy.core.state import Quorum
+from ctdbpy.wire.tunables import Tunables
 from tests.unit.core.clusters import Cluster
 from tests.unit.core.fakes import of_kind
 from tests.unit.core.fencing.test_fencing import lose
@@ -314,3 +315,15 @@ def test_a_leader_that_cannot_have_a_node_fenced_gives_way_to_one_that_can():
     cluster.advance(4)
     assert cluster.nodes[1].node.state.is_leader
     assert [each.pnn for each in of_kind(cluster.nodes[1].effects, Fence)] == [0]
+
+
+def test_a_node_whose_heartbeats_are_only_late_is_not_released():
+    cluster = running(tunables=Tunables(pause_tolerance=10))
+    for pnn in (1, 2):
+        cluster.give(pnn, HeartbeatsLate(0, 1, 0.5))
+    cluster.advance(9)
+    for pnn in (1, 2):
+        cluster.give(pnn, PeerStateChanged(0, PeerState.LIVE, ""))
+    cluster.advance(10)
+    agree(cluster, 0, 1, 2)
+    assert not releases(cluster)

@@ -14,7 +14,7 @@ from ctdbpy.core.procedures import Promise
 from tests.unit.core.clusters import Cluster
 
 
-@pytest.mark.parametrize("excuse", ["", "all are late", "storage", "progress"])
+@pytest.mark.parametrize("excuse", ["", "all are late", "storage", "progress", "paused host"])
 def test_a_straggler_without_an_excuse_gets_its_time_once(excuse):
     cluster = Cluster(3)
     cluster.advance(10)
@@ -24,6 +24,8 @@ def test_a_straggler_without_an_excuse_gets_its_time_once(excuse):
         other.resolve(OK)
     if excuse == "storage":
         state.parts.probes[Part.STORAGE] = codes.STORAGE_HANGS(mount_point="/cluster")
+    if excuse == "paused host":
+        state.liveness.quiet_since_s[1] = state.now_s
     for seconds in (9, 2):
         wait = runner.spawn("wait", stragglers.wait(runner, [(0, other), (1, Promise())]))
         cluster.give(0, TimeElapsed())

@@ -8,7 +8,7 @@ from collections.abc import Callable
 import pytest
 
 from ctdbpy.core.procedures import Promise
-from ctdbpy.core.recovery.step_down import BACKOFF_S, GRACE_PERIOD_S, LEADERLESS_TIMEOUT_S
+from ctdbpy.core.recovery.step_down import BACKOFF_S, FAILURES_MAX, GRACE_PERIOD_S, LEADERLESS_TIMEOUT_S
 from ctdbpy.core.state import NOBODY
 from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import NodeFlag, RecoveryMode
@@ -88,3 +88,20 @@ def test_a_leader_that_no_node_could_replace_stays(monkeypatch: pytest.MonkeyPat
     assert leaders(cluster) != {NOBODY}
     cluster.advance(2 * BACKOFF_S[0])
     assert len(serving(cluster)) == 1, "one that refuses every other leader is banned in the end"
+
+
+def test_single_failures_between_good_recoveries_do_not_add_up(monkeypatch: pytest.MonkeyPatch) -> None:
+    refusing_once: set[int] = set()
+
+    def refuses(pnn: int, _leader: int) -> bool:
+        is_due = pnn in refusing_once
+        refusing_once.discard(pnn)
+        return is_due
+
+    cluster = troubled(monkeypatch, 3, refuses)
+    for _ in range(FAILURES_MAX + 1):
+        refusing_once.update((0, 1))
+        cluster.ask(0, Control.SET_RECMODE, U32.pack(RecoveryMode.ACTIVE))
+        cluster.advance(GRACE_PERIOD_S / 2)
+        assert not refusing_once
+        assert leaders(cluster) == {2} and serving(cluster) == [0, 1, 2]

@@ -105,3 +105,8 @@ def test_the_plan_allows_an_algorithm_only_if_all_nodes_would_get_their_claims(a
 @pytest.mark.parametrize(("major", "minor"), [(0, 45), (0, 2**20 - 1), (8, 0), (259, 3), (4096, 0)])
 def test_a_block_device_has_a_major_number(major, minor):
     assert is_block_device(os.makedev(major, minor)) == (major != 0)
+
+
+def test_a_node_that_mounts_the_same_source_again_keeps_its_claim():
+    record = with_claim(list(map(claim, NODES)), claim(1), NODES)
+    assert sorted(each.pnn for each in record) == list(NODES)

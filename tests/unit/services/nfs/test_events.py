@@ -17,6 +17,7 @@ from ctdbpy.net.rpc import oncrpc
 from ctdbpy.net.rpc.oncrpc import RpcService
 from ctdbpy.services.facts.locations import Share
 from ctdbpy.services.nfs import events, handover_client, rpc_checks
+from ctdbpy.services.nfs.servers import ganesha_dbus
 from ctdbpy.services.nfs.servers.ganesha import Ganesha
 from ctdbpy.services.nfs.servers.kernel import KernelServer
 from ctdbpy.services.runtime import commands, configured
@@ -323,6 +324,24 @@ def test_nfsv4_clients_are_released_in_the_way_of_the_release(nfs, ganesha, bus,
     bus.methods["grace"] = lambda argument: ("bs", (argument == calls[0], ""))
     ganesha.release_v4_clients(ADDRESS, ["one"])
     assert bus.arguments("grace") == calls
+
+
+def test_a_release_fails_only_if_the_server_needs_more_than_20_s(ganesha, bus, monkeypatch):
+    """The hand-over kills the server if this call fails."""
+
+    def answer_late(connection, request, *, timeout=None):
+        if request.body == ("2:one",) and timeout < needed_s:
+            raise TimeoutError
+        return answer(connection, request, timeout=timeout)
+
+    answer = ganesha_dbus._Connection.send_and_get_reply
+    monkeypatch.setattr(ganesha_dbus._Connection, "send_and_get_reply", answer_late)
+    needed_s = 19
+    ganesha.release_v4_clients(ADDRESS, ["one"])
+    assert bus.arguments("grace") == ["2:one"]
+    needed_s = 21
+    with pytest.raises(ServiceError, match="no answer"):
+        ganesha.release_v4_clients(ADDRESS, ["one"])
 
 
 def test_a_refused_grace_period_is_reported(ganesha, bus):
