@@ -6,7 +6,7 @@
 
 It has no settings of its own. `ctdbctl cluster init` decides the cluster file, and `share add`, `export add`
 and `lun add` configure the servers. The lab only does what a distribution does: it mounts, and starts D-Bus,
-sshd and the daemon's unit at each boot.
+sshd and the daemon's unit at each boot. With `booted`, systemd does that, beside networkd and a firewall.
 """
 
 from __future__ import annotations
@@ -16,19 +16,21 @@ import json
 import re
 import shlex
 import shutil
+import sys
 import tempfile
 from collections.abc import Callable, Collection, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from types import TracebackType
-from typing import Final, Self, TypeVar
+from typing import ClassVar, Final, Self, TypeVar
 
 from ctdbpy.admin.configuration.cluster_keys import generate_key
 from ctdbpy.config import key_file
 from ctdbpy.config.yaml.text_edits import load_as_strings, with_value
 from ctdbpy.errors import LabError
-from ctdbpy.lab import arbiter, logins, unit
+from ctdbpy.lab import arbiter, firewall, logins, unit
 from ctdbpy.lab.lab import Lab
+from ctdbpy.lab.namespaces import host_init, systemd
 from ctdbpy.lab.namespaces.state_dirs import BOOT_SCRIPT
 from ctdbpy.lab.services import DAEMON_OUTPUT, FENCE_DEVICE, PASSWORD, RUN_DIRECTORIES, USER, Cluster
 from ctdbpy.lab.stack import StackSpec, domain, images
@@ -69,9 +71,13 @@ mount --bind /var/local/nfs /var/lib/nfs
 test ! -d {_TREE_DATA} || mount --bind {_TREE_DATA} /usr/share/ctdb
 # Other tests install the kernel's server in the same image, and 60.nfs would prefer it.
 test ! -e /usr/sbin/exportfs || mount --bind /dev/null /usr/sbin/exportfs
-mkdir -p /run/dbus /run/rpcbind /run/ganesha /run/samba
-dbus-daemon --system --fork
+if [ ! -d /run/systemd/system ]; then
+    mkdir -p /run/dbus /run/rpcbind /run/ganesha /run/samba
+    dbus-daemon --system --fork
+fi
 """
+#: The words of systemctl for the requests of `lab.unit`.
+_SYSTEMCTL: Final = {unit.STOP: "stop", unit.RESTART: "restart", unit.KILL: "kill --kill-who=main -s KILL"}
 _GET_GRACE: Final = (
     *("dbus-send", "--system", "--print-reply", "--reply-timeout=5000", "--dest=org.ganesha.nfsd"),
     *("/org/ganesha/nfsd/admin", "org.ganesha.nfsd.admin.get_grace"),
@@ -90,10 +96,16 @@ class Bed:
     - init_options: more words for `cluster init`. tunables: added to its file. A test says why it needs any.
     - fencing: the lab's power switch is each node's fence device, unless it is Pacemaker's.
     - can_stall: a shared directory is mounted through FUSE, which NFS-Ganesha cannot export.
+    - booted: the nodes boot systemd, which runs the packages' own units. systemd-networkd has the fixed
+      addresses, and `firewall` admits only the ports of the manual.
     - packages: for the image. environ: for the daemon. logs: the block's end copies all logs there.
 
     `cluster` answers questions about the daemons (`tool`, `leader`, `pid`, `log`). Methods raise `LabError`.
     """
+
+    #: The cluster daemon, and the name of its unit.
+    flavour: ClassVar[str] = "ctdbpy"
+    unit_name: ClassVar[str] = "ctdbpyd"
 
     def __init__(
         self,
@@ -108,6 +120,7 @@ class Bed:
         tunables: Mapping[str, int] | None = None,
         fencing: bool = False,
         can_stall: bool = False,
+        booted: bool = False,
         packages: Sequence[str] = (),
         environ: Mapping[str, str] | None = None,
         logs: Path | None = None,
@@ -120,18 +133,21 @@ class Bed:
         kind = FILE_SYSTEMS[spec.fs]
         fencing = fencing and not kind.has_pacemaker
         wanted = [*kind.packages, *_PACKAGES, kind.fsal_package, *domain.PACKAGES * spec.domain, *packages]
+        if booted:
+            wanted.append("systemd")
         self.lab = Lab(
             name,
             spec.nodes,
             clients,
             stays_up=stays_up,
             servers=[*kind.servers, *[domain.CONTROLLER] * spec.domain, *[arbiter.HOST] * spec.arbiter],
-            image=str(images.prepare(spec.samba, "ctdbpy", wanted)) if self._has_image else "/",
+            image=str(images.prepare(spec.samba, self.flavour, wanted)) if self._has_image else "/",
             cluster="directory" if kind.cluster == "fuse" and not can_stall else kind.cluster,
             kernel=kind.kernel(),
+            booted=booted,
         )
         self.storage = kind(self.lab)
-        self.cluster = Cluster(self.lab, "ctdbpy", fencing=fencing, environ=environ)
+        self.cluster = Cluster(self.lab, self.flavour, fencing=fencing, environ=environ)
         self.services = [each for each in services if each in kind.services]
         self.share = share
         #: The name with which SMB clients log in. The password is `services.PASSWORD`.
@@ -141,6 +157,7 @@ class Bed:
         self._init_options = init_options
         self._tunables = tunables or {}
         self._fencing = fencing
+        self._environ = environ or {}
         self._logs = logs
 
     def __enter__(self) -> Self:
@@ -237,6 +254,11 @@ class Bed:
 
     def start_daemon(self, host: str) -> None:
         """As `systemctl enable --now`. The node is not healthy yet when this returns."""
+        if self.lab.layout.booted:
+            script = f"{_START_HOST}{logins.START_SSHD}\n{_mount_script(self.storage, host)}"
+            self.lab.path(host, BOOT_SCRIPT).write_text(script, encoding="utf-8")
+            self.lab.shell(host, f"systemctl enable --now {self.unit_name}")
+            return
         script = f"{_START_HOST}{logins.START_SSHD}\n{boot_script(self.cluster, self.storage, host)}"
         self.lab.path(host, BOOT_SCRIPT).write_text(script, encoding="utf-8")
         argv = ["sh", "-c", boot_script(self.cluster, None, host)]
@@ -256,7 +278,10 @@ class Bed:
 
     def kill_nfs_server(self, host: str, signal: str = "KILL") -> None:
         """Send a signal to NFS-Ganesha. "STOP" makes it hang."""
-        self.lab.shell(host, f"kill -{signal} $(cat {GANESHA_PID_FILE})")
+        if self.lab.layout.booted:
+            self.lab.shell(host, f"systemctl kill -s {signal} nfs-ganesha")
+        else:
+            self.lab.shell(host, f"kill -{signal} $(cat {GANESHA_PID_FILE})")
 
     def on_all_nodes(self, action: Callable[[str], _T]) -> list[_T]:
         """Call a function for all nodes at once."""
@@ -306,7 +331,9 @@ class Bed:
     def _install(self, host: str) -> None:
         """Make a host look as it does when the packages have just been installed."""
         lab = self.lab
-        if not self._has_image:
+        if lab.layout.booted:
+            self._install_units(host)
+        if not self._has_image and self.flavour == "ctdbpy":
             data, scripts = lab.path(host, _TREE_DATA), _TREE / "eventscripts"
             for pattern, place in (("*.script", "events/legacy"), ("winbind*.sh", "scripts")):
                 (data / place).mkdir(parents=True)
@@ -317,6 +344,7 @@ class Bed:
             # The machine has the files of Debian's ctdb there.
             shutil.rmtree(lab.path(host, "/etc/ctdb"), ignore_errors=True)
             lab.path(host, "/etc/ctdb/events/legacy").mkdir(parents=True)
+            shutil.copy(_TREE / "etc/logrotate", lab.path(host, "/etc/logrotate.d/ctdbpy"))
             postinst = (_TREE / "packaging/debian/postinst").read_text(encoding="utf-8")
             lab.shell(host, f"py3compile() {{ :; }}; set -- configure\n{postinst}")
         lab.shell(host, f"{_START_HOST}mkdir -p /etc/ctdbpy")
@@ -325,6 +353,23 @@ class Bed:
             # The directory is on a tmpfs, which NFS-Ganesha 6 would refuse to export.
             lab.shell(host, "rm -f /etc/mtab; echo cluster /cluster ext4 rw 0 0 >/etc/mtab")
         self.cluster.install_programs(host)
+
+    def _install_units(self, host: str) -> None:
+        """Wait for the end of a node's boot, and give it its firewall and the daemon's unit."""
+        self.lab.wait_for(host, "systemctl is-active multi-user.target")
+        units = self.lab.path(host, systemd.UNITS)
+        environ = dict(self._environ)
+        if not self._has_image and self.flavour == "ctdbpy":
+            text = (_TREE / "etc/ctdbpyd.service").read_text(encoding="utf-8")
+            text = text.replace("/usr/bin/ctdbpyd", f"{sys.executable} -m ctdbpy.daemon")
+            (units / "ctdbpyd.service").write_text(text, encoding="utf-8")
+            environ |= {"PYTHONPATH": str(_TREE), "PATH": host_init.ENVIRONMENT["PATH"]}
+        lines = "".join(f'Environment="{name}={value}"\n' for name, value in environ.items())
+        # Without systemd, Samba's servers inherit the daemon's environment.
+        for name in (self.unit_name, "smbd", "winbind"):
+            (units / f"{name}.service.d").mkdir()
+            (units / f"{name}.service.d/lab.conf").write_text(f"[Service]\n{lines}", encoding="utf-8")
+        firewall.enable(self.lab, host)
 
     def _init_cluster(self) -> None:
         """Install the files of `cluster init`. Without systemd it would start daemons without a unit."""
@@ -353,6 +398,10 @@ class Bed:
             key.write_text(keys, encoding="ascii")
 
     def _end_daemon(self, host: str, request: str) -> None:
+        if self.lab.layout.booted:
+            self.lab.shell(host, f"systemctl {_SYSTEMCTL[request]} {self.unit_name}")
+            return
+
         def events() -> int:
             return len(unit.read_events(self.lab.path(host, DAEMON_OUTPUT).read_text("utf-8", "replace")))
 
@@ -367,10 +416,14 @@ class Bed:
 
 def boot_script(cluster: Cluster, storage: ClusterFileSystem | None, host: str) -> str:
     """Return the lines of shell by which a node mounts, and then runs its daemon under its unit."""
-    mount = shlex.join(["sh", "-ec", storage.boot_script(host)]) if storage else ":"
-    attempts = shlex.quote(f"until {mount}; do sleep 1; done")
     return (
-        f"timeout --foreground {_MOUNT_TIMEOUT_S} sh -c {attempts}\n"
+        f"{_mount_script(storage, host)}"
         f"mkdir -p {' '.join(RUN_DIRECTORIES)}\n"
         f"exec {shlex.join(cluster.service_command(host))} >>{DAEMON_OUTPUT} 2>&1\n"
     )
+
+
+def _mount_script(storage: ClusterFileSystem | None, host: str) -> str:
+    mount = shlex.join(["sh", "-ec", storage.boot_script(host)]) if storage else ":"
+    attempts = shlex.quote(f"until {mount}; do sleep 1; done")
+    return f"timeout --foreground {_MOUNT_TIMEOUT_S} sh -c {attempts} || true\n"

@@ -105,7 +105,8 @@ class Lab:
     As a context manager, the lab is up inside the block. It is taken down when its owner (this process) ends
     for any reason, unless it was made with `stays_up`. The hosts' files are in memory, or with `on_disk`
     in the directory for temporary files. `state_dirs.Layout` explains `servers`, `image`, `cluster`,
-    `kernel` and `disk`. With `on_disk` the latter is a directory, so that benchmarks measure the machine's.
+    `booted`, `kernel` and `disk`. With `on_disk` the latter is a directory, so that benchmarks measure the
+    machine's.
     """
 
     def __init__(
@@ -121,12 +122,13 @@ class Lab:
         cluster: ClusterMount = "directory",
         disk: DiskKind = "ext4",
         kernel: str = "",
+        booted: bool = False,
     ) -> None:
         self.name = name or f"lab-{os.getpid()}-{next(_serial)}"
         self.nodes = [f"n{number}" for number in range(nodes)]
         self.clients = [f"c{number}" for number in range(clients)]
         self.layout = Layout(
-            nodes, clients, servers, image, cluster, "directory" if on_disk else disk, kernel
+            nodes, clients, servers, image, cluster, "directory" if on_disk else disk, kernel, booted
         )
         self.stays_up = stays_up
         self._is_on_disk = on_disk
@@ -357,12 +359,20 @@ class Lab:
         if Path(inside).is_relative_to(state_dirs.DATABASE_DIR):
             state_dir = self._require_up()
             return state_dir.inside / state_dir.disk(host).relative_to("/") / inside[1:]
+        if self.layout.booted and host in self.nodes and Path(inside).is_relative_to("/run"):
+            if self.layout.kernel:
+                raise LabError(f"cannot find '{inside}' of '{host}': only its own kernel sees it")
+            return self._require_up().live_root(host) / inside[1:]
         for part in state_dirs.PERSISTENT_DIRS + state_dirs.VOLATILE_DIRS:
             if inside == part or inside.startswith(f"{part}/"):
                 return self._require_up().disk(host) / inside[1:]
         raise LabError(
             f"cannot find '{inside}' on the disk of '{host}': it is the machine's own, not the host's"
         )
+
+    def cgroup(self, host: str) -> Path:
+        """Return the cgroup of a booted node that shares the machine's kernel."""
+        return self._require_up().cgroup / host
 
     def overwrite(self, host: str, inside: str, offset: int, data: bytes) -> None:
         """Change bytes of a host's file, also for programs that have mapped it. Raises `OSError`, too."""
@@ -415,6 +425,10 @@ class Lab:
     def silence(self, host: str, peer: str, side: str = "all") -> None:
         """Drop the host's packets to one peer. The reverse direction and other peers are not affected."""
         self._request("silence", host=host, peer=peer, side=side)
+
+    def isolate(self, host: str, *, is_isolated: bool = True) -> None:
+        """Switch port isolation on or off. The public switch passes nothing between two isolated hosts."""
+        self._request("isolate", host=host, on="yes" if is_isolated else "")
 
     def delay(
         self,

@@ -4,7 +4,8 @@
 Each connection runs one command. The caller sends a JSON object and three file descriptors. The host answers
 with the process id, and later with the wait status. If the caller hangs up first, the command is killed with
 its group, unless it was started with "stay". When process 1 is killed, everything on the host ends at once:
-this is the power switch. A node with a kernel of its own runs all commands in that guest.
+this is the power switch. A node with a kernel of its own runs all commands in that guest. In a booted
+node, process 1 becomes systemd, and its child serves the console.
 
     -> {"argv": [...], "env": {...}, "stay": false}  + stdin, stdout, stderr
     <- {"pid": 17}                                   or {"error": "..."}
@@ -30,7 +31,7 @@ from typing import cast
 
 from ctdbpy.errors import LabError
 from ctdbpy.lab import power
-from ctdbpy.lab.namespaces import guest, kernel
+from ctdbpy.lab.namespaces import guest, kernel, systemd
 from ctdbpy.lab.namespaces.state_dirs import (
     BOOT_SCRIPT,
     DATABASE_DIR,
@@ -67,18 +68,22 @@ def main() -> None:
     # These descriptors came through an exec, but programs on the host must not inherit them.
     os.set_inheritable(ready, False)
     os.set_inheritable(int(console_fd), False)
+    layout = state_dir.layout()
+    is_container = kind == "node" and layout.booted and not layout.kernel
     try:
         socket.sethostname(host)
         kernel.make_mounts_private()
-        _build_root(state_dir, host, cast(HostKind, kind))
-        own_kernel = _start_guest(state_dir, host) if kind == "node" and state_dir.layout().kernel else None
+        _build_root(state_dir, host, cast(HostKind, kind), is_container=is_container)
+        own_kernel = _start_guest(state_dir, host) if kind == "node" and layout.kernel else None
         kernel.enter_root(str(state_dir.new_root(host)))
+        if is_container and os.fork():
+            systemd.become_init()
         console = Console(socket.socket(fileno=int(console_fd)), own_kernel)
     except (LabError, OSError) as error:
         os.write(ready, str(error).encode())
         sys.exit(1)
     # Before the host is reported as up: a script that is written after that belongs to the next boot.
-    if own_kernel is None and os.path.exists(BOOT_SCRIPT):
+    if own_kernel is None and not is_container and os.path.exists(BOOT_SCRIPT):
         _run_boot_script()
     os.write(ready, b"ok")
     os.close(ready)
@@ -93,6 +98,10 @@ def _run_boot_script() -> None:
 def _start_guest(state_dir: StateDir, host: str) -> subprocess.Popen[bytes]:
     """The guest's kernel keeps the machine's root directory, for whose C library it was built."""
     root = state_dir.new_root(host)
+    shared, finish = list(PERSISTENT_DIRS + VOLATILE_DIRS), _BOOT_GUEST
+    if state_dir.layout().booted:
+        shared.remove("/run")  # Units that do not run as root have to own their files there.
+        finish = f"exec {' '.join(systemd.COMMAND)}"
     machine = guest.Machine(
         host,
         int(host[1:]),
@@ -101,15 +110,15 @@ def _start_guest(state_dir: StateDir, host: str) -> subprocess.Popen[bytes]:
         str(root.parent),
         str(state_dir.root / "shared.disk"),
         ("priv0", "pub0"),
-        PERSISTENT_DIRS + VOLATILE_DIRS,
-        _BOOT_GUEST,
+        shared,
+        finish,
         f"{root}{power.SOCKET}",
     )
     guest.install_agent(root)
     return subprocess.Popen(machine.argv, preexec_fn=lambda: kernel.unshare(kernel.CLONE_NEWNS))
 
 
-def _build_root(state_dir: StateDir, host: str, kind: HostKind) -> None:
+def _build_root(state_dir: StateDir, host: str, kind: HostKind, *, is_container: bool) -> None:
     """Build the host's root directory: the trees of its image, read-only, and its own parts."""
     layout = state_dir.layout()
     image = layout.root_of(kind)
@@ -132,7 +141,10 @@ def _build_root(state_dir: StateDir, host: str, kind: HostKind) -> None:
                 kernel.bind(entry.path, target, read_only=True)
     kernel.mount("proc", f"{new}/proc", "proc")
     kernel.mount("sysfs", f"{new}/sys", "sysfs")
-    kernel.bind("/dev", f"{new}/dev")
+    if is_container:
+        systemd.mount_devices(new)
+    else:
+        kernel.bind("/dev", f"{new}/dev")
     for part in PERSISTENT_DIRS + VOLATILE_DIRS:
         if os.path.isdir(new + part):
             kernel.bind(str(disk / part[1:]), new + part)
@@ -152,6 +164,8 @@ def _build_root(state_dir: StateDir, host: str, kind: HostKind) -> None:
     # All hosts share one kernel, but each boot has an id of its own.
     Path(f"{new}/dev/shm/.boot_id").write_text(f"{uuid.uuid4()}\n", encoding="ascii")
     kernel.bind(f"{new}/dev/shm/.boot_id", f"{new}/proc/sys/kernel/random/boot_id")
+    if is_container:
+        systemd.confine(new, state_dir.cgroup / host)
 
 
 def _program_trees() -> list[str]:

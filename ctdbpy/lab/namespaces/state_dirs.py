@@ -4,14 +4,17 @@
 A lab named NAME is one directory:
 
     layout.json        the lab's hosts, and what they are made of
+    booted             exists if the nodes boot systemd
     keeper.json        pid and start time of the supervisor, and of the owner if the lab has one
     keeper.log         messages of the supervisor, the switch and the hosts
     inside             link to the root directory of the switch, which sees the mounts of the lab
+    cgroup             link to the cgroup of a lab whose nodes boot systemd
     control            Unix socket of the switch
     power/switch       Unix socket for fencing, /power/switch on every node
     cluster/           stands in for the cluster file system, /cluster on every node
     shared.disk        the disk that nodes with a kernel of their own share
     hosts/HOST/console Unix socket on which the host takes commands
+    hosts/HOST/live    link to the root directory of the running host
     hosts/HOST/disk/   the host's own /etc, /run, /tmp and parts of /var
 """
 
@@ -29,6 +32,7 @@ from pathlib import Path
 from typing import Literal
 
 from ctdbpy.errors import LabError
+from ctdbpy.lab.namespaces import cgroups
 
 # The path of a Unix socket has at most 107 bytes.
 _SOCKET_PATH_MAX = 100
@@ -72,6 +76,7 @@ class Layout:
     - disk: what nodes find at /var/lib/ctdb. "ext4", "xfs": a file system that loses unsynced data in a power
       cut. "directory" loses nothing, and takes their place on a machine without loop devices.
     - kernel: the directory of a kernel that each node boots (`guest`); "" if nodes share the machine's.
+    - booted: process 1 of each node is systemd (`systemd`).
     """
 
     nodes: int
@@ -81,6 +86,7 @@ class Layout:
     cluster: ClusterMount = "directory"
     disk: DiskKind = "ext4"
     kernel: str = ""
+    booted: bool = False
 
     def root_of(self, kind: HostKind) -> Path:
         """Return the root directory that a host of this kind is made from."""
@@ -155,6 +161,13 @@ class StateDir:
     def cluster(self) -> Path:
         return self.root / "cluster"
 
+    @property
+    def cgroup(self) -> Path:
+        return self.root / "cgroup"
+
+    def live_root(self, host: str) -> Path:
+        return self.root / "hosts" / host / "live"
+
     def console(self, host: str) -> Path:
         return self.root / "hosts" / host / "console"
 
@@ -166,17 +179,22 @@ class StateDir:
         return self.root / "hosts" / host / "root"
 
     def write_layout(self, layout: Layout) -> None:
-        self._write("layout.json", layout)
+        fields = asdict(layout)
+        # Older trees on this machine read the layouts of all labs, and refuse a field that they do not know.
+        if fields.pop("booted"):
+            (self.root / "booted").touch()
+        self._write("layout.json", fields)
 
     def layout(self) -> Layout:
         """Return the lab's layout. It has no hosts while the lab's directory is being made or removed."""
         try:
-            return Layout(**json.loads((self.root / "layout.json").read_text(encoding="utf-8")))
+            fields = json.loads((self.root / "layout.json").read_text(encoding="utf-8"))
         except FileNotFoundError:
             return Layout(0, 0)
+        return Layout(**fields, booted=(self.root / "booted").exists())
 
     def write_ownership(self, ownership: Ownership) -> None:
-        self._write("keeper.json", ownership)
+        self._write("keeper.json", asdict(ownership))
 
     def ownership(self) -> Ownership | None:
         """Return the lab's supervisor and owner; None while the lab is being built or removed."""
@@ -191,9 +209,9 @@ class StateDir:
             fields.get("processes") or _pid_namespace(),
         )
 
-    def _write(self, name: str, value: Layout | Ownership) -> None:
+    def _write(self, name: str, fields: dict[str, object]) -> None:
         temporary = self.root / f"{name}.new"
-        temporary.write_text(json.dumps(asdict(value)), encoding="utf-8")
+        temporary.write_text(json.dumps(fields), encoding="utf-8")
         temporary.rename(self.root / name)
 
 
@@ -276,6 +294,7 @@ def wait_gone(process: ProcessIdentity, *, timeout_s: float) -> bool:
 
 def remove(state_dir: StateDir) -> None:
     """Delete a lab's directory. Does nothing if it is gone already."""
+    cgroups.remove(state_dir.cgroup)
     shutil.rmtree(state_dir.root, ignore_errors=True)
     try:
         state_dir.root.parent.rmdir()

@@ -26,7 +26,7 @@ from pathlib import Path
 
 from ctdbpy.errors import LabError
 from ctdbpy.lab import power
-from ctdbpy.lab.namespaces import disks, kernel, pauses
+from ctdbpy.lab.namespaces import cgroups, disks, kernel, pauses, systemd
 from ctdbpy.lab.namespaces.loop_disks import DEFAULT_MEGABYTES, LoopDisk, NoLoopDevice
 from ctdbpy.lab.namespaces.state_dirs import DATABASE_DIR, HostKind, Layout, StateDir
 from ctdbpy.lab.namespaces.wan_emulator import WanLink, WanProfile
@@ -126,6 +126,7 @@ class Switch:
                 self._host({"host": request["peer"]}) if request["peer"] else None,
             ),
             "uncut": lambda request: self.uncut(self._host(request), request["side"]),
+            "isolate": lambda request: self.isolate(self._host(request), is_isolated=bool(request["on"])),
             "delay": lambda request: self.delay(
                 [self._host({"host": name}) for name in request["hosts"].split()],
                 request["side"],
@@ -159,9 +160,19 @@ class Switch:
             if host.kind == "node" and self._layout.disk != "directory":
                 with suppress(NoLoopDevice):
                     self._change_disk(host, self._layout.disk, DEFAULT_MEGABYTES)
+        if self._layout.booted:
+            self._install_systemd()
         if self._layout.cluster == "fuse":
             self._start_fuse_server()
         self.power_on(list(self._hosts.values()))
+
+    def _install_systemd(self) -> None:
+        cgroups.create(self._state_dir.cgroup)
+        for host in self._hosts.values():
+            if host.kind == "node":
+                addresses = {host.interface(side): f"{host.address(side)}/24" for side in host.sides}
+                disk = self._state_dir.disk(host.name)
+                systemd.install(disk, Path(self._layout.image), addresses, is_guest=self._has_guest(host))
 
     def serve(self, control: socket.socket, pdu: socket.socket) -> None:
         """Answer requests until told to go down. Requests that arrive on `pdu` are from nodes."""
@@ -310,6 +321,10 @@ class Switch:
             # When these entries are gone, the host asks for the true hardware addresses again.
             lines = [f"neigh del {address} dev {host.interface(each)}" for each, address in ended]
             _ip(lines, into=host.pid, keep_going=True)
+
+    def isolate(self, host: LabHost, *, is_isolated: bool) -> None:
+        """Set port isolation for a host's public port, until that is cut silently or loses power."""
+        _ip([f"link set {host.port('public')} type bridge_slave isolated {'on' if is_isolated else 'off'}"])
 
     def delay(self, hosts: list[LabHost], side: str, profile: WanProfile) -> None:
         """Put these hosts together behind one WAN link."""
@@ -494,6 +509,9 @@ class Switch:
                 host.pid = _spawn_in_namespaces(argv, (listener.fileno(), ready_write))
         finally:
             os.close(ready_write)
+        live_root = self._state_dir.live_root(host.name)
+        live_root.unlink(missing_ok=True)
+        live_root.symlink_to(self._state_dir.inside / f"proc/{host.pid}/root")
         return ready_read
 
     def _plug_in(self, host: LabHost) -> None:
@@ -503,7 +521,9 @@ class Switch:
         for side in host.sides:
             far_end = f"name {host.interface(side)} address {host.mac(side)} netns {pid}"
             outside.append(f"link add {host.port(side)} type veth peer {far_end}")
-            inside.append(f"addr add {host.address(side)}/24 broadcast + dev {host.interface(side)} nodad")
+            inside.append(
+                f"addr replace {host.address(side)}/24 broadcast + dev {host.interface(side)} nodad"
+            )
             inside.append(f"link set {host.interface(side)} up")
         _ip(outside)
         self._set_cables(host)
