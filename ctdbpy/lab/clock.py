@@ -19,12 +19,12 @@ from ctdbpy.errors import LabError
 from ctdbpy.lab.lab import Lab
 
 _DIRECTORY: Final = "/etc/lab"
-_LIBRARY: Final = f"{_DIRECTORY}/clock.so"
+LIBRARY: Final = f"{_DIRECTORY}/clock.so"
 _OFFSET_FILE: Final = f"{_DIRECTORY}/clock"
 _BUILD_TIMEOUT_S: Final = 60.0
 
 #: The environment in which to start the daemon of a host with such a clock. Its children inherit it.
-ENVIRON: Final = {"LD_PRELOAD": _LIBRARY}
+ENVIRON: Final = {"LD_PRELOAD": LIBRARY}
 
 _SOURCE: Final = f"""
 #define _GNU_SOURCE
@@ -82,16 +82,22 @@ time_t time(time_t *now)
 
 def install(lab: Lab) -> None:
     """Give every node such a clock, which shows the machine's time at first. Raises LabError."""
+    install_library(lab, LIBRARY, _SOURCE)
     for host in lab.nodes:
-        library = lab.path(host, _LIBRARY)
+        lab.path(host, _OFFSET_FILE).write_bytes(struct.pack("=q", 0))
+
+
+def install_library(lab: Lab, path: str, source: str) -> None:
+    """Compile a shared library for every node. Raises LabError."""
+    for host in lab.nodes:
+        library = lab.path(host, path)
         library.parent.mkdir(exist_ok=True)
         compiler = ["cc", "-shared", "-fPIC", "-O2", "-x", "c", "-", "-o", str(library), "-ldl"]
         built = subprocess.run(
-            compiler, input=_SOURCE, capture_output=True, text=True, timeout=_BUILD_TIMEOUT_S, check=False
+            compiler, input=source, capture_output=True, text=True, timeout=_BUILD_TIMEOUT_S, check=False
         )
         if built.returncode != 0:
-            raise LabError(f"cannot build a clock that jumps: {built.stderr.strip()}")
-        lab.path(host, _OFFSET_FILE).write_bytes(struct.pack("=q", 0))
+            raise LabError(f"cannot build '{path}': {built.stderr.strip()}")
 
 
 def jump(lab: Lab, host: str, ahead_s: int) -> None:

@@ -215,6 +215,11 @@ class CephFs(ClusterFileSystem):
     def boot_script(self, host: str) -> str:
         return f"mkdir -p /run/ceph /var/log/ceph; {_MOUNT}"
 
+    def mount_command(self, directory: str, place: str) -> str:
+        """Return the command by which a node mounts a directory of the file system once more."""
+        source, kind, options = self._fstab
+        return f"mount -t {kind} -o {options},ceph.client_mountpoint={directory} {source} {place}"
+
     def wait_healthy(self) -> None:
         self._lab.wait_for("ceph", "ceph mds stat | grep -v laggy | grep up:active")
 
@@ -232,6 +237,10 @@ class KernelCephFs(CephFs):
     title = "CephFS with the kernel's client"
     is_in_kernel = True
     _fstab = ("admin@.nas=/", "ceph", "ms_mode=prefer-crc")
+
+    def mount_command(self, directory: str, place: str) -> str:
+        source, kind, options = self._fstab
+        return f"mount -t {kind} -o {options},noshare {source.rstrip('/')}{directory} {place}"
 
 
 class VfsCeph(CephFs):
