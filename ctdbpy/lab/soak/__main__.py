@@ -7,6 +7,7 @@ The exit code is 0 if no check has found anything, and no human was needed.
 from __future__ import annotations
 
 import argparse
+import dataclasses
 import math
 import secrets
 import shlex
@@ -20,6 +21,7 @@ from typing import Final
 
 from ctdbpy.admin.demo.screen import Screen
 from ctdbpy.errors import LabError
+from ctdbpy.lab.everyday.table import EVENTS
 from ctdbpy.lab.services import FLAVOURS
 from ctdbpy.lab.soak import report
 from ctdbpy.lab.soak.nas import Nas, NasSpec
@@ -67,6 +69,11 @@ def main(argv: Sequence[str] | None = None) -> int:
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     try:
         nas = Nas(nas_spec, args.name, stays_up=args.keep)
+        if impossible := sorted(set(args.event) - set(nas.everyday_events)):
+            parser.error(f"this soak cannot have the event '{impossible[0]}'")
+        if kinds == {Kind.EVERYDAY} and not nas.everyday_events:
+            parser.error("everyday events need ctdbpyd, and at least the default tolerance")
+        campaign = dataclasses.replace(campaign, events=args.event or nas.everyday_events)
         nas.lab.up()
         try:
             with ExitStack() as cleanup:
@@ -126,7 +133,7 @@ def _replay_command(args: argparse.Namespace, burst: int) -> str:
             words += [f"--{name}", str(getattr(args, name))]
     words += [f"--{name}" for name in ("domain", "fencing", "arbiter") if getattr(args, name)]
     words += [f"--no-{name}" for name in ("nfs", "iscsi") if getattr(args, f"no_{name}")]
-    words += [f"--{name}={kind}" for name in ("only", "without") for kind in getattr(args, name)]
+    words += [f"--{name}={kind}" for name in ("only", "without", "event") for kind in getattr(args, name)]
     return shlex.join(words)
 
 
@@ -147,6 +154,14 @@ def _parser() -> argparse.ArgumentParser:
     kinds = [each.value for each in Kind]
     add("--only", action="append", default=[], choices=kinds, metavar="FAULT", help=f"of: {', '.join(kinds)}")
     add("--without", action="append", default=[], choices=kinds, metavar="FAULT", help="leave this one out")
+    add(
+        "--event",
+        action="append",
+        default=[],
+        choices=EVENTS,
+        metavar="NAME",
+        help="the fault 'everyday' draws only these events",
+    )
     add(
         "--patience",
         type=_positive,

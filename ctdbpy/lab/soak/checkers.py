@@ -63,7 +63,7 @@ def lost_locks(history: History) -> Iterator[Violation]:
 
 
 def lost_sessions(history: History) -> Iterator[Violation]:
-    """A failure of the agent gives no client an error."""
+    """Neither an everyday event nor a failure of the agent gives a client an error."""
     for burst in history.bursts:
         if not burst.undisturbed or burst.whole_s is None:
             continue
@@ -71,7 +71,7 @@ def lost_sessions(history: History) -> Iterator[Violation]:
         for at_s, client, error in history.errors:
             if client in clients and burst.began_s <= at_s <= burst.whole_s:
                 clients.remove(client)
-                yield Violation(at_s, f"only the agent of its node had a fault, but {client} got: {error}")
+                yield Violation(at_s, f"its node had no fault that ends sessions, but {client} got: {error}")
 
 
 def lost_updates(history: History) -> Iterator[Violation]:

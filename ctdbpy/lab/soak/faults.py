@@ -18,7 +18,9 @@ from impacket import ntlm
 from ctdbpy.errors import LabError
 from ctdbpy.lab import arbiter, partial_faults, unit
 from ctdbpy.lab.bed import CLIENT_NETWORK, GANESHA_PID_FILE
+from ctdbpy.lab.everyday.table import EVENTS
 from ctdbpy.lab.services import PASSWORD, USER
+from ctdbpy.lab.soak.everyday import SceneAmongFaults
 from ctdbpy.lab.soak.hardware import Hardware
 from ctdbpy.lab.soak.nas import AGENT_PID_FILE, FIND_AGENT, FIND_DAEMON, Nas
 from ctdbpy.lab.soak.plan import COMMANDS, Fault, Kind
@@ -71,6 +73,8 @@ class Injector:
         self.to_undo: set[tuple[str, str]] = set()
         #: For each command of an administrator: whether it has succeeded.
         self.commands: list[bool] = []
+        #: For each everyday event: whether it has run to its end. A fault can take its host away.
+        self.events: list[bool] = []
 
     def can_inject(self, fault: Fault) -> bool:
         """Return whether a fault would hit anything now: a host needs power to be paused, and so on."""
@@ -78,6 +82,8 @@ class Injector:
         if fault.kind in COMMANDS:
             targets = () if fault.kind in (Kind.EXPORT_ADD, Kind.APPLY) else (fault.host,)
             return all(lab.power(each) == "on" for each in (fault.peer, *targets))
+        if fault.kind is Kind.EVERYDAY:
+            return lab.power(fault.host) == "on"
         if fault.kind in _TARGET_FILES:
             return lab.power(fault.host) == "on" and lab.path(fault.host, _TARGET_FILES[fault.kind]).exists()
         return fault.kind not in _NEED_POWER or lab.power(fault.host) != "off"
@@ -192,6 +198,8 @@ class Injector:
             case Kind.ARBITER_EMPTY_DISK:
                 with hardware.without_power(arbiter.HOST):
                     shutil.rmtree(nas.lab.path(arbiter.HOST, arbiter.STATE), ignore_errors=True)
+            case Kind.EVERYDAY:
+                self._cause_event(fault)
 
     def undo_commands(self) -> None:
         """Try each of `to_undo`. Like any administrator, the soak repeats them until they succeed."""
@@ -199,6 +207,17 @@ class Injector:
             done = self._nas.run(host, command)
             if done is not None and done.returncode == 0:
                 self.to_undo.discard((host, command))
+
+    def _cause_event(self, fault: Fault) -> None:
+        assert self._nas.bed, "only the test bed has everyday events"
+        try:
+            with SceneAmongFaults(self._nas.bed, fault.host, self.hardware, self.to_undo) as scene:
+                EVENTS[fault.event].cause(scene)
+        except (OSError, LabError) as error:
+            self.events.append(False)
+            self._log(f"    {fault.event} was cut short: {' '.join(str(error).split())}")
+        else:
+            self.events.append(True)
 
     def _damage_copy(self, host: str) -> None:
         """Flip a bit of the user's password. A burst damages one copy, so that a good one is left."""

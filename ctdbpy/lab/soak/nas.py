@@ -17,6 +17,8 @@ from ctdbpy.errors import LabError
 from ctdbpy.lab import clock, unit
 from ctdbpy.lab.bed import SERVICES, Bed, boot_script
 from ctdbpy.lab.clients import smb
+from ctdbpy.lab.everyday import scene
+from ctdbpy.lab.everyday.table import InSoak, possible_events
 from ctdbpy.lab.lab import Lab
 from ctdbpy.lab.namespaces.state_dirs import BOOT_SCRIPT, DATABASE_DIR
 from ctdbpy.lab.services import DAEMON_OUTPUT, PASSWORD, RUN_DIRECTORIES, USER, Cluster, Samba
@@ -119,7 +121,8 @@ class Nas:
                 init_options=[f"{option}={value}" for option, value in options.items() if value is not None],
                 fencing=spec.fencing,
                 can_stall=spec.can_stall,
-                environ=clock.ENVIRON,
+                packages=scene.PACKAGES,
+                environ=scene.ENVIRON,
             )
             self.cluster, self.storage, self.user = bed.cluster, bed.storage, bed.user
         elif spec.stack:
@@ -164,9 +167,17 @@ class Nas:
         """Whether the cluster daemon or Pacemaker powers lost nodes off."""
         return self.spec.fencing or bool(self.storage and self.storage.has_pacemaker)
 
+    @property
+    def everyday_events(self) -> list[str]:
+        """The names of those that it can have. Their times are made for the default of `PauseTolerance`."""
+        tolerance_s = self.spec.tolerance_s
+        if self.bed is None or (tolerance_s is not None and tolerance_s < Tunables().pause_tolerance):
+            return []
+        return [each.name for each in possible_events(self.bed) if each.in_soak is not InSoak.NEVER]
+
     def start(self) -> None:
         """Set the cluster up in its lab, which is up. Raises `LabError`."""
-        clock.install(self.lab)
+        scene.install(self.lab)
         for host in self.hosts:
             self.lab.power_off(host)
             self.lab.limit_disk(host, DISK_MB)

@@ -9,6 +9,8 @@ from enum import StrEnum
 from random import Random
 from typing import Final
 
+from ctdbpy.lab.everyday.table import EVENTS, InSoak
+
 
 class Kind(StrEnum):
     """What goes wrong. `faults` says what each of them does."""
@@ -57,6 +59,7 @@ class Kind(StrEnum):
     ARBITER_CUT = "arbiter-cut"
     ARBITER_EMPTY_DISK = "arbiter-empty-disk"
     ARBITER_READ_ONLY = "arbiter-read-only"
+    EVERYDAY = "everyday"
 
 
 ARBITER_KINDS: Final = frozenset(each for each in Kind if each.startswith("arbiter"))
@@ -71,6 +74,7 @@ _WEIGHTS: Final = dict.fromkeys(Kind, 2) | {
     Kind.ONE_WAY_CUT: 3,
     Kind.NFS_KILL: 3,
     Kind.IP_MOVE: 3,
+    Kind.EVERYDAY: 12,
     Kind.BLACKOUT: 0,
 }
 #: An administrator runs these on the fault's `peer`.
@@ -102,6 +106,8 @@ SPARED_BURSTS: Final = 16
 #: Among other faults, a session that the agent's failure has cost would go unnoticed. So these two of each
 #: `SPARED_BURSTS` have only faults of the agent: alone, and while a node loses power.
 AGENT_BURST, AGENT_FAILOVER_BURST = 3, 4
+#: For the same reason these have only everyday events, one after the other.
+EVERYDAY_BURSTS: Final = (6, 9, 13)
 #: Durations, as multiples of the time after which a silent node is lost.
 _SHORT, _LONG = (0.3, 0.7), (1.05, 1.3, 2.0)
 #: The cluster takes so much longer to act on the failure of a part.
@@ -116,7 +122,8 @@ class Fault:
     """One fault of a burst.
 
     It begins with the burst's recovery number `recovery`, or after `delay_s` if that comes first or
-    `recovery` is 0. `peer` is the other end of a link. `seed` decides the details.
+    `recovery` is 0. `peer` is the other end of a link. `seed` decides the details. `event` is the name
+    of an everyday event, which has its own duration.
     """
 
     kind: Kind
@@ -126,8 +133,11 @@ class Fault:
     delay_s: float
     recovery: int
     seed: int
+    event: str = ""
 
     def __str__(self) -> str:
+        if self.event:
+            return f"{self.kind} {self.event} ({self.host})"
         place = "" if self.kind in _HITS_ALL else f" {self.host}"
         if self.kind in (Kind.ONE_WAY_CUT, Kind.LINK_CUT):
             place += f" to {self.peer}"
@@ -135,10 +145,24 @@ class Fault:
 
 
 def plan_burst(
-    seed: int, number: int, hosts: Sequence[str], kinds: Collection[Kind], lost_s: float
+    seed: int,
+    number: int,
+    hosts: Sequence[str],
+    kinds: Collection[Kind],
+    lost_s: float,
+    events: Sequence[str] = (),
 ) -> list[Fault]:
-    """Return the three to five faults of a burst. `lost_s`: after this time a silent node is lost."""
+    """Return the three to five faults of a burst. `lost_s`: after this time a silent node is lost.
+
+    events: the names from which `Kind.EVERYDAY` draws.
+    """
     random = Random(f"{seed}/{number}")
+    fault_kinds = set(kinds) - {Kind.EVERYDAY}
+    if Kind.EVERYDAY in kinds and events and (number % SPARED_BURSTS in EVERYDAY_BURSTS or not fault_kinds):
+        return _plan_events(random, hosts, events)
+    mixing = [name for name in events if EVENTS[name].in_soak is InSoak.ALWAYS]
+    if not mixing:
+        kinds = fault_kinds
     spared = hosts[(number - 1) // SPARED_BURSTS % len(hosts)]
     faults: list[Fault] = []
     for kind in _choose_kinds(random, number % SPARED_BURSTS, kinds):
@@ -148,20 +172,34 @@ def plan_burst(
         duration_s *= 0 if kind in _INSTANT else _STRETCH.get(kind, 1)
         recovery = random.choice((0, 0, 1, 1, 1, 2)) if faults else 0
         delay_s = (recovery + 0.3) * lost_s if recovery else random.uniform(0, lost_s) * bool(faults)
+        event = random.choice(mixing) if kind is Kind.EVERYDAY else ""
         faults.append(
-            Fault(kind, host, peer, round(duration_s, 1), delay_s, recovery, random.getrandbits(32))
+            Fault(kind, host, peer, round(duration_s, 1), delay_s, recovery, random.getrandbits(32), event)
         )
     return faults
 
 
+def is_everyday(faults: Sequence[Fault]) -> bool:
+    """Return whether a burst has nothing but everyday events."""
+    return all(each.kind is Kind.EVERYDAY for each in faults)
+
+
 def undisturbed_hosts(faults: Sequence[Fault], hosts: Sequence[str]) -> list[str]:
-    """Return the nodes whose clients have to keep their sessions in a burst that is about the agent."""
+    """Return the nodes whose clients have to keep their sessions in a burst."""
     others = [each for each in faults if each.kind not in AGENT_KINDS]
-    if not others:
+    if not others or is_everyday(faults):
         return list(hosts)
     if [each.kind for each in others] == [Kind.POWER_LOSS]:
         return [host for host in hosts if host != others[0].host]
     return []
+
+
+def _plan_events(random: Random, hosts: Sequence[str], events: Sequence[str]) -> list[Fault]:
+    faults = []
+    for name in random.sample(events, min(len(events), random.randint(3, 5))):
+        host, peer = random.sample(hosts, 2)
+        faults.append(Fault(Kind.EVERYDAY, host, peer, 0, 0, 0, random.getrandbits(32), name))
+    return faults
 
 
 def _choose_kinds(random: Random, turn: int, kinds: Collection[Kind]) -> list[Kind]:

@@ -28,6 +28,8 @@ def results(soak: Soak) -> Iterator[tuple[str, str, bool | None]]:
     yield "recoveries", f"{len(history.recoveries_s)}; {at_recoveries} faults came as one began", None
     if soak.commands:
         yield "administrators' commands", f"{sum(soak.commands)} of {len(soak.commands)} succeeded", None
+    if soak.events:
+        yield "everyday events among them", f"{len(soak.events)}; {sum(soak.events)} ran to their end", None
     if soak.fenced:
         yield "fenced nodes that the soak powered on", str(soak.fenced), None
     if times := [each.whole_s - each.healed_s for each in bursts if each.whole_s and each.healed_s]:

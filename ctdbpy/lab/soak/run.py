@@ -6,7 +6,7 @@ from __future__ import annotations
 import re
 import threading
 import time
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from typing import Final
@@ -17,7 +17,7 @@ from ctdbpy.lab.soak.faults import Injector
 from ctdbpy.lab.soak.history import Burst, History, Level
 from ctdbpy.lab.soak.nas import Nas
 from ctdbpy.lab.soak.observers import Observers
-from ctdbpy.lab.soak.plan import Fault, Kind, plan_burst, undisturbed_hosts
+from ctdbpy.lab.soak.plan import Fault, Kind, is_everyday, plan_burst, undisturbed_hosts
 from ctdbpy.lab.soak.workloads import CONTESTED, Workloads
 from ctdbpy.lab.waiting import wait_until
 from ctdbpy.wire.tunables import Tunables
@@ -45,6 +45,7 @@ class Campaign:
 
     `patience_s`: a cluster that is not whole this long after the repair of its hardware needs a human.
     `keep_going`: only that ends the soak early, and no other violation.
+    `events`: the names of the everyday events that it draws.
     """
 
     seed: int
@@ -54,6 +55,7 @@ class Campaign:
     duration_s: float
     patience_s: float
     keep_going: bool = False
+    events: Sequence[str] = ()
 
 
 class Soak:
@@ -74,6 +76,7 @@ class Soak:
         self._observers = Observers(nas, self.history, self._stopping, self.workloads.is_usable)
         self._injector = Injector(nas, self._stopping, log)
         self.commands = self._injector.commands
+        self.events = self._injector.events
 
     def run(self) -> None:
         """Run the campaign. Raises `LabError` if the lab fails, or the cluster does not begin to serve."""
@@ -117,8 +120,13 @@ class Soak:
     def _inject(self, burst: Burst) -> None:
         """Cause the faults of a burst, and return when all hardware works again."""
         campaign, recoveries = self._campaign, len(self.history.recoveries_s)
-        faults = plan_burst(campaign.seed, burst.number, self.nas.hosts, campaign.kinds, self.nas.spec.lost_s)
+        faults = plan_burst(
+            campaign.seed, burst.number, self.nas.hosts, campaign.kinds, self.nas.spec.lost_s, campaign.events
+        )
         burst.undisturbed = undisturbed_hosts(faults, self.nas.hosts)
+        if is_everyday(faults):
+            self._inject_in_turn(burst, faults)
+            return
 
         def inject(fault: Fault) -> None:
             is_at_recovery = False
@@ -149,6 +157,15 @@ class Soak:
                 raise
         self._injector.hardware.repeat_repairs()
         self._log("  the hardware works again")
+
+    def _inject_in_turn(self, burst: Burst, events: list[Fault]) -> None:
+        """Cause everyday events. Two at once could add up to a fault, so all clients work between them."""
+        for event in events:
+            burst.faults.append(str(event))
+            self._log(f"  {event}")
+            self._injector.inject(event)
+            if event is not events[-1] and self._wait_whole(Level.WARNING):
+                return
 
     def _wait_whole(self, worst: Level) -> list[str]:
         """Wait until the cluster is whole, with no worse verdict than this. Returns what it still lacks."""

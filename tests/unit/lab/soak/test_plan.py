@@ -3,9 +3,11 @@
 
 from __future__ import annotations
 
+from ctdbpy.lab.everyday.table import EVENTS, InSoak
 from ctdbpy.lab.soak.plan import (
     AGENT_BURST,
     AGENT_FAILOVER_BURST,
+    EVERYDAY_BURSTS,
     SPARED_BURSTS,
     Kind,
     plan_burst,
@@ -16,8 +18,8 @@ HOSTS = ("n0", "n1", "n2")
 LOST_S = 12.0
 
 
-def bursts(numbers, kinds=frozenset(Kind), seed=7):
-    return [plan_burst(seed, number, HOSTS, kinds, LOST_S) for number in numbers]
+def bursts(numbers, kinds=frozenset(Kind), seed=7, events=()):
+    return [plan_burst(seed, number, HOSTS, kinds, LOST_S, events) for number in numbers]
 
 
 def test_a_burst_depends_only_on_the_seed_and_its_number():
@@ -33,7 +35,7 @@ def test_each_burst_begins_with_a_fault_that_the_cluster_cannot_wait_out():
 
 
 def test_a_campaign_has_every_kind_of_fault_and_many_at_recoveries():
-    faults = [fault for burst in bursts(range(1, 100)) for fault in burst]
+    faults = [fault for burst in bursts(range(1, 200), events=list(EVENTS)) for fault in burst]
     assert {fault.kind for fault in faults} == set(Kind)
     assert sum(bool(fault.recovery) for fault in faults) > len(faults) / 3
 
@@ -50,6 +52,18 @@ def test_one_daemon_lives_until_the_blackout():
 def test_only_the_given_kinds_are_chosen():
     for kind in (Kind.DRAIN, Kind.BLACKOUT):
         assert {fault.kind for burst in bursts(range(1, 20), {kind}) for fault in burst} == {kind}
+
+
+def test_everyday_events_have_bursts_in_which_all_sessions_have_to_last():
+    for burst in bursts(EVERYDAY_BURSTS, events=list(EVENTS)):
+        assert all(fault.event in EVENTS for fault in burst)
+        assert undisturbed_hosts(burst, HOSTS) == list(HOSTS)
+
+
+def test_only_events_that_can_be_undone_after_a_reboot_mix_with_faults():
+    mixed = [burst for burst in bursts(range(1, 100), events=list(EVENTS)) if not burst[0].event]
+    drawn = [EVENTS[fault.event] for burst in mixed for fault in burst if fault.event]
+    assert {event.in_soak for event in drawn} == {InSoak.ALWAYS}
 
 
 def test_the_agent_fails_alone_and_during_a_failover():
