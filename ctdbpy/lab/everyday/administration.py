@@ -132,6 +132,7 @@ def failing_monitor(scene: Scene) -> None:
 def slow_takeip(scene: Scene) -> None:
     """A further public address is added, and its `takeip` event hangs for 15 s."""
     mark = _add_script(scene, scene.nodes, "takeip", "sleep 15")
+    scene.check_health()  # Only that starts a new script.
     scene.undo_addition("ip", _FURTHER_ADDRESS)
     scene.run(f"ctdbctl ip add {_FURTHER_ADDRESS}/24 --no-wait")
     scene.lab.wait_for(scene.node, f"test -e {mark}", timeout_s=2 * SUSPECTED_S)

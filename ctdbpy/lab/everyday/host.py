@@ -144,7 +144,7 @@ def full_run(scene: Scene) -> None:
     """A node's /run is full."""
     scene.undo_by(f"rm -f /run/{scene.name}")
     _fill(scene, f"/run/{scene.name}")
-    scene.last(SUSPECTED_S)
+    scene.last(15)
 
 
 def _rotation_script(scene: Scene) -> str:

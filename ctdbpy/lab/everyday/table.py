@@ -98,7 +98,6 @@ _ROWS: Final = (
     Event("full-log-disk", host.full_log_disk, Need.BOOTED | Need.CONTAINERS),
     Event("log-rotation-on-full-disk", host.log_rotation_on_full_disk, Need.BOOTED | Need.CONTAINERS),
     Event("full-database-disk", host.full_database_disk, Need.CONTAINERS),
-    Event("full-run", host.full_run, Need.BOOTED),
     Event("share-add", administration.share_add, Need.MOUNT, _ALWAYS),
     Event("share-set", administration.share_set, Need.CTDBPY, _ALWAYS),
     Event("share-allow", administration.share_allow, Need.CTDBPY),
@@ -128,6 +127,13 @@ _ROWS: Final = (
     Event("share-unmounted", storage.share_unmounted, Need.MOUNT),
     Event("share-read-only", storage.share_read_only, Need.MOUNT),
     Event("remount-in-turn", storage.remount_in_turn, Need.MOUNT),
+    Event(
+        "full-run",
+        host.full_run,
+        Need.BOOTED,
+        InSoak.NEVER,
+        Allowance("a part stays broken on one node: its smbd admits no new client"),
+    ),
     Event(
         "share-hangs",
         storage.share_hangs,
