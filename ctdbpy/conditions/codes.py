@@ -1257,7 +1257,7 @@ DIRECTORY_UNMOUNTED: Final = _code(
     _WARNING,
     "'{mount_point}' is not mounted, which {what} '{path}' needs (see '{source}')",
     "Clients would write to the local disk below the empty mount point.",
-    "mount that file system; the node then returns by itself",
+    "mount that file system; the node then serves it again by itself",
     subject="path",
 )
 CONFIGURATION_UNMOUNTED: Final = _code(
@@ -1267,6 +1267,28 @@ CONFIGURATION_UNMOUNTED: Final = _code(
     "A file system with shares is gone, and the server's configuration cannot be read either.",
     "mount that file system; the node then returns by itself",
     subject="mount_point",
+)
+SHARE_CLOSED: Final = _code(
+    "share_closed",
+    _ERROR,
+    "{server} has closed {names}: {because}",
+    "These shares or exports lack their storage. The node serves the others, and opens these by itself.",
+    subject="names",
+    cause=Cause.STORAGE,
+)
+SHARE_READ_ONLY: Final = _code(
+    "share_read_only",
+    _ERROR,
+    "{server} serves {names} only to readers: {because}",
+    "The file system of these shares or exports was writable, and has become read-only.",
+    subject="names",
+    cause=Cause.STORAGE,
+)
+SHARE_NOT_CLOSED: Final = _code(
+    "share_not_closed",
+    _WARNING,
+    "{because}; {error}",
+    "A share or export lacks its storage, and cannot be closed alone. So its whole server is stopped.",
 )
 SERVER_STOPPED: Final = _code(
     "server_stopped",

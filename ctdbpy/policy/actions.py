@@ -218,10 +218,11 @@ BAN_FOR_CLUSTER_LOCK: Final = Action(
 CLOSE_SHARE: Final = Action(
     purpose=Purpose.DATA,
     scope=Scope.SHARE,
-    step="It is closed on that node",
+    step="It is closed on that node. The server is stopped only if that fails, or if it is an NFS-Ganesha "
+    "without another export",
     evidence="its file system [is not mounted](services.md#a-file-system-that-is-not-mounted)",
     end="the mount is back",
-    look_alike="its file system is read-only, or fstab has a stale line",
+    look_alike="its file system is read-only, or the stale line of fstab is for another share",
 )
 STOP_FOR_FILE_IDS: Final = Action(
     purpose=Purpose.DATA,
@@ -280,6 +281,16 @@ UNHEALTHY_FOR_CHECK: Final = Action(
     "node has, and has no address; or it has lost the heartbeat disk that another node reaches",
     end="the check passes",
     look_alike="a check times out during a tolerated pause",
+)
+UNHEALTHY_FOR_SHARE: Final = Action(
+    purpose=Purpose.REPAIR,
+    scope=Scope.NODE,
+    step="It is unhealthy, and gets no further address",
+    evidence="it lacks the storage of a share, an export or a LUN, and a healthy node "
+    "[serves more](services.md#a-node-that-serves-less)",
+    delay_s=10.0,
+    end="no healthy node serves more",
+    look_alike="a file system is unmounted, or mounted, on one node after the other",
 )
 UNHEALTHY_FOR_PART: Final = Action(
     purpose=Purpose.REPAIR,

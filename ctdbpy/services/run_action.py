@@ -27,6 +27,7 @@ SUBJECTS: Final = {
     "accounts": "ctdbpy.services.nas.accounts",
     "adoption": "ctdbpy.services.nas.adoption",
     "alerts": "ctdbpy.services.alerts.receivers",
+    "availability": "ctdbpy.services.storage.availability",
     "maintenance": "ctdbpy.services.system.maintenance",
     "bricks": "ctdbpy.services.storage.bricks",
     "clients": "ctdbpy.services.clients.actions",

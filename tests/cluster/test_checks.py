@@ -6,11 +6,14 @@ from __future__ import annotations
 import shutil
 import sys
 from collections.abc import Iterator
+from contextlib import suppress
 
 import pytest
 
-from ctdbpy.lab import Lab
-from ctdbpy.lab.services import Samba
+from ctdbpy.lab import Lab, wait_until
+from ctdbpy.lab.clients.nfs import MOUNTS, NfsHost
+from ctdbpy.lab.clients.nfs.mount import NfsError
+from ctdbpy.lab.services import Cluster, Samba
 from tests.cluster.checked_node import LIMIT_S, Node
 from tests.cluster.nfs_stage import ROOT, for_this_release
 
@@ -31,6 +34,8 @@ def lab() -> Iterator[Lab]:
 @pytest.mark.release
 def test_a_share_is_never_served_from_the_local_disk_and_comes_back_with_its_mount(lab: Lab) -> None:
     node = Node(lab, "50.samba")
+    with lab.path("n0", "/etc/samba/smb.conf").open("a") as file:
+        file.write("[guests]\npath = /cluster/share\nguest ok = yes\n[copy]\ncopy = guests\npath = /tmp\n")
     node.start()
     # From now on an earlier script fails, so no `monitor` event reaches 50.samba.
     earlier = lab.path("n0", "/etc/ctdb/events/legacy/49.own.script")
@@ -38,11 +43,14 @@ def test_a_share_is_never_served_from_the_local_disk_and_comes_back_with_its_mou
     earlier.chmod(0o755)
     node.wait_logged("49.own failed")
     node.lose_the_mount()
-    node.wait_listening(445, listens=False)
+    node.wait_logged("smbd has closed '/cluster/share'")
+    listing = "smbclient -N //localhost/guests -c ls"
+    assert "NT_STATUS_BAD_NETWORK_NAME" in node.run(f"{listing} 2>&1").stdout
+    lab.shell("n0", "smbclient -N //localhost/copy -c ls")
     status, said = node.monitor()
-    assert (status, said.startswith("smbd is stopped: '/cluster' is not mounted")) == (1, True)
+    assert (status, "smbd has closed 'guests', 'share': '/cluster' is not mounted" in said) == (0, True)
     node.mount_again()
-    node.wait_listening(445, listens=True)
+    lab.wait_for("n0", listing)
     assert node.monitor() == (0, "")
 
 
@@ -71,14 +79,14 @@ def test_no_client_writes_to_a_bind_mount_in_place_of_a_mount_of_fstab(lab: Lab,
     lab.wait_for("n0", "grep -rqs --include=smb.conf /run/srv/volume /var/lib/ctdb /run/ctdb")
     node.monitor()
     put = "smbclient -N //localhost/volume -c 'put /etc/fstab file'"
-    assert "NT_STATUS_CONNECTION_REFUSED" in node.run(f"{put} 2>&1").stdout
+    assert "NT_STATUS_BAD_NETWORK_NAME" in node.run(f"{put} 2>&1").stdout
     lab.shell("n0", "mount /run/srv/volume")
     lab.wait_for("n0", put, timeout_s=LIMIT_S)
     assert lab.shell("n0", "find /var/log/disk /cluster/volume -xdev -type f") == "/cluster/volume/file\n"
 
 
 @pytest.mark.long
-def test_the_verdict_follows_a_stopped_server_without_waiting_for_the_next_check(lab: Lab) -> None:
+def test_the_verdict_follows_a_closed_share_without_waiting_for_the_next_check(lab: Lab) -> None:
     node = Node(lab, "50.samba", interval_s=3600)
     node.start()
     # Checks begin at short intervals. From this one on, only the watcher can cause one within the limit.
@@ -87,13 +95,13 @@ def test_the_verdict_follows_a_stopped_server_without_waiting_for_the_next_check
     count.chmod(0o755)
     lab.wait_for("n0", "test $(wc -l </run/checks) -ge 3", timeout_s=LIMIT_S)
     node.lose_the_mount()
-    lab.wait_for("n0", "ctdbctl status | grep '^ERROR.*smbd is stopped'", timeout_s=15)
+    lab.wait_for("n0", "ctdbctl status | grep '^ERROR.*smbd has closed'", timeout_s=15)
     node.mount_again()
     node.cluster.wait_healthy()
 
 
 @pytest.mark.long
-def test_a_renamed_share_is_a_warning_and_a_read_only_one_a_fault(lab: Lab) -> None:
+def test_a_renamed_share_is_a_warning_and_a_read_only_one_an_error(lab: Lab) -> None:
     node = Node(lab, "50.samba")
     node.start()
     lab.shell("n0", "mv /cluster/share /cluster/renamed")
@@ -106,7 +114,8 @@ def test_a_renamed_share_is_a_warning_and_a_read_only_one_a_fault(lab: Lab) -> N
     assert node.cluster.tool("n0", "nodestatus").returncode == 0
     lab.shell("n0", "mv /cluster/renamed /cluster/share; mount -o remount,bind,ro /cluster")
     node.wait_logged("cannot write to the share directory '/cluster/share': its file system is read-only")
-    assert node.monitor()[0] == 1
+    lab.wait_for("n0", f"{status} | grep '^ERROR.*only to readers'")
+    assert node.monitor()[0] == 0
 
 
 @pytest.mark.long
@@ -143,6 +152,50 @@ def test_a_stalled_file_system_fails_no_check() -> None:
         assert "OK -> UNHEALTHY" not in node.cluster.log("n0").read_text()
 
 
+@pytest.mark.release
+def test_ganesha_closes_one_export_by_hand_also_at_its_start_and_after_a_reload() -> None:
+    exports = "".join(
+        f"EXPORT {{ Export_Id = {number}; Path = /run/{name}; Pseudo = /{name}; Access_Type = RW;"
+        " Protocols = 4; SecType = sys; Squash = none; FSAL { Name = VFS; } }\n"
+        for number, name in ((2, "usb"), (3, "other"))
+    )
+    with Lab(nodes=1, clients=1) as lab, NfsHost(lab) as host:
+        node = Node(lab, "60.nfs", CTDB_NFS_SERVER="ganesha")
+        lab.shell(
+            "n0",
+            """
+            mkdir -p /etc/ganesha /run/dbus /run/rpcbind /var/lib/ctdb/nfs/ganesha /run/usb /run/other
+            dbus-daemon --system --fork
+            mount -t tmpfs other /run/other
+            echo usb /run/usb tmpfs nofail >>/etc/fstab
+            rm -f /etc/mtab; printf 'disk %s ext4 rw 0 0\\n' /run /run/other >/etc/mtab
+            """,
+        )
+        head = VERSION_4_ONLY.partition("EXPORT {")[0].replace("NFSv4 {", "NFSv4 { Graceless = true;")
+        lab.path("n0", "/etc/ganesha/ganesha.conf").write_text(for_this_release(head + exports))
+        node.start()
+
+        def mount(path):
+            with suppress(NfsError):
+                return MOUNTS[4](host, lab.address("n0"), path)
+
+        other = mount("/other")
+        file = other.open("file")
+        assert other.lock(file) and not mount("/usb")
+        for name in ("first", "second"):
+            lab.shell(
+                "n0", "grep usb /etc/mtab || echo disk /run/usb ext4 rw 0 0 >>/etc/mtab; mount /run/usb"
+            )
+            wait_until("it is open", lambda: mount("/usb"), timeout_s=20, pause_s=0.5)
+            mount("/usb").open(name)
+            lab.shell("n0", f"test -e /run/usb/{name}; umount -l /run/usb")
+            wait_until("it is closed", lambda: not mount("/usb"), timeout_s=20, pause_s=0.5)
+        lab.shell("n0", "kill -HUP $(cat /run/ganesha.pid); sleep 1")
+        wait_until("it is closed again", lambda: not mount("/usb"), timeout_s=20, pause_s=0.5)
+        other.write(file, 0, b"x")
+        assert not other.reclaims_s and not lab.shell("n0", "ls -A /run/usb")
+
+
 @pytest.mark.long
 def test_ganesha_for_version_4_only_is_healthy_and_follows_its_mount(lab: Lab) -> None:
     node = Node(lab, "60.nfs", CTDB_NFS_SERVER="ganesha")
@@ -159,7 +212,24 @@ def test_ganesha_for_version_4_only_is_healthy_and_follows_its_mount(lab: Lab) -
     assert node.monitor() == (0, "")
     node.lose_the_mount()
     node.wait_listening(2049, listens=False)
-    node.wait_logged("the NFS server is stopped: '/cluster' is not mounted")
+    node.wait_logged("the NFS server has closed '/cluster/share': '/cluster' is not mounted")
     node.mount_again()
     node.wait_listening(2049, listens=True)
     node.cluster.wait_healthy()
+
+
+@pytest.mark.long
+def test_under_ctdbd_a_node_is_unhealthy_only_while_it_alone_lacks_a_share() -> None:
+    with Lab(nodes=2, clients=0) as lab:
+        cluster = Cluster(
+            lab, "debian", scripts=["50.samba"], tunables={"MonitorInterval": 3}, cluster_lock=False
+        )
+        cluster.configure()
+        Samba(lab).configure()
+        for host in lab.nodes:
+            cluster.start(host)
+        cluster.wait_healthy()
+        lab.shell("n1", "umount -l /cluster")
+        lab.wait_for("n1", "ctdb nodestatus | grep UNHEALTHY", timeout_s=LIMIT_S)
+        lab.shell("n0", "umount -l /cluster")
+        cluster.wait_healthy()

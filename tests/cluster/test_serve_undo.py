@@ -82,10 +82,10 @@ def test_an_absent_disk_never_costs_the_other_shares(lab):
         assert "nothing was changed" in refusal and "'/mnt/usb'" in refusal
     assert rights(lab, "olga", "old") == "rw" and not host.path("/etc/ctdbpy/cluster.yaml").exists()
 
-    # The disk goes after the rehearsal, so the node has to roll back.
+    # The disk goes after the rehearsal, so the node closes its share.
     host.shell("mount -t tmpfs tmpfs /mnt/usb")
-    failed = host.run(f"{SERVE} & until {STEPS['daemon']}; do sleep 0.1; done; umount /mnt/usb; wait $!")
-    assert failed.returncode and "--undo" in failed.stderr
+    host.shell(f"{SERVE} & until {STEPS['daemon']}; do sleep 0.1; done; umount /mnt/usb; wait $!")
+    host.wait_for("ctdbctl status | grep /mnt/usb")
     assert rights(lab, "olga", "old") == "rw"
     host.shell(UNDO)
     assert rights(lab, "olga", "old") == "rw" and is_standalone(host)
@@ -94,7 +94,8 @@ def test_an_absent_disk_never_costs_the_other_shares(lab):
     lab.reset(host)
     lab.client.shell("ip neighbour flush all")  # The lab boots a host with a new MAC address.
     host.wait_for("ctdbctl status | grep /mnt/usb")
-    host.shell(UNDO)
+    assert rights(lab, "olga", "old") == "rw"
+    host.shell(f"{UNDO}; ! grep closed-shares /etc/samba/smb.conf")
     assert rights(lab, "olga", "old") == "rw" and is_standalone(host)
 
 

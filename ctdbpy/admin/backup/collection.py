@@ -47,6 +47,8 @@ _NFS: Final = ("/etc/exports", "/etc/exports.d/*.exports", "/etc/nfs.conf", "/et
 _DOMAIN: Final = ("/etc/krb5.conf", "/etc/krb5.conf.d/*", "/etc/nsswitch.conf")
 
 #: Options of smb.conf that name a file with more configuration.
+#: This include is no configuration: it lasts only while a file system is not mounted.
+_CLOSED_SHARES: Final = "/closed-shares/%R"
 _SAMBA_FILES: Final = frozenset({"include", "config file", "username map"})
 _SAMBA_KEYTAB: Final = "dedicated keytab file"
 _SAMBA_PRIVATE: Final = ("private dir", "private directory")
@@ -230,7 +232,7 @@ class _Collector:
                     shares.add(value)
                 elif name == _SAMBA_KEYTAB:
                     keytabs.add(value.rpartition(":")[2])
-                elif name in _SAMBA_FILES and value.startswith("/"):
+                elif name in _SAMBA_FILES and value.startswith("/") and not value.endswith(_CLOSED_SHARES):
                     # Macros depend on the client, user or host. So take all files that match.
                     yield _MACRO.sub("*", value)
 

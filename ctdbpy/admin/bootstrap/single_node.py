@@ -212,7 +212,7 @@ def _rehearse_samba(found: SingleNode, event: ScriptEvent, configuration: SambaC
     if samba_daemons.would_lose_netbios(event):
         found.side_effects.append("nmbd stops; 'ctdbctl script enable 48.netbios' starts it again")
     for each in mount_points:
-        found.side_effects.append(f"if '{each}' is unmounted, smbd stops until it is mounted again")
+        found.side_effects.append(f"if '{each}' is unmounted, its share is closed until it is mounted again")
 
 
 def _has_unused_homes(configuration: SambaConfiguration) -> bool:

@@ -65,6 +65,7 @@ class Mount:
     options: str = ""
     #: "MAJOR:MINOR". A bind mount has that of its source.
     device: str = field(default="", compare=False)
+    is_read_only: bool = field(default=False, compare=False, repr=False)
 
     @property
     def is_disk(self) -> bool:
@@ -200,6 +201,7 @@ def _parse_mountinfo(text: str) -> Mapping[str, Mount]:
                 _unescape(words[3]),
                 fs_fields[2],
                 words[2],
+                is_read_only="ro" in f"{words[5]},{fs_fields[2]}".split(","),
             )
     return found
 

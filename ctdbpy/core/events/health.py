@@ -41,6 +41,13 @@ URGENT_RETRY_S: Final = 0.1
 #: A check counts as delayed if it takes twice as long as the last good one, plus this margin.
 DELAYED_S: Final = 1.0
 
+#: No pause explains these failures, however long their check has taken.
+_CERTAIN: Final = (
+    codes.SERVER_STOPPED,
+    codes.SERVER_NOT_STOPPED,
+    codes.DIRECTORY_UNMOUNTED,
+    codes.DIRECTORY_READ_ONLY,
+)
 #: Why a node is healthy.
 _HEALTHY_REASON: Final = "no event script reports a problem"
 
@@ -256,7 +263,7 @@ class HealthMonitor:
     def _may_be_pause(self, result: EventResult, began_s: float) -> bool:
         """True if a check may have timed out only because of a pause or a network gap that is tolerated."""
         state = self._state
-        if result.is_good or state.now_s - began_s < SLOW_FAILURE_S:
+        if result.is_good or state.now_s - began_s < SLOW_FAILURE_S or result.failure.involves(*_CERTAIN):
             self._slow_since_s = None
             return False
         if self._slow_since_s is None:

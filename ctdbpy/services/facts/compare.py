@@ -12,6 +12,7 @@ from typing import Final
 
 from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition
+from ctdbpy.policy import comparison
 from ctdbpy.services.facts.file_ids import FileIds
 from ctdbpy.services.facts.locations import join_path, split_path
 from ctdbpy.services.facts.published import (
@@ -101,10 +102,10 @@ def find_lacking_account(own: SambaFacts, healthy: Iterable[SambaFacts]) -> Cond
     """An account that a node lacks, if one of these nodes has it, and all of the node's other accounts."""
     for other in healthy:
         differing = differing_users(own.users, other.users)
-        lacking_here = [name for name in differing if own.users[name] == NO_ACCOUNT]
-        lacking_there = [name for name in differing if other.users[name] == NO_ACCOUNT]
-        if lacking_here and not lacking_there:
-            return _describe_user(lacking_here[0], own, other)
+        here = {name: own.users[name] != NO_ACCOUNT for name in differing}
+        there = {name: other.users[name] != NO_ACCOUNT for name in differing}
+        if comparison.is_better(there, here):
+            return _describe_user(comparison.advantages(there, here)[0], own, other)
     return None
 
 

@@ -3,24 +3,27 @@
 
 from __future__ import annotations
 
+import errno
 import os
 import shutil
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import replace
 from pathlib import Path
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from ctdbpy.conditions import codes
 from ctdbpy.config.paths import ISCSI_FILE
-from ctdbpy.config.schema import mounts
 from ctdbpy.config.services.iscsi_model import IscsiConfig, Target
 from ctdbpy.errors import ConfigError, ServiceError
 from ctdbpy.services.facts.portals import WILDCARDS
 from ctdbpy.services.iscsi import health, launch, portal_addresses, supervisor_client
 from ctdbpy.services.iscsi.stgt import PORT
-from ctdbpy.services.runtime import addresses, checks, configured, directories, state
+from ctdbpy.services.runtime import addresses, configured, directories, state
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.waiting import attempts
+
+if TYPE_CHECKING:
+    from ctdbpy.services.storage.availability import Fault
 
 MANAGED_FILE: Final = "iscsi-targets.yaml"
 _UPSTREAM_OPTION: Final = "CTDB_START_ISCSI_SCRIPTS"
@@ -42,6 +45,7 @@ def run(event: ScriptEvent) -> None:
         "ipreallocated": _ip_reallocated,
         "shutdown": _shutdown,
         "storagelost": _shutdown,
+        "watch-mounts": _on_mounts_changed,
     }.get(event.name)
     if handler is not None:
         handler(event)
@@ -128,7 +132,16 @@ def _address(event: ScriptEvent) -> str:
 # -- monitor ------------------------------------------------------------------------------------------------
 
 
+def _on_mounts_changed(event: ScriptEvent) -> None:
+    from ctdbpy.services.iscsi import lun_storage
+
+    lun_storage.on_mounts_changed(event, _files(IscsiConfig(declared_targets(event))))
+
+
 def _monitor(event: ScriptEvent) -> None:
+    # Imported here, because it would delay the events of a failover.
+    from ctdbpy.services.iscsi import lun_storage
+
     directory = _directory(event)
     declared = supervisor_client.read_declaration(directory)
     timeout_s = _timeout_s(event)
@@ -142,32 +155,23 @@ def _monitor(event: ScriptEvent) -> None:
         if declared and (declaration is None or declared != declaration.to_json()):
             event.warnings.append("the iSCSI targets have changed: run 'ctdb ipreallocate' to apply that")
         _report_unknown_addresses(event)
+    served = IscsiConfig.from_json(declared) if declared else IscsiConfig(())
+    files = _files(served)
+    faults = lun_storage.check(event, files, directory)
     if not declared:
         return  # Nothing is served before `startup` or the next `ipreallocated`.
-    served = IscsiConfig.from_json(declared)
-    files = _files(served)
-    with checks.report_long_wait(
-        event,
-        lambda: codes.DIRECTORY_HANGS(what="the iSCSI directory", path=directories.last_probed(directory)),
-    ):
-        _check_directories(directory, files, timeout_s=None)
-    # All nodes have such a fault, so moving addresses would not help.
-    unfit = {
-        file: reason for file in files if (reason := launch.why_unfit(file)) and mounts.may_be_shared(file)
-    }
-    event.conditions.extend(
-        codes.LUN_NOT_SERVED(file=file, error=unfit[file]) for file in list(unfit)[:_REPORTED_MAX]
-    )
-    for file in files:
-        if file not in unfit and not os.path.isfile(file):
-            raise ServiceError(
-                f"cannot serve LUN '{file}': there is no such file here; is its file system mounted?"
-            )
+    unfit = _find_unfit(files, faults)
+    reasons = unfit | {file: fault.reason.text for file, fault in faults.items()}
+    for file in list(reasons)[:_REPORTED_MAX]:
+        because = faults[file].reason if file in faults else None
+        event.conditions.append(codes.LUN_NOT_SERVED(file=file, error=reasons[file], because=because))
     if supervisor_client.ensure_running(directory):
         event.warnings.append("the iSCSI supervisor had exited, and was restarted")
     portals = _portal_statuses(directory, timeout_s)
     for address, targets in served.by_address().items():
         portal = portals.get(address, _UNKNOWN_STATUS)
+        if portal["phase"] != "serving" and faults.keys() >= set(_files(IscsiConfig(targets))):
+            continue  # Its tgtd starts with the first LUN that has its storage.
         if "left_out" in portal and portal["phase"] == "serving":
             if unfit.keys() & portal["lockers"]:
                 # It would go on acknowledging writes to a deleted file. Its successor leaves that LUN out.
@@ -175,17 +179,31 @@ def _monitor(event: ScriptEvent) -> None:
                     supervisor_client.lock_files(directory)[address], f"the tgtd of '{address}'"
                 )
                 continue
-            for file in sorted(portal["left_out"].keys() - unfit.keys())[:1]:
+            for file in sorted(portal["left_out"].keys() - reasons.keys())[:1]:
                 event.conditions.append(codes.LUN_NOT_SERVED(file=file, error=portal["left_out"][file]))
                 supervisor_client.send_request(directory, "load", timeout_s=LOAD_TIMEOUT_S)
         try:
-            _check_portal(event, address, targets, portal, timeout_s)
+            _check_portal(event, address, targets, portal, timeout_s, without=faults)
         except ServiceError:
             # Ask again. The address may have moved to another node meanwhile, or its tgtd may just be
             # starting again.
             latest = _portal_statuses(directory, timeout_s).get(address, _UNKNOWN_STATUS)
             if latest["standing"] or latest == portal:
                 raise
+
+
+def _find_unfit(files: list[str], faults: Mapping[str, Fault]) -> dict[str, str]:
+    """By file, why it cannot be a disk although its file system is mounted."""
+    unfit = {}
+    for file in files:
+        fault = faults.get(file)
+        if fault and fault.reason.code == codes.DIRECTORY_UNMOUNTED:
+            continue
+        if reason := launch.why_unfit(file):
+            unfit[file] = reason
+        elif fault and fault.reason.fact("error") == os.strerror(errno.ENOENT):
+            unfit[file] = fault.reason.text  # It was deleted with its directory.
+    return unfit
 
 
 def _report_unknown_addresses(event: ScriptEvent) -> None:
@@ -206,7 +224,13 @@ def _portal_statuses(directory: Path, timeout_s: float) -> dict[str, Any]:
 
 
 def _check_portal(
-    event: ScriptEvent, address: str, targets: tuple[Target, ...], portal: dict[str, Any], timeout_s: float
+    event: ScriptEvent,
+    address: str,
+    targets: tuple[Target, ...],
+    portal: dict[str, Any],
+    timeout_s: float,
+    *,
+    without: Collection[str],
 ) -> None:
     match portal["phase"]:
         case "failed":
@@ -234,7 +258,8 @@ def _check_portal(
             # Supervisors of earlier releases report no lockers: their tgtd has all locks.
             files = (lun.file for target in targets for lun in target.luns)
             for file, pid in portal.get("lockers", dict.fromkeys(files, portal["pid"])).items():
-                _check_lock(address, file, pid)
+                if file not in without:
+                    _check_lock(address, file, pid)
         case _:
             pass  # it starts for the first time, or has no targets
 
@@ -383,7 +408,11 @@ def _save_declaration(event: ScriptEvent, declaration: IscsiConfig) -> None:
     if supervisor_client.read_declaration(directory) == text:
         return
     supervisor_client.write_declaration(directory, text)
-    _check_directories(directory, _files(declaration), timeout_s=_timeout_s(event))
+    try:
+        _check_directories(directory, _files(declaration), timeout_s=_timeout_s(event))
+    except ServiceError as error:
+        event.warnings.append(str(error))  # The other LUNs are served.
+        return
     for lun in (lun for target in declaration.targets for lun in target.luns):
         try:
             status = os.stat(lun.file)

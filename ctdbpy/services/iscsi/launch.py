@@ -14,6 +14,7 @@ pidfd) instead of note and argv. This process, a *locker*, then holds the locks 
 
 Lines written to `report`: `waiting PATH`, then `locked`. Or `failed REASON`, and the process exits with
 status 1. A file in REQUEST's `skips` that is missing or unfit gets `skipped [PATH, REASON]` instead.
+So does one whose file system is in `unmounted` (reasons by path), missing or read-only, unless all are.
 If REQUEST has `sizes`, each locked file gets `size [PATH, BYTES]`.
 
 After a package upgrade the old supervisor runs the new file, so its path, REQUEST and reports are fixed.
@@ -43,7 +44,10 @@ def main() -> None:
     request = json.loads(sys.argv[1])
     report_fd = request["report"]
     try:
-        skipped = [path for path in request.get("skips", ()) if _skip(path, report_fd)]
+        skipped = _skip_without_storage(request, report_fd)
+        skipped += [
+            path for path in request.get("skips", ()) if path not in skipped and _skip(path, report_fd)
+        ]
         request["files"] = [path for path in request["files"] if path not in skipped]
         if "tgtd" in request:
             _lock_all(request, report_fd)
@@ -78,6 +82,26 @@ def why_unfit(path: str) -> str:
     except OSError:
         pass
     return ""
+
+
+def _skip_without_storage(request: dict[str, dict[str, str]], report_fd: int) -> list[str]:
+    """Leave out the files that lack their storage. If all do, no tgtd starts, so that initiators wait."""
+    if "unmounted" not in request:
+        return []
+    reasons = dict(request["unmounted"])
+    for path in request["files"]:
+        try:
+            # A file that is missing on a local disk may belong on a mount that the node does not know.
+            probed = os.path.dirname(path) if path in request["skips"] else path
+            if os.statvfs(probed).f_flag & os.ST_RDONLY:
+                reasons.setdefault(path, f"cannot lock '{path}': its file system is read-only")
+        except OSError as error:
+            reasons.setdefault(path, f"cannot open '{path}': {error.strerror}")
+    if reasons and "argv" in request and len(reasons) == len(request["files"]):
+        raise LaunchError(reasons[min(reasons)])
+    for path, reason in reasons.items():
+        _report(report_fd, f"skipped {json.dumps([path, reason])}")
+    return list(reasons)
 
 
 def _skip(path: str, report_fd: int) -> bool:

@@ -23,6 +23,8 @@ from ctdbpy.errors import HostError, ServiceError
 from ctdbpy.host.process.children import Child, Children
 from ctdbpy.services.iscsi import launch, stgt
 from ctdbpy.services.runtime import log
+from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.services.storage import expected_mounts
 
 _log = logging.getLogger(__name__)
 
@@ -292,6 +294,10 @@ class Portal:
     ) -> tuple[Child, int]:
         """Start `launch`. Returns its process and the descriptor of its report."""
         skips = list(filter(mounts.may_be_shared, request["files"]))
+        # The local disk below an empty mount point may have an old copy of a file.
+        event = ScriptEvent.from_environment("launch", (), self._environ)
+        unmounted = expected_mounts.find_unmounted_luns(event, request["files"])
+        request = {**request, "unmounted": {file: reason.text for file, reason in unmounted.items()}}
         read_fd, write_fd = os.pipe()
         argv = (
             sys.executable,

@@ -10,6 +10,7 @@ from ctdbpy.conditions import codes
 from ctdbpy.config.services.nfs_checks import NfsCheck
 from ctdbpy.errors import ServiceError
 from ctdbpy.services.nfs import address_events, handover_client, rpc_checks
+from ctdbpy.services.nfs.export_gate import file_server_of
 from ctdbpy.services.nfs.local_state import is_forwarding
 from ctdbpy.services.nfs.servers.base import NfsServer, ServerProfile
 from ctdbpy.services.nfs.servers.ganesha import Ganesha
@@ -18,7 +19,6 @@ from ctdbpy.services.runtime import addresses, supervisor
 from ctdbpy.services.runtime.checks import tolerate_check_errors
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.storage import mount_guard, shares
-from ctdbpy.services.storage.file_server import FileServer
 from ctdbpy.wire.script_reports import format_advice
 
 _PORT: Final = 2049
@@ -53,9 +53,9 @@ def run(event: ScriptEvent) -> None:
         case "monitor":
             _monitor(event, configured_server(event))
         case mount_guard.LOST_EVENT:
-            mount_guard.on_storage_lost(event, _file_server(configured_server(event)))
+            mount_guard.on_storage_lost(event, file_server_of(configured_server(event)))
         case mount_guard.WATCH_EVENT:
-            mount_guard.on_mounts_changed(event, _file_server(configured_server(event)))
+            mount_guard.on_mounts_changed(event, file_server_of(configured_server(event)))
         case _:
             pass  # other events are ignored
 
@@ -73,9 +73,12 @@ def _start(event: ScriptEvent, server: NfsServer) -> None:
         kerberos.follow(event)  # A script before this one may keep `monitor` from getting here.
         kerberos.update(event, registers=False)
     managed_exports.write_file(event, server)  # The mapping of users depends on whose keys there are.
-    mount_guard.before_start(event, _file_server(server))
+    has_storage = mount_guard.before_start(event, file_server_of(server))
     server.stop()
-    server.start()
+    if has_storage:
+        server.start()
+    else:
+        server.start_helpers()
 
 
 def _remove_disabled_forwarding(event: ScriptEvent, server: NfsServer) -> None:
@@ -116,25 +119,6 @@ def _can_check(server: NfsServer, check: NfsCheck) -> bool:
     return check.program != "rquotad" or bool(check.command("check")) or server.has_quotas
 
 
-def _file_server(server: NfsServer) -> FileServer:
-    def restart() -> None:
-        server.stop_nfs()
-        server.start_nfs()
-
-    return FileServer(
-        "nfs",
-        "60.nfs",
-        "the NFS server",
-        "the export directory",
-        "CTDB_NFS_SKIP_SHARE_CHECK",
-        shares=server.exports,
-        stop=server.stop_nfs,
-        restart=restart,
-        kill=server.kill_nfs,
-        direct_storage=server.direct_storage,
-    )
-
-
 def _supervised(event: ScriptEvent) -> supervisor.SupervisedService | None:
     """None for the kernel's server, which has no process that could crash."""
     server = configured_server(event)
@@ -142,7 +126,7 @@ def _supervised(event: ScriptEvent) -> supervisor.SupervisedService | None:
         return None
 
     def start() -> None:
-        mount_guard.start_if_mounted(event, _file_server(server), server.start_nfs)
+        mount_guard.start_if_mounted(event, file_server_of(server), server.start_nfs)
 
     def check_ready() -> None:
         if not addresses.listeners(server.profile().port):
@@ -155,7 +139,7 @@ def _supervised(event: ScriptEvent) -> supervisor.SupervisedService | None:
 def _monitor(event: ScriptEvent, server: NfsServer) -> None:
     from ctdbpy.services.nfs import kerberos, managed_exports
 
-    file_server = _file_server(server)
+    file_server = file_server_of(server)
 
     def check_exports() -> bool:
         is_checked = False
@@ -172,6 +156,8 @@ def _monitor(event: ScriptEvent, server: NfsServer) -> None:
     if limited := managed_exports.with_quotas(event, without_mounted=check_exports()):
         with tolerate_check_errors(event):
             shares.check_quotas(event, file_server, limited)
+    if mount_guard.is_stopped(event, "nfs") and server.unmounted_exports():
+        return  # It has nothing to serve, and `check_exports` has compared that with the peers.
     # If the configuration cannot be read, only check that the server answers some version of NFS.
     profile = ServerProfile()
     enabled_checks = [check for check in rpc_checks.DEFAULTS if check.program == "nfs"]

@@ -17,6 +17,7 @@ from ctdbpy.conditions import codes
 from ctdbpy.errors import CtdbpyError, ServiceError
 from ctdbpy.services.facts.nfs_servers import NfsState
 from ctdbpy.services.nfs import kerberos, setup
+from ctdbpy.services.nfs.export_gate import file_server_of
 from ctdbpy.services.nfs.export_table import Export
 from ctdbpy.services.nfs.local_state import is_forwarding, state_dir
 from ctdbpy.services.nfs.locking import nlm_forwarding
@@ -29,6 +30,7 @@ from ctdbpy.services.runtime import addresses, checks, script_setup, supervisor
 from ctdbpy.services.runtime.actions import action
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.state import StateFile
+from ctdbpy.services.storage import mount_guard
 
 SCRIPT: Final = "60.nfs"
 #: Such a server may have clients with locks, or listen at ports that are not forwarded.
@@ -89,6 +91,11 @@ def apply(event: ScriptEvent) -> dict[str, str]:
     """Bring this node's server in line with them. Returns why it refuses exports, by path."""
     script_setup.mark_set_up(event, SCRIPT)
     server = configured_server(event)
+    if mount_guard.is_stopped(event, "nfs"):
+        # It may have been stopped because it had nothing to serve.
+        write_file(event, server)
+        with suppress(ServiceError):
+            mount_guard.enforce_mounts(event, file_server_of(server))
     if isinstance(server, Ganesha):
         service = supervisor.SupervisedService(SCRIPT, server.daemon, server.start_nfs, server.check_ready)
         # It may have been started a moment ago. `_apply` reports a server that does not answer.
@@ -151,9 +158,14 @@ def _apply(event: ScriptEvent, server: NfsServer) -> dict[str, str]:
         exports = _write_file(event, server)
         if exports is None:
             return {}
+        unmounted = server.unmounted_exports()
+        closed = {str(each["export_id"]) for each in exports if each["path"] in unmounted}
+        exports = [each for each in exports if each["path"] not in unmounted]
         if not _is_running(server):
             return {each["path"]: "the NFS server does not run; see its log" for each in exports}
-        pending = {int(number): path for number, path in (_PENDING.read(event) or {}).items()}
+        stored = _PENDING.read(event) or {}
+        postponed = {number: path for number, path in stored.items() if number in closed}
+        pending = {int(number): path for number, path in stored.items() if number not in closed}
         paths = {each["export_id"]: each["path"] for each in exports}
         unchanged = [each for each in exports if each["export_id"] not in pending]
         for number, how in _read_back_unchanged(server, unchanged).items():
@@ -163,7 +175,8 @@ def _apply(event: ScriptEvent, server: NfsServer) -> dict[str, str]:
         changed = [each for each in exports if each["export_id"] in pending and each["path"] not in refused]
         refused |= {paths[number]: how for number, how in server.read_back(changed).items()}
         if pending:
-            _PENDING.write(event, {str(key): path for key, path in pending.items() if path in refused})
+            failed = {str(key): path for key, path in pending.items() if path in refused}
+            _PENDING.write(event, postponed | failed)
         _REFUSED.write(event, refused)
         return refused
 

@@ -6,6 +6,7 @@ The files belong to the administrator, so each edit is marked, and leaves all ot
     the head       at the start of smb.conf; includes `DEFAULTS_FILE`, so that all other lines override it
     a block        at the end; turns on clustering or the registry
     the overrides  a file that smb.conf includes last, for settings of sections that were made by hand
+    the closing    at the very end, and only while shares are closed; see `share_gate`
     comments       in place of sections that have moved to the registry
 
 Samba reads an included file in place of its line. So a section can begin in one file, and go on in another.
@@ -55,6 +56,10 @@ _MOVED: Final = b"#moved to the end by ctdbctl#"
 #: A comment, a header, or a parameter, which goes on after a backslash.
 _LINE: Final = re.compile(rb"[ \t]*[#;][^\n]*\n?|(?:[^\n]*\\[ \t\r]*\n)*[^\n]*\n?")
 _DEPTH_MAX: Final = 10
+_CLOSING: Final = (
+    b"\n# Added by ctdbpy while shares are closed, and removed afterwards.\n[global]\n\tinclude = "
+)
+_CLOSING_PATTERN: Final = re.compile(re.escape(_CLOSING) + rb".*(?:\n\Z)?")
 
 
 # -- the head and the blocks -------------------------------------------------------------------
@@ -108,6 +113,7 @@ def make_standalone(main: Path) -> None:
 
 def without_blocks(text: bytes) -> bytes:
     """smb.conf without the head and all blocks."""
+    text = _CLOSING_PATTERN.sub(b"", text)
     while has_block(text):
         text = without_last_block(text)
     return text
@@ -133,6 +139,25 @@ def _with_head(text: bytes) -> bytes:
         return text
     mark = BOM_UTF8 if text.startswith(BOM_UTF8) else b""
     return mark + _HEAD.encode() + text.removeprefix(mark)
+
+
+# -- the closing -------------------------------------------------------------------------------
+
+
+def add_closing(main: Path, include: str) -> bool:
+    """Make this include the last line of smb.conf. Returns False if it is already."""
+    text = main.read_bytes()
+    wanted = _CLOSING_PATTERN.sub(b"", text) + _CLOSING + os.fsencode(include) + b"\n"
+    if wanted != text:
+        rewrite_file(main, wanted)
+    return wanted != text
+
+
+def remove_closing(main: Path) -> None:
+    """Undo `add_closing`."""
+    text, count = _CLOSING_PATTERN.subn(b"", main.read_bytes())
+    if count:
+        rewrite_file(main, text)
 
 
 # -- the overrides -----------------------------------------------------------------------------

@@ -74,6 +74,7 @@ class _Origin:
     roots: list[str]
     sources: _Sources
     read_at_s: float
+    main_file: str
 
     @property
     def is_complete(self) -> bool:
@@ -104,6 +105,12 @@ def text(event: ScriptEvent) -> str:
         return ""
 
 
+def main_file(event: ScriptEvent) -> str:
+    """The path of the smb.conf that testparm has last loaded; "" if it is unknown."""
+    origin = _ORIGIN.read(event)
+    return origin.main_file if origin else ""
+
+
 def checksum(event: ScriptEvent) -> int:
     """A number that changes with the cached output."""
     return zlib.crc32(text(event).encode())
@@ -131,7 +138,9 @@ def read_now(event: ScriptEvent) -> SambaConfiguration:
     if output != text(event):
         _store(event, dump.text)
     roots = sorted({dump.main_file, *_INCLUDE.findall(output)})
-    _ORIGIN.try_write(event, _Origin(zlib.crc32(output.encode()), roots, sources, time.monotonic()))
+    _ORIGIN.try_write(
+        event, _Origin(zlib.crc32(output.encode()), roots, sources, time.monotonic(), dump.main_file)
+    )
     return _parse(output)
 
 

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition
 from ctdbpy.config.schema.storage import CEPHFS
-from ctdbpy.services.smb import direct_shares, file_ids
+from ctdbpy.services.smb import direct_shares, file_ids, share_gate
 from ctdbpy.services.smb.smb_conf import MANAGED, SambaConfiguration, programs_of
 from ctdbpy.services.storage import locations, shared_directory, snapshots
 
@@ -19,8 +19,14 @@ def find(configuration: SambaConfiguration) -> Iterator[Condition]:
     yield from file_ids.risks(configuration)
     yield from direct_shares.risks(configuration)
     with_snapshots = {}
+    # After a last include in [global], testparm prints the one before it for each share.
+    knows_includes = not share_gate.is_in_use(configuration)
     for name, section in configuration.sections.items():
-        if MANAGED in section and section.get("include", "registry") not in ("", "registry"):
+        if (
+            knows_includes
+            and MANAGED in section
+            and section.get("include", "registry") not in ("", "registry")
+        ):
             yield codes.SHARE_HAS_INCLUDE(share=name, path=section["include"])
         if MANAGED in section and locations.kind_of(path := section.get("shadow:basedir", "")) == CEPHFS:
             with_snapshots[shared_directory.mount_of(path).mount_point] = path

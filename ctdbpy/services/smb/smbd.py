@@ -40,9 +40,11 @@ from ctdbpy.services.smb import (
     direct_shares,
     file_id_claims,
     probe,
+    share_gate,
 )
+from ctdbpy.services.smb.share_gate import ShareGate
 from ctdbpy.services.smb.smb_conf import PERSISTENT, SambaConfiguration
-from ctdbpy.services.storage import mount_guard, shares
+from ctdbpy.services.storage import closing, mount_guard, mount_watcher, shares
 from ctdbpy.services.storage.file_server import FileServer
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.controls import Control
@@ -69,6 +71,9 @@ def run(event: ScriptEvent) -> None:
             _start(event, smbd)
         case "shutdown":
             service_control.stop(event, smbd)
+            share_gate.clear(event)
+        case mount_watcher.END_EVENT if not service_control.processes(smbd):
+            share_gate.clear(event)
         case "reload":
             configuration_cache.invalidate(event)
             service_control.reload(event, smbd)
@@ -88,14 +93,16 @@ def rehearse_start(
     event: ScriptEvent, configuration: SambaConfiguration
 ) -> tuple[list[str], list[Condition]]:
     """See `shares.rehearse`."""
+    gate = ShareGate(event, _smbd(event), lambda: configuration)
     file_server = replace(
-        _file_server(event, _smbd(event)), shares=configuration.shares, direct_storage=tuple
+        _file_server(event, _smbd(event)), shares=configuration.shares, gate=gate, direct_storage=tuple
     )
     return shares.rehearse(event, file_server)
 
 
 def forget_storage(event: ScriptEvent) -> None:
     """See `shares.forget`."""
+    share_gate.clear(event)
     shares.forget(event, _file_server(event, _smbd(event)))
 
 
@@ -169,6 +176,8 @@ def _start(event: ScriptEvent, smbd: Daemon) -> None:
     with checks.tolerate_check_errors(event):
         defaults.write(event, configuration_cache.read_now(event))
     mount_guard.before_start(event, _file_server(event, smbd))
+    if not closing.has_closed(event, "samba"):
+        share_gate.clear(event)  # The last daemon may have ended without `shutdown`.
     # Restart: an smbd that runs already has lost its cluster daemon, and its locks with it.
     service_control.restart(event, smbd)
     used = configuration_cache.load(event) or SambaConfiguration.parse("")
@@ -226,7 +235,7 @@ def _file_server(event: ScriptEvent, smbd: Daemon) -> FileServer:
         stop=lambda: service_control.stop(event, smbd),
         restart=lambda: service_control.restart(event, smbd),
         kill=lambda: service_control.kill(event, smbd),
-        refuses_missing=True,
+        gate=ShareGate(event, smbd, configuration),
         direct_storage=lambda: configuration().direct_storage(),
         find_conflict=lambda: file_id_claims.find_conflict(
             event, is_stopped=event.name == "startup" or mount_guard.is_stopped(event, "samba")

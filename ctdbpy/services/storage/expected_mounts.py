@@ -8,33 +8,27 @@ All other shares may lie on the local disk. Nothing here can hang in a cluster f
 from __future__ import annotations
 
 import os
-from collections.abc import Collection, Iterator, Mapping
-from dataclasses import dataclass
+from collections.abc import Callable, Collection, Iterator
 from pathlib import Path
 from typing import Final
 
 from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition
 from ctdbpy.config.schema import mounts
-from ctdbpy.errors import CheckError
-from ctdbpy.services.facts.locations import Share, is_within
+from ctdbpy.errors import CheckError, ServiceError
+from ctdbpy.services.facts.locations import is_within
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.state import Lifetime, StateFile
 from ctdbpy.services.storage.file_server import FileServer
 
 #: By mount point, `Mount.is_local`.
 MountPoints = dict[str, bool]
+#: By the path of a share, why it is not on its file system.
+Unmounted = dict[str, Condition]
 
 #: For each service, where its last check has found shares. The daemon's storage driver reads it, too.
 REMEMBERED: Final = StateFile("{}.mounts", MountPoints, Lifetime.LASTING)
-
-
-@dataclass(frozen=True, slots=True)
-class Obstacle:
-    """Why a node must not serve. must_stop: False if the server itself refuses the shares concerned."""
-
-    reason: Condition
-    must_stop: bool = True
+OF_LUNS: Final = StateFile("lun-mounts", MountPoints, Lifetime.LASTING)
 
 
 def remembered(event: ScriptEvent, file_server: FileServer) -> MountPoints:
@@ -49,57 +43,70 @@ def add_share(found: MountPoints, known: MountPoints, mount: mounts.Mount, paths
     """
     if not _is_shared(mount, known):
         # A mount that has gone since the guard last looked must not be forgotten.
-        for mount_point, was_local in known.items():
-            if any(is_within(path, mount_point) for path in paths):
-                found[mount_point] = was_local
+        for path in paths:
+            keep_share(found, known, path)
     if mount.mount_point != "/":
         found.setdefault(mount.mount_point, mount.is_local)
 
 
-def find_unmounted(event: ScriptEvent, file_server: FileServer) -> Obstacle | None:
-    """Why a share is not on its file system. Raises CheckError if the shares are unknown."""
-    known = remembered(event, file_server)
-    last_check = REMEMBERED.of(file_server.service).path(event)
+def keep_share(found: MountPoints, known: MountPoints, path: str) -> None:
+    """Like `add_share`, for a share that cannot be reached: it belongs where it was."""
+    for mount_point, was_local in known.items():
+        if is_within(path, mount_point):
+            found[mount_point] = was_local
+
+
+def find_unmounted(event: ScriptEvent, file_server: FileServer) -> Unmounted:
+    """The shares of a server that are not on their file systems. Raises as `find_unmounted_paths`."""
+    return find_unmounted_paths(
+        event,
+        REMEMBERED.of(file_server.service),
+        file_server.directory_label,
+        lambda: [share.directory for share in file_server.shares()],
+    )
+
+
+def find_unmounted_luns(event: ScriptEvent, files: Collection[str]) -> Unmounted:
+    """Those of these backing files that are not on their file systems."""
+    return find_unmounted_paths(event, OF_LUNS, "the LUN", lambda: files)
+
+
+def find_unmounted_paths(
+    event: ScriptEvent, memory: StateFile[MountPoints], what: str, read_paths: Callable[[], Collection[str]]
+) -> Unmounted:
+    """The paths that are not on their file systems. what: their name in messages.
+
+    If the paths are unknown, this raises CheckError, or ServiceError if a mount that had some is gone.
+    """
+    known = memory.read(event) or {}
+    last_check = memory.path(event)
     fstab = Path(event.option("CTDB_SYS_ETCDIR", "/etc"), "fstab")
     # By mount point, the file that expects it.
     in_fstab = dict.fromkeys(_lost_of_fstab(fstab), fstab)
     lost = dict.fromkeys(_lost_since(known), last_check) | in_fstab
     if not lost:
-        return None
+        return {}
     try:
-        shares = file_server.shares()
+        paths = read_paths()
     except CheckError as error:
         if last_check not in lost.values():
             raise
         # The configuration itself may lie on the file system that is gone.
-        return Obstacle(codes.CONFIGURATION_UNMOUNTED(mount_point=next(iter(lost)), error=error))
+        raise ServiceError(codes.CONFIGURATION_UNMOUNTED(mount_point=next(iter(lost)), error=error)) from None
 
-    obstacle = None
-    for share in shares:
-        mount = mounts.mount_of(share.directory)
+    found = {}
+    for path in paths:
+        mount = mounts.mount_of(path)
         if mount is None or mount.kind == "autofs":
             continue
+        # Only a local disk is certain to answer.
+        real = os.path.realpath(path) if mount.is_disk else os.path.normpath(path)
         # A mount inside a shared one may have been removed on purpose, unless fstab still has it.
         missed = in_fstab if _is_shared(mount, known) else lost
-        for obstacle in _obstacles_of(file_server, share, mount, missed):
-            if obstacle.must_stop:
-                return obstacle
-    return obstacle
-
-
-def _obstacles_of(
-    file_server: FileServer, share: Share, mount: mounts.Mount, lost: Mapping[str, Path]
-) -> Iterator[Obstacle]:
-    """One for each lost mount between a share and the mount on which it lies now."""
-    # Only a local disk is certain to answer.
-    path = os.path.realpath(share.directory) if mount.is_disk else os.path.normpath(share.directory)
-    for mount_point, source in lost.items():
-        if is_within(path, mount_point) and is_within(mount_point, mount.mount_point):
-            reason = codes.DIRECTORY_UNMOUNTED(
-                mount_point=mount_point, what=file_server.directory_label, path=path, source=source
-            )
-            may_refuse = file_server.refuses_missing and mount.is_local and not share.is_parent
-            yield Obstacle(reason, must_stop=not may_refuse or os.path.isdir(path))
+        for at, source in missed.items():
+            if is_within(real, at) and is_within(at, mount.mount_point):
+                found[path] = codes.DIRECTORY_UNMOUNTED(mount_point=at, what=what, path=real, source=source)
+    return found
 
 
 def _lost_since(known: MountPoints) -> Iterator[str]:

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """Keeps a file server off an unmounted file system.
 
-An unhealthy node keeps its addresses if no other node is better. So failing the check does not keep clients
-from writing to the local disk below an empty mount point: the server is stopped until the mount is back.
+Clients must not write to the local disk below an empty mount point. So the shares there are closed until the
+mount is back (`closing`). The whole server is stopped only if that fails, for a conflict or a dead mount.
 
 Events, the supervisor and the watcher of the mounts all start or stop the server, under one lock. After an
 upgrade, the watcher of the last release still runs. So the lock and the markers keep their names.
@@ -12,16 +12,17 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
+from dataclasses import dataclass
 from typing import Final
 
 from ctdbpy.conditions import codes
-from ctdbpy.conditions.condition import Condition
-from ctdbpy.errors import CtdbpyError, ServiceError
+from ctdbpy.conditions.condition import Condition, condition_of
+from ctdbpy.errors import ServiceError
 from ctdbpy.services.runtime import checks, supervisor
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.state import Marker
-from ctdbpy.services.storage import expected_mounts, mount_watcher
-from ctdbpy.services.storage.expected_mounts import Obstacle
+from ctdbpy.services.storage import availability, closing, expected_mounts, mount_watcher
+from ctdbpy.services.storage.expected_mounts import Unmounted
 from ctdbpy.services.storage.file_server import FileServer
 
 WATCH_EVENT: Final = mount_watcher.EVENT
@@ -36,41 +37,56 @@ _STORAGE_LOST: Final = Marker("shares/{}/storagelost")
 _SKIPPED: Final = Marker("shares/{}/skipped")
 
 
-def before_start(event: ScriptEvent, file_server: FileServer) -> None:
-    """Raise ServiceError, and stop the server, if it must not run because a file system is not mounted."""
+@dataclass(frozen=True, slots=True)
+class _Obstacle:
+    """Why a server must not run. is_fault: the stop also hits shares that have their storage."""
+
+    reason: Condition
+    is_fault: bool = True
+
+
+def before_start(event: ScriptEvent, file_server: FileServer) -> bool:
+    """Close the shares that are not mounted. Returns False if the server has to wait for a first one.
+
+    Raises ServiceError, and stops the server, if it must not run.
+    """
     file_server.save_served(event)
     with _locked(event, file_server):
-        obstacle = _find_obstacle(event, file_server)
-        if obstacle and obstacle.must_stop:
-            _stop(event, file_server)
+        obstacle = _guard_shares(event, file_server, is_running=False)
+        if obstacle is None:
+            _clear_stopped(event, file_server)
+            return True
+        _stop(event, file_server)
+        if obstacle.is_fault:
             raise ServiceError(codes.SERVER_NOT_STARTED(server=file_server.name, because=obstacle.reason))
-        _clear_stopped(event, file_server)
+        return False
 
 
 def start_if_mounted(event: ScriptEvent, file_server: FileServer, start: Callable[[], None]) -> None:
     """Start a server that has crashed. Raises ServiceError instead if `enforce_mounts` would stop it."""
     with _locked(event, file_server):
-        obstacle = _find_obstacle(event, file_server)
-        if (obstacle and obstacle.must_stop) or is_stopped(event, file_server.service):
+        obstacle = _guard_shares(event, file_server, is_running=False)
+        if obstacle or is_stopped(event, file_server.service):
             raise ServiceError(obstacle.reason if obstacle else "its file system is being mounted again")
         start()
 
 
 def enforce_mounts(event: ScriptEvent, file_server: FileServer) -> None:
-    """Stop the server while a share's file system is not mounted, and start it when the mount is back.
+    """Close and open shares as their mounts go and come. It cannot hang in a file system.
 
-    The same holds for a conflict. Raises ServiceError while either lasts. It cannot hang in a file system.
+    Raises ServiceError while the server has to be stopped although it has other shares.
     """
     with _locked(event, file_server):
-        obstacle = _find_obstacle(event, file_server)
-        if obstacle and obstacle.must_stop:
-            raise ServiceError(_try_stop(event, file_server, obstacle.reason))
-        if is_stopped(event, file_server.service) and not _waits_for_daemon(event, file_server):
+        was_stopped = is_stopped(event, file_server.service)
+        obstacle = _guard_shares(event, file_server, is_running=not was_stopped)
+        if obstacle:
+            outcome = _try_stop(event, file_server, obstacle.reason)
+            if obstacle.is_fault or outcome.code == codes.SERVER_NOT_STOPPED:
+                raise ServiceError(outcome)
+        elif was_stopped and not _waits_for_daemon(event, file_server):
             file_server.restart()
             _clear_stopped(event, file_server)
             event.warnings.append(f"{file_server.name} is started again")
-    if obstacle:
-        raise ServiceError(obstacle.reason)
 
 
 def on_storage_lost(event: ScriptEvent, file_server: FileServer) -> None:
@@ -96,15 +112,19 @@ def is_stopped(event: ScriptEvent, service: str) -> bool:
 
 def on_mounts_changed(event: ScriptEvent, file_server: FileServer) -> None:
     """Handle the watcher's event. Raises CtdbpyError to have it repeated."""
-    was_stopped = is_stopped(event, file_server.service)
+    service = file_server.service
+    was_stopped = is_stopped(event, service)
     try:
         enforce_mounts(event, file_server)
-    except CtdbpyError:
-        if not is_stopped(event, file_server.service):
-            raise  # A program may yet create the share's directory on the local disk.
+    except ServiceError:
+        if not is_stopped(event, service):
+            raise
+        return
     finally:
-        if is_stopped(event, file_server.service) is not was_stopped:
+        if is_stopped(event, service) is not was_stopped:
             supervisor.request_check(event)
+    mount_points = expected_mounts.remembered(event, file_server)
+    availability.on_mounts_changed(event, service, _find_unmounted(event, file_server), mount_points)
 
 
 def is_skipped(event: ScriptEvent, file_server: FileServer) -> bool:
@@ -126,15 +146,39 @@ def _locked(
     return checks.locked(file_server.state_dir(event) / "mounts.lock", blocking=blocking)
 
 
-def _find_obstacle(event: ScriptEvent, file_server: FileServer) -> Obstacle | None:
+def _find_unmounted(event: ScriptEvent, file_server: FileServer) -> Unmounted:
     if is_skipped(event, file_server):
-        return None
-    unmounted = expected_mounts.find_unmounted(event, file_server)
-    conflict = file_server.find_conflict()
-    if conflict is None:
-        return unmounted
-    # A missing mount explains more than the conflict that it may cause.
-    return Obstacle(unmounted.reason if unmounted else conflict)
+        return {}
+    return expected_mounts.find_unmounted(event, file_server)
+
+
+def _guard_shares(event: ScriptEvent, file_server: FileServer, *, is_running: bool) -> _Obstacle | None:
+    """Close and open single shares. Returns why that is not enough."""
+    try:
+        unmounted = _find_unmounted(event, file_server)
+    except ServiceError as error:
+        if (reason := condition_of(error)) is None:
+            raise
+        return _Obstacle(reason)
+
+    if unmounted:
+        reason = unmounted[min(unmounted)]
+        if file_server.gate.should_stop(unmounted.keys()):
+            return _Obstacle(reason, is_fault=False)
+        try:
+            closing.close_unmounted(event, file_server, unmounted, is_running=is_running)
+        except ServiceError as error:
+            return _Obstacle(codes.SHARE_NOT_CLOSED(because=reason, error=error))
+
+    # A share that returns with other file ids must not open first.
+    if not is_skipped(event, file_server) and (conflict := file_server.find_conflict()):
+        return _Obstacle(conflict)
+    try:
+        closing.open_mounted(event, file_server, unmounted)
+    except (ServiceError, OSError) as error:
+        text = f"cannot have {file_server.name} serve a file system that is mounted again: {error}"
+        event.conditions.append(codes.CHECK_FAILED(error=text))
+    return None
 
 
 def _stop(event: ScriptEvent, file_server: FileServer) -> None:
@@ -153,8 +197,8 @@ def _try_stop(event: ScriptEvent, file_server: FileServer, reason: Condition) ->
 
 
 def _waits_for_daemon(event: ScriptEvent, file_server: FileServer) -> bool:
-    """Whether only an event may start the server: the watcher cannot tell a dead mount from a new one."""
-    return event.name == WATCH_EVENT and _STORAGE_LOST.of(file_server.service).exists(event)
+    """Whether only `monitor` may start the server: no other caller can tell a dead mount from a new one."""
+    return event.name != "monitor" and _STORAGE_LOST.of(file_server.service).exists(event)
 
 
 def _clear_stopped(event: ScriptEvent, file_server: FileServer) -> None:

@@ -12,7 +12,9 @@ import logging
 import os
 import select
 import socket
-from dataclasses import dataclass
+from collections.abc import Collection
+from contextlib import suppress
+from dataclasses import dataclass, field
 from typing import Final, NoReturn
 
 from ctdbpy.config.schema import mounts
@@ -26,32 +28,48 @@ log = logging.getLogger(__name__)
 
 #: The event for a change of the mounts. No daemon sends it. If it fails, it is repeated.
 EVENT: Final = "watch-mounts"
+#: The watcher ends. After a downgrade, it is the last process that knows how shares were closed.
+END_EVENT: Final = "watch-ended"
 JOB: Final = Job(EVENT, timeout_s=None, is_essential=True)
-_SCRIPTS: Final = {"samba": "50.samba", "nfs": "60.nfs"}
+SCRIPTS: Final = {"samba": "50.samba", "nfs": "60.nfs", "iscsi": "70.iscsi"}
 _OPTION_PREFIX: Final = "CTDB"
 _RETRY_MS: Final = 1000
 
 #: The options of each service that wants the event. On a full disk, the file is empty.
 _OPTIONS: Final = StateFile("shares/{}/watched", dict[str, str])
 _WATCHED: Final = Marker("shares/{}/watched")
+_REPEAT: Final = Marker("shares/{}/repeat")
+_FILES: Final = StateFile("shares/{}/watched-files", list[str])
 
 
-def follow(event: ScriptEvent, service: str) -> None:
-    """Have a service get EVENT from now on, with the options of this event."""
+def follow(event: ScriptEvent, service: str, *, needs_watcher: bool = True) -> None:
+    """Have a service get EVENT, with the options of this event. needs_watcher: start one if none runs."""
     options = {name: value for name, value in event.environ.items() if name.startswith(_OPTION_PREFIX)}
     try:
         _OPTIONS.of(service).write(event, options)
     except CheckError:
         _WATCHED.of(service).set(event)
-    jobs.follow(event, JOB)
+    if needs_watcher:
+        jobs.follow(event, JOB)
+
+
+def repeat_soon(event: ScriptEvent, service: str) -> None:
+    """Have a service get EVENT in a second, even if no mount changes."""
+    _REPEAT.of(service).set(event)
+
+
+def watch_files(event: ScriptEvent, service: str, paths: Collection[str]) -> None:
+    """Have a service also get EVENT within a second after one of these files has changed."""
+    local = [path for path in paths if (mount := mounts.mount_of(path)) and mount.is_disk]
+    _FILES.of(service).try_write(event, local)
 
 
 def watch(event: ScriptEvent) -> None:
     """The job. It ends with the daemon, or when no file server's script is enabled."""
-    servers = [_Server(event, service) for service in _SCRIPTS]
+    servers = [_Server(event, service) for service in SCRIPTS]
     with socket.socket(socket.AF_UNIX) as daemon, mounts.MOUNTS.open("rb") as table:
         daemon.connect(str(configured.daemon_socket(event)))
-        while any(map(event.is_enabled, _SCRIPTS.values())):
+        while any(map(event.is_enabled, SCRIPTS.values())):
             poll = select.poll()
             poll.register(daemon, select.POLLRDHUP)
             poll.register(table, select.POLLPRI)
@@ -62,12 +80,15 @@ def watch(event: ScriptEvent) -> None:
 
             ready = dict(poll.poll(_RETRY_MS))
             if daemon.fileno() in ready:
-                return
+                break
             for server in servers:
                 if server.pidfd in ready:
                     server.reap()
-                if table.fileno() in ready or (not ready and server.needs_retry):
+                if table.fileno() in ready or (not ready and server.wants_event()):
                     server.is_due = True
+    for server in servers:
+        if os.fork() == 0:
+            _handle_in_child(event, server.service, END_EVENT)
 
 
 @dataclass(slots=True)
@@ -80,15 +101,26 @@ class _Server:
     needs_retry: bool = False
     pid: int = 0
     pidfd: int | None = None
+    changed_ns: list[int] = field(default_factory=list)
+
+    def wants_event(self) -> bool:
+        """Whether there is another reason than the mounts."""
+        before_ns, self.changed_ns = self.changed_ns, []
+        for path in _FILES.of(self.service).read(self.event) or ():
+            with suppress(OSError):
+                self.changed_ns.append(os.stat(path).st_ctime_ns)
+        return self.needs_retry or self.changed_ns != before_ns or _REPEAT.of(self.service).exists(self.event)
 
     def start_if_due(self) -> None:
         if not self.is_due or self.pidfd is not None:
             return
-        if _WATCHED.of(self.service).exists(self.event) and self.event.is_enabled(_SCRIPTS[self.service]):
+        if _WATCHED.of(self.service).exists(self.event) and self.event.is_enabled(SCRIPTS[self.service]):
             self.is_due = self.needs_retry = False
+            with suppress(OSError):  # The node's own disk may be read-only.
+                _REPEAT.of(self.service).delete(self.event)
             self.pid = os.fork()
             if self.pid == 0:
-                _handle_in_child(self.event, self.service)
+                _handle_in_child(self.event, self.service, EVENT)
             self.pidfd = os.pidfd_open(self.pid)
 
     def reap(self) -> None:
@@ -98,7 +130,7 @@ class _Server:
         self.needs_retry = os.waitpid(self.pid, 0)[1] != 0
 
 
-def _handle_in_child(watcher: ScriptEvent, service: str) -> NoReturn:
+def _handle_in_child(watcher: ScriptEvent, service: str, event_name: str) -> NoReturn:
     status = 1
     try:
         if options := _OPTIONS.of(service).read(watcher):
@@ -106,12 +138,12 @@ def _handle_in_child(watcher: ScriptEvent, service: str) -> NoReturn:
                 if name.startswith(_OPTION_PREFIX):
                     del os.environ[name]
             os.environ.update(options)
-        event = ScriptEvent.from_environment(EVENT, (), os.environ)
+        event = ScriptEvent.from_environment(event_name, (), os.environ)
         importlib.import_module(SERVICES[service]).run(event)
         status = 0
     except (CtdbpyError, OSError):
         pass  # `monitor` reports it.
     except Exception:
-        log.exception("cannot guard the mounts of %s", _SCRIPTS[service])
+        log.exception("cannot guard the mounts of %s", SCRIPTS[service])
     finally:
         os._exit(status)

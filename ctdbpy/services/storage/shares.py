@@ -2,7 +2,7 @@
 """The health check of the directories of SMB shares and NFS exports.
 
 `share_probes` looks at the directories, and this module decides what the findings mean. It also tells
-`mount_guard` which mounts to watch.
+`mount_guard` which mounts to watch. `availability` decides whether the node is worse than its peers.
 """
 
 from __future__ import annotations
@@ -10,6 +10,7 @@ from __future__ import annotations
 import os
 import tempfile
 from collections.abc import Callable, Sized
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Final
@@ -17,13 +18,21 @@ from typing import Final
 from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition
 from ctdbpy.config.schema import mounts
-from ctdbpy.errors import ServiceError
+from ctdbpy.errors import CheckError, ServiceError
 from ctdbpy.services.facts.locations import Share
 from ctdbpy.services.runtime import checks, directories
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.state import Lifetime, StateFile
-from ctdbpy.services.storage import expected_mounts, mount_guard, mount_watcher, share_probes, space
-from ctdbpy.services.storage.expected_mounts import MountPoints
+from ctdbpy.services.storage import (
+    availability,
+    expected_mounts,
+    mount_guard,
+    mount_watcher,
+    share_probes,
+    space,
+)
+from ctdbpy.services.storage.availability import Fault
+from ctdbpy.services.storage.expected_mounts import MountPoints, Unmounted
 from ctdbpy.services.storage.file_server import FileServer
 from ctdbpy.services.storage.share_probes import PROBES_MAX, Probe
 from ctdbpy.services.storage.space import Space
@@ -39,13 +48,14 @@ _WRITABLE: Final = StateFile("{}.writable", set[str], Lifetime.LASTING)
 class _Findings:
     """What one check has found.
 
-    what: the name of a directory in messages. errors: these make the node unhealthy.
+    what: the name of a directory in messages. faults: by directory; a peer may do better.
     read_only: the directories that should be writable, and are not. usages: of those that clients can fill.
     first_on_mount: by mount, and by whether its share is writable, a directory that stands for the others.
     """
 
     what: str
-    errors: list[Condition] = field(default_factory=list)
+    unmounted: Unmounted
+    faults: dict[str, Fault] = field(default_factory=dict)
     warnings: list[Condition] = field(default_factory=list)
     writable: set[str] = field(default_factory=set)
     read_only: list[str] = field(default_factory=list)
@@ -63,13 +73,14 @@ def check(
 ) -> bool:
     """Check the directories, and wait while their file system stalls. Returns False if that is turned off.
 
-    Raises ServiceError for a file system that is broken, or read-only although this node or another has seen
-    it writable. A missing directory is a status warning. So is one that was never writable: it may be a
-    snapshot, and then no node would ever become healthy and take an address. A full file system is a status
-    error, because no node is better. check_alive, after_s: as for `checks.report_long_wait`.
+    A file system that is unmounted, broken or has become read-only is a status error, and raises ServiceError
+    only if a peer serves more. A full one is a status error, too, but no node is better. A missing directory
+    is a warning. check_alive, after_s: as for `checks.report_long_wait`.
     """
     file_server.save_served(event)
     if mount_guard.is_skipped(event, file_server):
+        with suppress(CheckError):
+            availability.check(event, file_server.service, _directories(file_server.shares()), {}, {})
         return False
 
     all_shares = file_server.shares()
@@ -81,13 +92,16 @@ def check(
     if turn is not None:
         share_probes.save_turn(event, file_server, turn, _worth_watching(findings))
 
-    if findings.errors:
-        raise ServiceError(findings.errors[0])
+    _report_faults(event, file_server, findings)
     if findings.warnings:
         event.conditions.append(findings.warnings[0].with_facts(more=_more(findings.warnings)))
-    _guard_mounts(event, file_server, findings.mount_points)
-    _remember_writable(event, file_server, findings.writable, all_shares)
-    _report_space(event, findings.what, findings.usages)
+    with checks.tolerate_check_errors(event):
+        _guard_mounts(event, file_server, findings)
+        _remember_writable(event, file_server, findings.writable, all_shares)
+        _report_space(event, findings.what, findings.usages)
+    availability.check(
+        event, file_server.service, _directories(all_shares), findings.unmounted, findings.faults
+    )
     return True
 
 
@@ -104,10 +118,10 @@ def check_quotas(event: ScriptEvent, file_server: FileServer, paths: list[str]) 
 
 
 def rehearse(event: ScriptEvent, file_server: FileServer) -> tuple[list[str], list[Condition]]:
-    """Raise ServiceError if the shares would keep the server from starting, or fail its first check.
+    """Raise ServiceError if a share that works now would be closed, or has no storage.
 
-    This leaves the server and the node's state alone. Returns the mount points that the server would be
-    stopped for, and the check's warnings.
+    This leaves the server and the node's state alone. Returns the mount points that are shares
+    themselves, and the check's warnings.
     """
 
     def give_up(wait: Condition) -> None:
@@ -118,10 +132,10 @@ def rehearse(event: ScriptEvent, file_server: FileServer) -> tuple[list[str], li
         event = replace(event, state=Path(scratch), environ=environ, conditions=[], report_wait=give_up)
         if mount_guard.is_skipped(event, file_server):
             return [], []
-        obstacle = expected_mounts.find_unmounted(event, file_server)
-        if obstacle:
-            raise ServiceError(obstacle.reason)
         check(event, file_server)
+        for condition in event.conditions:
+            if condition.code == codes.SHARE_CLOSED:
+                raise ServiceError(condition.root)
         mount_points = expected_mounts.remembered(event, file_server)
     roots = {os.path.realpath(share.directory) for share in file_server.shares()}
     return sorted(roots.intersection(mount_points)), event.conditions
@@ -139,12 +153,18 @@ def forget(event: ScriptEvent, file_server: FileServer) -> None:
 def _evaluate(
     event: ScriptEvent, file_server: FileServer, shares: list[Share], probes: list[Probe | OSError]
 ) -> _Findings:
-    findings = _Findings(file_server.directory_label)
+    findings = _Findings(file_server.directory_label, expected_mounts.find_unmounted(event, file_server))
     known = expected_mounts.remembered(event, file_server)
     table = mounts.read_mounts()
+    for reason in findings.unmounted.values():
+        expected_mounts.keep_share(findings.mount_points, known, reason.subject)
     for share, probe in zip(shares, probes, strict=True):
+        if share.directory in findings.unmounted:
+            continue
         if isinstance(probe, OSError):
-            findings.errors.append(_unreachable(findings.what, share, str(probe.strerror)))
+            findings.faults[share.directory] = Fault(_unreachable(findings.what, share, str(probe.strerror)))
+            # A link may lead to the broken mount, so it is unknown which one that is.
+            findings.mount_points |= known
             continue
         mount = mounts.containing_mount(probe.nearest, table)
         findings.first_on_mount.setdefault((mount, share.is_writable), share.directory)
@@ -158,7 +178,7 @@ def _evaluate_share(findings: _Findings, share: Share, probe: Probe, mount: moun
     looks_unmounted = mount is not None and (mount.kind == "autofs" or (mount.is_local and probe.is_bare))
     if probe.missing_reason and looks_unmounted:
         error = f"'{probe.nearest}' is empty; is its file system mounted?"
-        findings.errors.append(_unreachable(findings.what, share, error))
+        findings.faults[share.directory] = Fault(_unreachable(findings.what, share, error))
     elif probe.missing_reason and not share.is_parent:
         findings.warnings.append(_unreachable(findings.what, share, probe.missing_reason))
     elif not probe.space["is_read_only"]:
@@ -174,33 +194,36 @@ def _unreachable(what: str, share: Share, error: str) -> Condition:
 
 
 def _evaluate_read_only(event: ScriptEvent, file_server: FileServer, findings: _Findings) -> None:
-    """Make each read-only directory an error if it has been seen writable, and else a warning."""
+    """A directory that was never writable is only a warning: it may be a snapshot."""
     if not findings.read_only:
         return
-    seen_writable = findings.writable | (_WRITABLE.of(file_server.service).read(event) or set())
-    unknown = [each for each in findings.read_only if each not in seen_writable]
-    seen_writable |= _writable_on_peers(event, file_server, unknown)
+    seen_writable = _WRITABLE.of(file_server.service).read(event) or set()
     for directory in findings.read_only:
-        condition = codes.DIRECTORY_READ_ONLY(what=findings.what, path=directory, more="")
-        if directory in seen_writable:
-            findings.errors.append(condition)
-        else:
-            findings.warnings.append(condition)
+        reason = codes.DIRECTORY_READ_ONLY(what=findings.what, path=directory, more="")
+        may_be_intended = directory not in seen_writable
+        if may_be_intended:
+            findings.warnings.append(reason)
+            mount = mounts.mount_of(directory)
+            if mount is None or mount.kind == "fuse.ctdbpy-cache":
+                continue  # A branch cache may be read-only on purpose, while the main site writes.
+        findings.faults[directory] = Fault(reason, can_read=True, may_be_intended=may_be_intended)
 
 
-def _writable_on_peers(event: ScriptEvent, file_server: FileServer, read_only: list[str]) -> set[str]:
-    """Those of these directories that another node can write to.
+def _report_faults(event: ScriptEvent, file_server: FileServer, findings: _Findings) -> None:
+    closed, read_only = dict(findings.unmounted), {}
+    for directory, fault in findings.faults.items():
+        if not fault.can_read:
+            closed[directory] = fault.reason
+        elif not fault.may_be_intended:
+            read_only[directory] = fault.reason
+    for code, reasons in ((codes.SHARE_CLOSED, closed), (codes.SHARE_READ_ONLY, read_only)):
+        if reasons:
+            names = availability.list_names(file_server.gate.names(reasons.keys()))
+            event.conditions.append(code(server=file_server.name, names=names, because=reasons[min(reasons)]))
 
-    The answer moves addresses, so the peers probe for it. A published fact could be older than the fault.
-    """
-    paths = []
-    for directory in read_only:
-        mount = mounts.mount_of(directory)
-        # A branch cache may be read-only on purpose, while the main site writes.
-        if mount is not None and mount.kind != "fuse.ctdbpy-cache":
-            paths.append(directory)
-    answers = space.ask_peers(event, f"shares/{file_server.service}/peers", paths)
-    return {path for path in paths if not all(each["is_read_only"] for each in answers[path])}
+
+def _directories(shares: list[Share]) -> set[str]:
+    return {share.directory for share in shares}
 
 
 # -- what the next check has to know -----------------------------------------------------------
@@ -208,20 +231,27 @@ def _writable_on_peers(event: ScriptEvent, file_server: FileServer, read_only: l
 
 def _worth_watching(findings: _Findings) -> list[str]:
     """The directories that cannot wait for their turn: one on each file system, and those with a problem."""
-    troubled = [each.fact("path") for each in (*findings.errors, *findings.warnings)]
+    troubled = [each.fact("path") for each in findings.warnings]
     crowded = []
     for path, usage in findings.usages.items():
         if usage.get("has_quota") and usage["used_percent"] >= _NEARLY_FULL_PERCENT:
             crowded.append(path)
-    return [*findings.first_on_mount.values(), *troubled[:PROBES_MAX], *crowded[:PROBES_MAX]]
+    # All faults: a peer that lists only some of them would look better.
+    return [
+        *findings.first_on_mount.values(),
+        *findings.faults,
+        *troubled[:PROBES_MAX],
+        *crowded[:PROBES_MAX],
+    ]
 
 
-def _guard_mounts(event: ScriptEvent, file_server: FileServer, mount_points: MountPoints) -> None:
+def _guard_mounts(event: ScriptEvent, file_server: FileServer, findings: _Findings) -> None:
     """Remember the mounts that the shares use now, and have them watched."""
-    if mount_points != expected_mounts.remembered(event, file_server):
-        expected_mounts.REMEMBERED.of(file_server.service).write(event, mount_points)
-    if mount_points:
+    if findings.mount_points or findings.unmounted or findings.faults:
         mount_watcher.follow(event, file_server.service)
+    if findings.mount_points != expected_mounts.remembered(event, file_server):
+        expected_mounts.REMEMBERED.of(file_server.service).write(event, findings.mount_points)
+        mount_watcher.repeat_soon(event, file_server.service)
 
 
 def _remember_writable(

@@ -302,15 +302,15 @@ def test_a_locked_disk_is_waited_for_and_the_node_stays_healthy(iscsi: Iscsi) ->
 def test_a_missing_disk_is_reported(iscsi: Iscsi) -> None:
     iscsi.start()
     iscsi.disk.unlink()
-    assert iscsi.run("monitor") == Ended(
-        1, f"cannot serve LUN '{iscsi.disk}': there is no such file here; is its file system mounted?\n"
-    )
+    done = iscsi.run("monitor")
+    assert done.status == 0, "no other node is better"
+    assert f"a LUN is left out: cannot reach the LUN '{iscsi.disk}': there is no such file" in done.said
     iscsi.disk = iscsi.disk.parent / "gone" / "disk"
     iscsi.declare()
     done = iscsi.run("ipreallocated")
     assert done.status == 0, "no takeover run fails for it"
     assert f"cannot reach the iSCSI directory '{iscsi.disk.parent}'" in done.said
-    assert iscsi.run("monitor").status == 1
+    assert "a LUN is left out: cannot reach the iSCSI directory" in iscsi.run("monitor").said
 
 
 def test_a_replaced_disk_is_reported(iscsi: Iscsi) -> None:

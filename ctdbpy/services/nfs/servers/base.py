@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import os
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Collection, Iterable, Set
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -22,11 +22,13 @@ from ctdbpy.services.nfs.export_table import Export
 from ctdbpy.services.runtime import commands, service_control
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.service_control import Daemon
-from ctdbpy.services.storage import mount_guard
+from ctdbpy.services.storage import expected_mounts, mount_guard
 
 if TYPE_CHECKING:
     from ctdbpy.services.nfs.sentinel_locks import Sentinel
 
+DIRECTORY_LABEL: Final = "the export directory"
+SKIP_OPTION: Final = "CTDB_NFS_SKIP_SHARE_CHECK"
 LOCALHOST: Final = "127.0.0.1"
 #: NFS-Ganesha's defaults for a grace period and a lease.
 DEFAULT_GRACE_S: Final = 90.0
@@ -110,6 +112,11 @@ class NfsServer(ABC):
 
     def start(self) -> None:
         """Start the server and its helpers. Raises ServiceError."""
+        self.start_helpers()
+        self.start_nfs()
+
+    def start_helpers(self) -> None:
+        """Start all but the server itself. Raises ServiceError."""
         if not service_control.is_running(self.event, _RPCBIND):
             service_control.start(self.event, _RPCBIND)
         if not self.event.option("CTDB_NFS_STATD_DIR"):
@@ -119,7 +126,6 @@ class NfsServer(ABC):
         # A systemd unit has a directory of its own, which only the running process shows.
         if not self.event.option("CTDB_NFS_STATD_DIR") and _clear_statd_lists(self.statd_directory()):
             service_control.restart(self.event, self._statd)
-        self.start_nfs()
 
     def stop(self) -> None:
         """Stop the server and rpc.statd.
@@ -273,7 +279,8 @@ class NfsServer(ABC):
 
         if mount_guard.is_stopped(self.event, "nfs"):
             raise ServiceError("a file system is not mounted")
-        return on_mounts((share.directory for share in self.exports() if share.is_writable), role)
+        writable = {share.directory for share in self.exports() if share.is_writable}
+        return on_mounts(writable - self.unmounted_exports(), role)
 
     @abstractmethod
     def renew_grace(self) -> None:
@@ -309,6 +316,39 @@ class NfsServer(ABC):
     @abstractmethod
     def profile(self) -> ServerProfile:
         """What it is configured to serve."""
+
+    # -- exports without their storage; see `file_server.Gate` --------------------------------
+
+    #: Whether it goes on using a file system after that was unmounted, and not the directory below.
+    holds_file_systems: ClassVar[bool]
+
+    def unmounted_exports(self) -> set[str]:
+        """The directories that it must not serve now. If they are unknown, `mount_guard` stops it."""
+        with suppress(ServiceError):
+            if not self.event.option_bool(SKIP_OPTION, default=False):
+                memory = expected_mounts.REMEMBERED.of("nfs")
+                found = expected_mounts.find_unmounted_paths(
+                    self.event, memory, DIRECTORY_LABEL, lambda: [each.directory for each in self.exports()]
+                )
+                return set(found)
+        return set()
+
+    def should_stop_without(self, directories: Set[str]) -> bool:
+        """See `Gate.should_stop`."""
+        return False
+
+    @abstractmethod
+    def close_exports(self, directories: Set[str]) -> None:
+        """Have the running server stop serving these directories. Its files stay as they are."""
+
+    @abstractmethod
+    def open_exports(self, directories: Set[str]) -> None:
+        """Undo `close_exports`."""
+
+    @property
+    @abstractmethod
+    def reload_witness(self) -> Path:
+        """A file that changes when the server reads its exports again."""
 
     # -- users and clients -------------------------------------------------------------------
 

@@ -6,7 +6,7 @@ from __future__ import annotations
 import random
 import re
 import socket
-from collections.abc import Collection
+from collections.abc import Collection, Set
 from contextlib import suppress
 from dataclasses import replace
 from functools import cached_property, partial
@@ -32,12 +32,14 @@ from ctdbpy.services.nfs.servers.ganesha_syntax import FALSE_WORDS
 from ctdbpy.services.runtime import commands, service_control
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.service_control import Daemon
+from ctdbpy.waiting import attempts
 from ctdbpy.wire.xdr import opaque, uint
 
 if TYPE_CHECKING:
     from ctdbpy.services.nfs.sentinel_locks import Sentinel
 
 _RPC_TIMEOUT_S: Final = 2.0
+_POLL_INTERVAL_S: Final = 0.02
 #: A release ends each lock in the file system, one after the other.
 _RELEASE_TIMEOUT_S: Final = 20.0
 #: NFS-Ganesha's grace event codes. _RELEASE_IP takes a part of a client's name, or
@@ -61,6 +63,7 @@ class Ganesha(NfsServer):
     """NFS-Ganesha. Its grace periods are begun over D-Bus."""
 
     has_online_grace = True
+    holds_file_systems = True
 
     def __init__(self, event: ScriptEvent) -> None:
         super().__init__(event)
@@ -80,7 +83,15 @@ class Ganesha(NfsServer):
         if self._is_a_port_taken():
             self.event.warnings.append("a port of NFS-Ganesha is in use at 127.0.0.1; rpc.statd is restarted")
             service_control.restart(self.event, self._statd)
+        unmounted = self.unmounted_exports()
+        if unmounted:
+            self._check_removable(unmounted)
         service_control.start(self.event, self.daemon)
+        try:
+            self.close_exports(unmounted)
+        except ServiceError:
+            self.kill_nfs()
+            raise
 
     def _is_a_port_taken(self) -> bool:
         """rpc.statd binds the UDP port 600 + pid % 424 at 127.0.0.1. NFS-Ganesha exits if it needs it."""
@@ -322,6 +333,75 @@ class Ganesha(NfsServer):
 
     def exports(self) -> list[Share]:
         return self.configuration().exports()
+
+    def should_stop_without(self, directories: Set[str]) -> bool:
+        """Clients wait for a stopped server, and reclaim their locks. A removed export gives them ESTALE."""
+        configuration = self.configuration()
+        has_others = any(each.directory not in directories for each in configuration.exports())
+        return not (has_others or configuration.remote_pseudo_paths())
+
+    def close_exports(self, directories: Set[str]) -> None:
+        if not directories:
+            return
+        self._check_removable(directories)
+        with GaneshaBus(base.COMMAND_TIMEOUT_S) as bus:
+            # The server refuses while it reloads its exports.
+            for _ in attempts(_POLL_INTERVAL_S, _RPC_TIMEOUT_S):
+                with suppress(CallRefused):
+                    self._remove_exports(bus, directories)
+                    return
+            self._remove_exports(bus, directories)
+
+    def open_exports(self, directories: Set[str]) -> None:
+        refusals = []
+        with GaneshaBus(base.COMMAND_TIMEOUT_S) as bus:
+            served = self._wait_for_export_ids(bus)
+            if served is None:
+                return
+            for number in self._ids_of(directories):
+                try:
+                    if number not in served:
+                        bus.load_export(self.config_file, number, is_new=True)
+                except CallRefused as error:
+                    refusals.append(error)
+        if refusals:
+            raise refusals[0]
+
+    @property
+    def reload_witness(self) -> Path:
+        return self._log
+
+    def _remove_exports(self, bus: GaneshaBus, directories: Set[str]) -> None:
+        served = self._wait_for_export_ids(bus) or set()
+        for number in reversed(self._ids_of(directories)):
+            if number in served:
+                bus.remove_export(number)
+
+    def _check_removable(self, directories: Set[str]) -> None:
+        """The server removes neither export 0, nor one that has another below it in the NFSv4 tree."""
+        numbers = set(self._ids_of(directories))
+        places = {each["export_id"]: each["pseudo"] for each in self.all_exports() if "pseudo" in each}
+        above_others: set[Path] = set()
+        for number in places.keys() - numbers:
+            above_others.update(Path(places[number]).parents)
+        for number in numbers:
+            if number == 0 or (number in places and Path(places[number]) in above_others):
+                raise ServiceError(f"cannot remove the export {number} alone: others lie below it")
+
+    def _ids_of(self, directories: Set[str]) -> list[int]:
+        """The exports of these directories, from the top of the NFSv4 tree downwards."""
+        exports = [each for each in self.all_exports() if each["is_mounted"] and each["path"] in directories]
+        exports.sort(key=lambda each: each.get("pseudo", ""))
+        return [each["export_id"] for each in exports if each["export_id"] is not None]
+
+    def _wait_for_export_ids(self, bus: GaneshaBus) -> set[int] | None:
+        """The exports of a server that may still be starting. None if none runs."""
+        for _ in attempts(_POLL_INTERVAL_S, base.COMMAND_TIMEOUT_S):
+            if not service_control.processes(self.daemon):
+                return None
+            with suppress(CallRefused):
+                return bus.export_ids()
+        return bus.export_ids()
 
     def direct_storage(self) -> set[tuple[str, str]]:
         return self.configuration().direct_storage()

@@ -6,7 +6,7 @@ from __future__ import annotations
 import re
 import shutil
 import time
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Set
 from contextlib import AbstractContextManager, suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -16,6 +16,7 @@ from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition
 from ctdbpy.config.schema import mounts
 from ctdbpy.errors import InvalidArgument, ServiceError
+from ctdbpy.programs import ProgramResult
 from ctdbpy.services.facts.locations import Share
 from ctdbpy.services.facts.nfs_servers import ConfiguredExport
 from ctdbpy.services.nfs.export_table import Export, format_for_kernel, from_rules
@@ -37,6 +38,11 @@ from ctdbpy.services.runtime.state import Lifetime, StateFile
 from ctdbpy.services.storage.mount_guard import is_stopped
 
 _LOCKD: Final = Daemon((), (), "lockd")
+#: rpc.mountd refuses new mounts of an export until this is a mount point, which it never is. It leaves the
+#: calls of existing mounts unanswered, so their clients wait. Source: nfs-utils, nfsd_fh() in cache.c.
+_CLOSED: Final = "mountpoint=/closed-by-ctdbpy"
+#: A line of exportfs's table: path, client and options.
+_ENTRY: Final = re.compile(r"(?m)^(\S+)\t(\S*?)\((.*)\)$")
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,6 +65,7 @@ class KernelServer(NfsServer):
     """
 
     has_online_grace = False
+    holds_file_systems = False
 
     _ETAB: Final = Path("/var/lib/nfs/etab")
     _VERSIONS: Final = Path("/proc/fs/nfsd/versions")
@@ -86,9 +93,17 @@ class KernelServer(NfsServer):
         ports = [f"fs.nfs.{name}={self.lock_port}" for name in ("nlm_tcpport", "nlm_udpport")]
         commands.run(["sysctl", "-q", "-w", *ports], timeout_s=COMMAND_TIMEOUT_S)
         if not service_control.is_systemd(self.event):
-            commands.run(["exportfs", "-ra"], timeout_s=COMMAND_TIMEOUT_S)
+            # exportfs fails for a directory that is missing, but exports the others.
+            self._reload(check=not self.unmounted_exports())
             service_control.restart(self.event, self._mountd)
         service_control.start(self.event, self._unit)
+        self.close_exports(self.unmounted_exports())
+
+    def _reload(self, *, check: bool) -> ProgramResult:
+        """Export what the files say. That undoes `close_exports`."""
+        result = commands.run(["exportfs", "-ra"], timeout_s=COMMAND_TIMEOUT_S, check=check)
+        self.close_exports(self.unmounted_exports())
+        return result
 
     def _stop_nfs(self) -> None:
         with self._locked():
@@ -218,6 +233,33 @@ class KernelServer(NfsServer):
     def exports(self) -> list[Share]:
         return list(dict.fromkeys(Share(each["path"], not each["read_only"]) for each in self.all_exports()))
 
+    def close_exports(self, directories: Set[str]) -> None:
+        for options, entries in self._open_entries(directories).items():
+            argv = ["exportfs", "-i", "-o", f"{options},{_CLOSED}", *entries]
+            commands.run(argv, timeout_s=COMMAND_TIMEOUT_S, check=False)
+        # The exit status also counts a directory that is missing.
+        for entries in self._open_entries(directories).values():
+            raise ServiceError(f"cannot close the export '{entries[0]}': exportfs has not changed it")
+
+    def open_exports(self, directories: Set[str]) -> None:
+        if _CLOSED in read_optional(self._ETAB):
+            self._reload(check=False)
+
+    @property
+    def reload_witness(self) -> Path:
+        return self._ETAB
+
+    def _open_entries(self, directories: Set[str]) -> dict[str, list[str]]:
+        """By their options, the exports of these directories that are not closed, as exportfs names them."""
+        found: dict[str, list[str]] = {}
+        for escaped, client, options in _ENTRY.findall(read_optional(self._ETAB)):
+            path = exports_file.unescape(escaped)
+            if path in directories and _CLOSED not in options:
+                address, slash, mask = client.partition("/")
+                host = f"[{address}]{slash}{mask}" if ":" in address else client
+                found.setdefault(options, []).append(f"{host}:{path}")
+        return found
+
     def all_exports(self) -> list[ConfiguredExport]:
         # The table of what is exported now is empty while the server is stopped.
         served = _parse(read_optional(self._ETAB))
@@ -253,7 +295,7 @@ class KernelServer(NfsServer):
 
     def read_back(self, exports: list[Export]) -> dict[int, str]:
         served: dict[str, dict[str, str]] = {}
-        for path, client, options in re.findall(r"(?m)^(\S+)\t(\S*?)\((.*)\)$", read_optional(self._ETAB)):
+        for path, client, options in _ENTRY.findall(read_optional(self._ETAB)):
             served.setdefault(exports_file.unescape(path), {})[client or "*"] = options
         found = {e["export_id"]: read_back.compare_kernel(e, served.get(e["path"], {})) for e in exports}
         return {number: how for number, how in found.items() if how}
@@ -262,7 +304,7 @@ class KernelServer(NfsServer):
         if not changed:
             return {}
         # Its exit status covers all files, so the table and the messages must show which export has failed.
-        result = commands.run(["exportfs", "-ra"], timeout_s=COMMAND_TIMEOUT_S, check=False)
+        result = self._reload(check=False)
         # An adopted export has its earlier fsid, or none.
         adopted = {each["path"]: each["export_id"] for each in exports if "options" in each}
         served = {adopted.get(e["path"], e["export_id"]) for e in _parse(read_optional(self._ETAB))}

@@ -28,6 +28,7 @@ from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import NodeFlag, RecoveryMode, RunState
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.srvids import SRVID_IPREALLOCATED, SRVID_START_IPREALLOCATE, SRVID_TAKEOVER_RUN
+from ctdbpy.wire.tunables import Tunables
 from tests.unit.core.clusters import Cluster
 from tests.unit.core.fakes import Harness, of_kind
 
@@ -339,3 +340,17 @@ def test_a_check_counts_against_its_node_if_the_host_stops_it_twice(number, repo
         probes = state.parts.probes
         found.append("unknown" if Part.CHECK not in probes else "fails" if probes[Part.CHECK] else "works")
     assert found == [*reports, "works"]
+
+
+@pytest.mark.parametrize("is_certain", [False, True])
+def test_a_slow_check_is_not_taken_for_a_pause_if_it_has_stopped_a_server(is_certain: bool) -> None:
+    harness = Harness(tunables=Tunables(pause_tolerance=20))
+    harness.hold_events = True
+    while not monitors(harness, 0.25):
+        pass
+    check = harness.events[-1]
+    harness.advance(2.0)
+    cause = codes.SERVER_STOPPED(server="smbd") if is_certain else None
+    failure = codes.SCRIPT_FAILED(failure=BAD[1], because=cause)
+    harness.give(EventEnded(check.event_id, *BAD, conditions=(failure,)))
+    assert ("unhealthy" in words(harness)) is is_certain

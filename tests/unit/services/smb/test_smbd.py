@@ -215,13 +215,14 @@ def volume(stage: Stage) -> Path:
     return stage.home / "volume"
 
 
-def test_a_share_below_a_bare_mount_point_fails_the_check(stage: Stage, volume: Path) -> None:
+def test_a_share_below_a_bare_mount_point_is_an_error(stage: Stage, volume: Path) -> None:
     (volume / ".ctdb").mkdir()
     status, said = monitor_without_session(stage)
-    assert (status, said.endswith(f"'{volume}' is empty; is its file system mounted?\n")) == (1, True)
+    assert (status, said.endswith(f"'{volume}' is empty; is its file system mounted?\n")) == (0, True)
+    assert "smbd has closed 'docs'" in said
 
 
-def test_smbd_does_not_start_on_the_local_disk_below_a_mount_of_fstab(stage: Stage, volume: Path) -> None:
+def test_smbd_does_not_start_with_an_unmounted_share_that_it_cannot_close(stage: Stage, volume: Path) -> None:
     (stage.base / "fstab").write_text(f"# the cluster\nhost:/nas {volume} glusterfs _netdev 0 0\n")
     assert run(stage, "startup", CTDB_SERVICE_SMB="smb") == (0, ""), (
         "it refuses this share, and serves others"
@@ -234,6 +235,20 @@ def test_smbd_does_not_start_on_the_local_disk_below_a_mount_of_fstab(stage: Sta
     assert run(stage, "startup", CTDB_SERVICE_SMB="smb") == (0, "")
 
 
+def test_smbd_starts_with_an_unmounted_share_closed_and_leaves_no_trace(stage: Stage, volume: Path) -> None:
+    main = stage.home / "smb.conf"
+    original = main.read_text()
+    stage.stub("testparm", f"echo Load smb config files from {main} >&2; cat {main}")
+    (stage.base / "fstab").write_text(f"LABEL=usb {volume} ext4 nofail 0 0\n")
+    (volume / "docs").mkdir()
+    options = {"CTDB_SERVICE_SMB": "smb", "CTDB_SOCKET": str(stage.home / "socket")}
+    assert run(stage, "startup", **options) == (0, "")
+    included = Path(main.read_text().split()[-1].replace("%R", "SMB3_11"))
+    assert list(SambaConfiguration.parse(included.read_text()).sections) == ["global", "docs"]
+    assert run(stage, "shutdown", **options) == (0, "")
+    assert main.read_text() == original and not included.parent.exists()
+
+
 def test_an_administrator_can_switch_off_the_check_of_shares(stage: Stage) -> None:
     (stage.home / "share").rmdir()
     assert monitor_without_session(stage, CTDB_SAMBA_SKIP_SHARE_CHECK="yes") == (0, "")
@@ -242,7 +257,7 @@ def test_an_administrator_can_switch_off_the_check_of_shares(stage: Stage) -> No
 def test_a_share_removed_from_the_configuration_is_not_missed(stage: Stage, volume: Path) -> None:
     (stage.state / "samba").mkdir()
     (stage.state / "samba" / "smb.conf").write_text((stage.home / "smb.conf").read_text())
-    assert monitor_without_session(stage)[0] == 1
+    assert "closed 'docs'" in monitor_without_session(stage)[1]
     configure(stage)
     assert monitor_without_session(stage) == (0, "")
 

@@ -25,10 +25,37 @@ def event(home: Path, name: str = "monitor", **options: str) -> ScriptEvent:
     return ScriptEvent(name, (), home, home / "state", environ | options)
 
 
+class Gate:
+    """A server's closed shares. is_safe: it keeps using a file system that is unmounted."""
+
+    def __init__(self):
+        self.closed, self.outdated = set(), set()
+        self.is_safe = self.is_broken = False
+
+    names = files = staticmethod(list)
+
+    def find_exposed(self, directories, loaded):
+        return set(directories - loaded if self.is_safe else directories)
+
+    def should_stop(self, directories):
+        return False
+
+    def close(self, directories, *, new):
+        if self.is_broken:
+            raise ServiceError("no answer")
+        self.closed |= directories
+
+    def open(self, directories, *, closed):
+        self.closed -= set(directories)
+
+    def disconnect(self, directories):
+        self.outdated |= directories
+
+
 def sharing_of(home: Path) -> FileServer:
     served = [Share(str(home), is_writable=True)]
     return FileServer(
-        "samba", "50.samba", "smbd", "the share", "SKIP", lambda: served, Mock(), Mock(), Mock()
+        "samba", "50.samba", "smbd", "the share", "SKIP", lambda: served, Mock(), Mock(), Mock(), Gate()
     )
 
 
@@ -57,7 +84,7 @@ def test_a_lack_of_space_is_reported_and_fails_no_check(tmp_path, status, warnin
     assert [each.level.name for each in monitor.conditions] == ["WARNING"] * warnings + ["ERROR"] * errors
 
 
-def test_a_read_only_share_is_a_fault_only_if_it_was_writable(tmp_path: Path) -> None:
+def test_a_read_only_share_is_an_error_only_if_it_was_writable(tmp_path: Path) -> None:
     sharing, first = sharing_of(tmp_path), event(tmp_path)
     read_only = file_system(flags=os.ST_RDONLY)
     with read_only:
@@ -66,8 +93,12 @@ def test_a_read_only_share_is_a_fault_only_if_it_was_writable(tmp_path: Path) ->
         f"cannot write to the share '{tmp_path}': its file system is read-only"
     ]
     shares.check(event(tmp_path), sharing)
-    with read_only, pytest.raises(ServiceError, match="read-only"):
-        shares.check(event(tmp_path), sharing)
+    later = event(tmp_path)
+    with read_only:
+        mount_guard.enforce_mounts(later, sharing)
+        shares.check(later, sharing)
+    assert [each.code.name for each in later.conditions] == ["share_read_only"]
+    assert not sharing.gate.closed
 
 
 def test_the_watcher_follows_an_option_that_is_set_after_its_start(tmp_path: Path) -> None:
@@ -75,10 +106,10 @@ def test_the_watcher_follows_an_option_that_is_set_after_its_start(tmp_path: Pat
     shares.check(event(tmp_path, SKIP="yes"), sharing)
     expected_mounts.REMEMBERED.of("samba").write(watcher, {str(tmp_path): False})
     mount_guard.enforce_mounts(watcher, sharing)
-    sharing.stop.assert_not_called()
+    assert not sharing.gate.closed
     shares.check(event(tmp_path), sharing)
-    with pytest.raises(ServiceError, match="smbd is stopped"):
-        mount_guard.enforce_mounts(watcher, sharing)
+    mount_guard.enforce_mounts(watcher, sharing)
+    assert sharing.gate.closed
 
 
 @pytest.fixture
@@ -99,20 +130,21 @@ def test_a_mount_is_forgotten_when_no_share_uses_it(tmp_path, table) -> None:
     shares.check(event(tmp_path), replace(sharing, shares=list))
     del table[str(projects)], table[str(projects.parent)]
     mount_guard.enforce_mounts(event(tmp_path), sharing)
-    sharing.stop.assert_not_called()
+    assert not sharing.gate.closed
 
 
-def test_a_server_is_stopped_only_while_a_share_lies_on_the_local_disk(tmp_path, table) -> None:
+def test_a_server_is_stopped_only_while_it_cannot_close_a_share_on_the_local_disk(tmp_path, table) -> None:
     projects = tmp_path / "cluster/projects"
     sharing = replace(sharing_of(tmp_path), shares=lambda: [Share(str(projects))])
     shares.check(event(tmp_path), sharing)
     del table[str(projects)]
     mount_guard.enforce_mounts(event(tmp_path), sharing)
-    sharing.stop.assert_not_called()
+    assert not sharing.gate.closed
     cluster = table.pop(str(projects.parent))
     # A check that began before the unmount must not forget the mount.
     shares.check(event(tmp_path), sharing)
-    with pytest.raises(ServiceError, match="smbd is not started"):
+    sharing.gate.is_broken = True
+    with pytest.raises(ServiceError, match=r"smbd is not started.*no answer"):
         mount_guard.before_start(event(tmp_path), sharing)
     sharing.stop.assert_called_once()
     table[cluster.mount_point] = cluster
@@ -128,10 +160,27 @@ def test_a_mount_of_fstab_is_missed_below_a_bind_mount_too(tmp_path, table, dire
     (tmp_path / "link").symlink_to(volume)
     (tmp_path / "fstab").write_text(f"/var/srv {tmp_path} none bind\nnas:/ {volume} ceph _netdev\n")
     sharing = replace(sharing_of(tmp_path), shares=lambda: [Share(str(tmp_path / directory))])
-    with pytest.raises(ServiceError, match=f"smbd is not started: '{volume}' is not mounted"):
-        mount_guard.before_start(event(tmp_path), sharing)
+    assert mount_guard.before_start(event(tmp_path), sharing)
+    assert sharing.gate.closed == {str(tmp_path / directory)}
     table[str(volume)] = mounts.Mount(str(volume), "ceph", "nas")
-    mount_guard.before_start(event(tmp_path), sharing)
+    mount_guard.enforce_mounts(event(tmp_path), sharing)
+    assert not sharing.gate.closed and not sharing.stop.called
+
+
+@pytest.mark.parametrize("device", ["", "0:99"])
+def test_a_short_unmount_costs_clients_their_state_only_with_another_device(tmp_path, table, device) -> None:
+    cluster = str(tmp_path / "cluster")
+    sharing = replace(sharing_of(tmp_path), shares=lambda: [Share(cluster)])
+    sharing.gate.is_safe = True
+    shares.check(event(tmp_path), sharing)
+    with patch("time.monotonic", return_value=100.0):
+        mount_guard.enforce_mounts(event(tmp_path), sharing)
+        mount = table.pop(cluster)
+        mount_guard.enforce_mounts(event(tmp_path), sharing)
+    assert not sharing.gate.closed
+    table[cluster] = replace(mount, device=device)
+    mount_guard.enforce_mounts(event(tmp_path), sharing)
+    assert bool(sharing.gate.outdated) == bool(device)
 
 
 def test_only_the_daemons_next_event_starts_a_server_that_was_killed_for_a_dead_mount(tmp_path) -> None:
