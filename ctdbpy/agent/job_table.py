@@ -12,7 +12,7 @@ from ctdbpy.client.connection import Connection
 from ctdbpy.services.alerts import node as alerts
 from ctdbpy.services.domain import health, keytabs
 from ctdbpy.services.nas import node, previous_versions
-from ctdbpy.services.network import address_conflict
+from ctdbpy.services.network import address_conflict, natgw
 from ctdbpy.services.nfs import kerberos
 from ctdbpy.services.runtime import configured, supervisor
 from ctdbpy.services.runtime.event import ScriptEvent
@@ -20,6 +20,10 @@ from ctdbpy.services.runtime.jobs import Job
 from ctdbpy.services.smb import configuration_cache
 from ctdbpy.services.storage import mount_watcher
 from ctdbpy.services.system import backup, maintenance, risks
+
+
+def _watch_address(event: ScriptEvent) -> None:
+    address_conflict.watch(event, lambda: natgw.restore_rules(event, event.arguments[0]))
 
 
 def _finish_drain(event: ScriptEvent) -> None:
@@ -46,5 +50,5 @@ JOBS: Final[dict[Job, JobFunction]] = {
     alerts.JOB: watcher.watch,
     mount_watcher.JOB: mount_watcher.watch,
     kerberos.JOB: kerberos.watch,
-    address_conflict.JOB: address_conflict.watch,
+    address_conflict.JOB: _watch_address,
 }

@@ -1459,6 +1459,13 @@ NFS_LOCK_PATH_BLOCKED: Final = _code(
     "The lock node answers this node, but not the lock traffic that this node forwards for its clients.",
     "let the private network and the nodes' firewalls pass this IP version, with any address and with DSCP",
 )
+NFS_LOCKS_NOT_FORWARDED: Final = _code(
+    "nfs_locks_not_forwarded",
+    _WARNING,
+    "NFSv3 clients get no locks: this node's firewall drops the calls that it forwards to node {lock_node}",
+    "A forward chain of the firewall has dropped a client's connection to the lock node.",
+    "accept ports 595 and 599 and their replies in the firewall's forward chain, too",
+)
 SERVER_CRASHED: Final = _code(
     "server_crashed",
     _WARNING,

@@ -22,7 +22,6 @@ from dataclasses import replace
 from ctdbpy.host.ip import nftables
 from ctdbpy.services.nfs.locking import nlm_forwarding
 from ctdbpy.services.nfs.locking.forwarding import rules
-from ctdbpy.services.nfs.locking.forwarding.routes import RouteWatch
 from ctdbpy.services.nfs.locking.nlm_forwarding import LockRouting
 from ctdbpy.services.runtime import commands
 
@@ -120,7 +119,7 @@ def act(verb: str, pnn: str, lock_node: str, public: str, *nodes: str) -> None:
         case "add":
             nlm_forwarding.apply(wanted, replace(wanted, public=wanted.public[:1]))
         case "ensure":
-            print("restored" if nlm_forwarding.ensure_routes(wanted, RouteWatch()) else "")
+            print("restored" if nlm_forwarding.ensure_routes(wanted) else "")
         case "probe":
             print(*nlm_forwarding.check_path(wanted))
         case "shutdown":

@@ -546,6 +546,54 @@ def test_nodes_of_two_clusters_on_one_host_silence_only_their_own_addresses(stag
         assert (addresses[1] in rules, "ctdbpy" in rules, IPV4 in rules) == (left, left, False)
 
 
+@pytest.mark.release
+def test_silence_holds_until_the_helper_has_restored_what_a_firewall_has_flushed(stage: Stage) -> None:
+    holder = _leased_holder(stage, "a")
+    holder.take(IPV4, 24)
+    holder.take(IPV6, 64)
+    stage.run("c0", "ip neigh flush dev pub0")
+    assert [_answers(stage, each) for each in (IPV4, IPV6)] == [True, True]
+    assert holder.do("silence") == ""
+    helper = stage.run("n0", "pgrep -nf address_helper")
+    stage.run("n0", f"kill -STOP {helper}")
+    try:
+        stage.run("n0", "nft flush ruleset")
+        assert [_answers(stage, each) for each in (IPV4, IPV6)] == [False, False]
+    finally:
+        stage.run("n0", f"kill -CONT {helper}")
+    stage.lab.wait_for("n0", f"nft list table arp ctdbpy | grep {IPV4}", timeout_s=LIMIT_S)
+    holder.say("resume")
+    _wait_for_filter(holder)
+    stage.run("c0", "ip neigh flush dev pub0")
+    assert [_answers(stage, each) for each in (IPV4, IPV6)] == [True, True]
+
+
+@pytest.mark.release
+@pytest.mark.parametrize("flush", ["flush ruleset", ""])
+def test_a_saved_ruleset_loads_and_neither_begins_nor_ends_a_silence(stage: Stage, flush: str) -> None:
+    def answers_after_loading(rules: str) -> bool:
+        _wait_for_filter(holder)
+        stage.lab.run("n0", ["nft", "-f", "-"], input=f"{flush}\n{rules}\n", timeout_s=LIMIT_S)
+        _wait_for_filter(holder)
+        stage.run("c0", "ip neigh flush dev pub0")
+        return _answers(stage, IPV4)
+
+    holder = _leased_holder(stage, "a")
+    holder.take(IPV4, 24)
+    _wait_for_filter(holder)
+    serving = stage.run("n0", "nft list ruleset")
+    assert holder.do("silence") == ""
+    silent = stage.run("n0", "nft list ruleset")
+    assert not answers_after_loading(serving)
+    assert "lladdr" not in stage.run("c0", f"ip neigh show {IPV4}")
+    holder.say("resume")
+    assert answers_after_loading(silent)
+    assert answers_after_loading(silent.replace("_a ", "_other_node "))
+    holder.say("lease -")
+    assert answers_after_loading(silent)
+    stage.run("n0", "nft flush ruleset")
+
+
 @pytest.mark.parametrize("has_lease", [True, False])
 def test_rules_that_an_earlier_release_has_left_drop_no_packet_of_a_new_helper(
     stage: Stage, has_lease: bool

@@ -127,7 +127,7 @@ def test_routing_rules_and_routes_that_were_removed_are_restored(nfs: NfsCluster
         nfs.lab.shell(held.lock_node, line)
         wait_until("they are back", lambda: routing() == before, timeout_s=LIMIT_S, pause_s=0.5)
     held.obtain(RANGE[0] + RANGE[1], 1)
-    assert nfs.log(held.lock_node).count("they are restored") <= 2
+    assert nfs.log(held.lock_node).count("restored the routes") <= 2
 
 
 @pytest.mark.long

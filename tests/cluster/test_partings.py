@@ -37,6 +37,8 @@ def has_come(connection, limit_s=0.0):
 
 client.sendall(QUESTION)
 drainer.hold("1", address, [port])
+subprocess.run(["nft", "flush", "ruleset"], check=True)
+drainer.restore_rules()
 assert drainer.poll() == [], "the question has no answer yet"
 assert server.recv(1000) == QUESTION
 server.sendall(ANSWER)

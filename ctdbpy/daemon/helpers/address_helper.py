@@ -61,7 +61,8 @@ from ctdbpy.host.ip.connection_drain import ConnectionDrainer
 from ctdbpy.host.ip.connections import TcpSocket
 from ctdbpy.host.ip.dead_man_switch import DeadManSwitch
 from ctdbpy.host.ip.duplicate_ip import DuplicateIpDetector
-from ctdbpy.host.ip.silence import PausedProcesses, TakeoverListener
+from ctdbpy.host.ip.silence import PausedProcesses, SilencePolicies, TakeoverListener
+from ctdbpy.host.ip.table_watch import RulesetEvents
 from ctdbpy.host.process.realtime import lock_memory, raise_priority
 
 READ_BYTES: Final = 1 << 18
@@ -123,6 +124,8 @@ class AddressServer:
         self._announcer = Announcer()
         self._lease = AddressLease()
         self._dead_man = DeadManSwitch(self._log, _UNNAMED)
+        self._policies = SilencePolicies(self._log)
+        self._ruleset = RulesetEvents()
         self._duplicates: DuplicateIpDetector | None = None
         with suppress(OSError):  # If raw sockets are not allowed, the announcer reports that.
             self._duplicates = DuplicateIpDetector()
@@ -141,6 +144,8 @@ class AddressServer:
         """Work until the socket closes, then remove all addresses."""
         poll = self._poll
         poll.register(self._host, select.POLLIN)
+        for events in self._ruleset.sockets:
+            poll.register(events, select.POLLIN)
         if self._duplicates is not None:
             poll.register(self._duplicates, select.POLLIN)
         try:
@@ -155,6 +160,8 @@ class AddressServer:
                 if self._unsent:
                     self._flush()
                 self._check_lease()
+                if self._ruleset.drain():
+                    self._restore_tables()
                 self._poll_drains()
                 if self._host.fileno() in ready:
                     self._host.drain_events()
@@ -189,6 +196,7 @@ class AddressServer:
             self._announcer.deadline_s,
             self._report_due_s,
             self._dead_man.deadline_s,
+            self._policies.deadline_s,
             self._drainer.deadline_s,
             probe_due_s,
         )
@@ -223,8 +231,17 @@ class AddressServer:
         self._check_lease()
         self._update_packet_filter()
 
+    def _restore_tables(self) -> None:
+        self._dead_man.check_rules()
+        self._update_packet_filter()
+        try:
+            self._drainer.restore_rules()
+        except HostError as error:
+            self._log(str(error))
+
     def _update_packet_filter(self) -> None:
         """Renew the packet filter. Remove silent addresses if it fails, or if another host has one."""
+        self._policies.update(self._held, is_silent=self._listener is not None)
         if self._listener is None:
             self._dead_man.update(self._held, self._lease.remaining_s)
             return
@@ -271,6 +288,7 @@ class AddressServer:
                 self._host.remove(address)
             except HostError as error:
                 self._log(str(error))
+        self._policies.update((), is_silent=False)
         if held and self._host.can_destroy:
             # The daemon is dead or paused, so perhaps no other node knows of these clients: tickle them.
             self._announcer.tickle_later(time.monotonic(), self._kill_orphaned_connections(*held))

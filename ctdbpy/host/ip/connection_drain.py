@@ -23,6 +23,7 @@ import socket
 import struct
 import time
 from collections.abc import Collection, Iterator
+from contextlib import closing
 from dataclasses import dataclass
 from typing import Final
 
@@ -31,6 +32,7 @@ from ctdbpy.host.ip.announcements import format_address
 from ctdbpy.host.ip.connections import FAMILY, normalize_address
 from ctdbpy.host.ip.netlink import Netlink, parse_attributes
 from ctdbpy.host.ip.nftables import Nftables, delete_elements, delete_table, renew_elements
+from ctdbpy.host.ip.table_watch import Stamp, exists
 
 #: Timeouts for servers to reply, for servers to close, and for replies to arrive. The kernel retransmits lost
 #: packets after 0.2 to 0.5 s.
@@ -117,6 +119,16 @@ class _Drain:
         self.deadline_s = until_s
         self.blocks_requests = self.is_closing = self.is_sending = False
 
+    @property
+    def sets(self) -> tuple[str, ...]:
+        """The sets that have this address now."""
+        names = ["no_syn"]
+        if not self.is_sending:
+            names.append("held")
+        if self.blocks_requests:
+            names.append("blocked")
+        return tuple(names)
+
 
 class ConnectionDrainer:
     """Drains the addresses that are about to move. `poll` returns the finished steps.
@@ -126,6 +138,7 @@ class ConnectionDrainer:
 
     def __init__(self, owner: str) -> None:
         self._table = f"inet ctdbpy_parting_{owner}"
+        self._stamp = Stamp(self._table)
         self._drains: dict[bytes, _Drain] = {}
         self._nft: Nftables | None = None
         self._netlink: Netlink | None = None
@@ -146,7 +159,7 @@ class ConnectionDrainer:
         """Hold answers back until every request has one. Raises HostError; then none are held back."""
         if self._nft is None:
             self._nft = Nftables()
-            self._nft.run(f"{delete_table(self._table)}table {self._table} {_RULES}")
+            self._load(self._nft)
         self._nft.run(_elements(self._table, "add", ("held", "no_syn"), address, ports))
         self._drains[address] = _Drain(request_id, frozenset(ports), time.monotonic() + _HOLD_TIMEOUT_S)
         self._next_poll_s = 0.0
@@ -175,6 +188,22 @@ class ConnectionDrainer:
                 _elements(self._table, "delete", ("held", "blocked", "no_syn"), address, drain.ports)
             )
         return drain.request_id
+
+    def restore_rules(self) -> None:
+        """Undo what a firewall has done to the table. Raises HostError."""
+        if self._nft is not None:
+            if not self._stamp.is_intact():
+                self._load(self._nft)
+        elif exists(self._table):
+            with closing(Nftables()) as nft:
+                nft.run(delete_table(self._table))
+
+    def _load(self, nft: Nftables) -> None:
+        self._stamp = Stamp(self._table)
+        commands = f"{delete_table(self._table)}table {self._table} {_RULES}{self._stamp.commands}"
+        for address, drain in self._drains.items():
+            commands += _elements(self._table, "add", drain.sets, address, drain.ports)
+        nft.run(commands)
 
     def poll(self) -> list[str]:
         """Advance all drains. Returns the request ids of the finished steps. Raises HostError."""

@@ -26,17 +26,18 @@ from typing import Final
 from ctdbpy.errors import HostError
 from ctdbpy.host.ip.announcements import format_address, pack_address
 from ctdbpy.host.ip.nftables import Nftables, TimedSet, delete_elements
+from ctdbpy.host.ip.table_watch import Stamp, exists
 
 #: Renew the element after this fraction of its timeout, so that some renewals may come late.
 _RENEW_FRACTION: Final = 1 / 3
 #: Two clocks are read one after the other, so a smaller change does not mean that the lease was shortened.
 _CLOCK_TOLERANCE_S: Final = 0.01
-#: While addresses are silent, check this often that no other program has removed the rules.
-_CHECK_S: Final = 0.1
 #: Retry delays after a failure. The short one applies if the rules could not be removed, because they would
 #: silence the addresses of a healthy host.
 _RETRY_S: Final = 60.0
 _CLEANUP_RETRY_S: Final = 0.1
+#: A change fails if a firewall flushes all rules meanwhile. One that restarts does so several times.
+_RETRIES: Final = 10
 
 #: OWNER stands for the name of the owner.
 _RULES: Final = """
@@ -90,6 +91,8 @@ class DeadManSwitch:
         #: True once the rules of any earlier helper have been removed.
         self._is_clear = False
         self._has_rules = False
+        #: Of the loaded rules. Empty if they have to be loaded.
+        self._stamps: list[Stamp] = []
         self._retry_at_s = 0.0
         self._watched: frozenset[bytes] = frozenset()
         #: When the elements expire; 0 if there are none.
@@ -120,6 +123,20 @@ class DeadManSwitch:
             self._nft.close()
             self._nft = None
         self._watched, self.deadline_s = frozenset(), None
+        self._stamps = []
+
+    def check_rules(self) -> None:
+        """Call this when nftables have changed. The next `update` repairs what a firewall has done."""
+        if self._nft is None:
+            # A saved copy of the rules would silence addresses that need no lease now.
+            self._is_clear = False
+        elif all(stamp.is_intact() for stamp in self._stamps):
+            # The firewall may have loaded a copy that was saved on another node.
+            with contextlib.suppress(HostError):
+                for table in _TABLES:
+                    self._list_objects(self._nft, table)
+        else:
+            self._stamps = []
 
     def update(self, held: Collection[bytes], remaining_s: float | None) -> None:
         """Let the kernel use these addresses for `remaining_s`, which may be 0. None: no limit."""
@@ -136,22 +153,14 @@ class DeadManSwitch:
         timeout_s = remaining_s if addresses and remaining_s is not None and remaining_s > 0 else None
         # Also renew if the lease became shorter, and at the start and the end of a silence.
         is_due = bool(addresses) and (
-            self.deadline_s is None
-            or now_s >= self.deadline_s
+            (self.deadline_s is not None and now_s >= self.deadline_s)
             or self.is_silent is not (timeout_s is None)
             or (timeout_s is not None and now_s + timeout_s < self._expires_s)
         )
-        if self._nft is not None and addresses == self._watched and not is_due:
+        if self._stamps and addresses == self._watched and not is_due:
             return
         try:
-            try:
-                self._apply(addresses, timeout_s)
-            except HostError:
-                if self._nft is None or not self._is_clear:
-                    raise
-                # Another program has flushed all rules, as firewalls do. Recreate ours.
-                self._reset()
-                self._apply(addresses, timeout_s)
+            self._apply_with_retries(addresses, timeout_s)
         except HostError as error:
             self._retry_at_s = now_s + (_RETRY_S if self.close() else _CLEANUP_RETRY_S)
             self.deadline_s = self._retry_at_s if self._has_rules else None
@@ -162,16 +171,25 @@ class DeadManSwitch:
                 )
         else:
             self._last_error = ""
-            interval_s = _CHECK_S if timeout_s is None else timeout_s * _RENEW_FRACTION
-            self.deadline_s = now_s + interval_s if addresses else None
+            self.deadline_s = None if timeout_s is None else now_s + timeout_s * _RENEW_FRACTION
             self._expires_s = 0.0 if timeout_s is None else now_s + timeout_s - _CLOCK_TOLERANCE_S
 
+    def _apply_with_retries(self, addresses: frozenset[bytes], timeout_s: float | None) -> None:
+        for _ in range(_RETRIES):
+            with contextlib.suppress(HostError):
+                self._apply(addresses, timeout_s)
+                return
+            self._stamps = []
+        self._apply(addresses, timeout_s)
+
     def _apply(self, addresses: frozenset[bytes], timeout_s: float | None) -> None:
-        if self._nft is None:
+        self._nft = self._nft or Nftables()
+        if not self._stamps:
             # Create the tables before the first address arrives, because that is slower than adding one.
-            self._nft = Nftables()
             self._remove_rules(self._nft)
-            self._nft.run(_RULES.replace("OWNER", self._owner))
+            stamps = [Stamp(table, chain=f"stamp_{self._owner}") for table in _TABLES]
+            self._nft.run(_RULES.replace("OWNER", self._owner) + "".join(each.commands for each in stamps))
+            self._stamps, self._watched = stamps, frozenset()
             self._is_clear = self._has_rules = True
             self._claim(addresses)
         if timeout_s is not None:
@@ -188,26 +206,37 @@ class DeadManSwitch:
     def _clear(self) -> None:
         """Remove the rules that a killed helper has left."""
         self._is_clear = True
+        tables = list(filter(exists, _TABLES))
+        if not tables:
+            return
         # Without the library, no helper can have made any.
         with contextlib.suppress(HostError), contextlib.closing(Nftables()) as nft:
-            self._remove_rules(nft)
+            self._remove_rules(nft, tables)
 
-    def _remove_rules(self, nft: Nftables) -> None:
+    def _remove_rules(self, nft: Nftables, tables: Collection[str] = _TABLES) -> None:
         """Remove this owner's chains and sets, and empty tables. Note the addresses of other owners."""
         self._foreign = {}
-        for table in _TABLES:
+        for table in tables:
             nft.run(f"add table {table}")
-            objects = _OBJECT.findall(nft.run(f"list table {table}"))
-            own = sorted((kind, name) for kind, name, _ in objects if name.partition("_")[2] == self._owner)
+            objects = self._list_objects(nft, table)
+            own = sorted((kind, name) for kind, name in objects if self._is_own(name))
             commands = [f"flush chain {table} {name}" for kind, name in own if kind == "chain"]
             commands += [f"delete {kind} {table} {name}" for kind, name in own]
             if len(own) == len(objects):
                 commands = [f"delete table {table}"]
             if commands:
                 nft.run("\n".join(commands))
-            for kind, name, elements in objects:
-                if elements and name.startswith("held") and (kind, name) not in own:
-                    self._foreign[table, name] = set(map(pack_address, elements.replace(",", " ").split()))
+
+    def _list_objects(self, nft: Nftables, table: str) -> list[tuple[str, str]]:
+        """Return kind and name of a table's chains and sets. Note the addresses of other owners."""
+        objects = _OBJECT.findall(nft.run(f"list table {table}"))
+        for _kind, name, elements in objects:
+            if elements and name.startswith("held") and not self._is_own(name):
+                self._foreign[table, name] = set(map(pack_address, elements.replace(",", " ").split()))
+        return [(kind, name) for kind, name, _elements in objects]
+
+    def _is_own(self, name: str) -> bool:
+        return name.partition("_")[2] == self._owner
 
     def _claim(self, held: Collection[bytes]) -> None:
         """Take this node's addresses out of sets that a killed helper has left under another name.

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The package's only interface to nftables, the kernel's packet filter.
+"""Changes and lists nftables, the kernel's packet filter. `table_watch` notices what other programs change.
 
 - `Nftables` uses libnftables, for processes that change rules often and cannot wait for a fork.
-- `load` and `has_table` run nft(8), for event scripts: unlike a library call, a child process can time out.
+- `load` runs nft(8), for event scripts: unlike a library call, a child process can time out.
 - `list_ruleset` runs nft(8) too, because listing the rules of other programs can crash it.
 
 Source: libnftables(3); Linux' uapi headers netfilter/nfnetlink.h and netfilter/nf_tables.h.
@@ -74,13 +74,6 @@ def load(run: CommandRunner, commands: str | Sequence[Mapping[str, Any]]) -> Non
         run(["nft", "-f", "-"], timeout_s=_COMMAND_TIMEOUT_S, input=commands)
     else:
         run(["nft", "-j", "-f", "-"], timeout_s=_COMMAND_TIMEOUT_S, input=json.dumps({"nftables": commands}))
-
-
-def has_table(run: CommandRunner, table: str) -> bool:
-    """Return whether a table ("FAMILY NAME") exists."""
-    return (
-        run(["nft", "list", "table", *table.split()], timeout_s=_COMMAND_TIMEOUT_S, check=False).status == 0
-    )
 
 
 def list_ruleset(families: Collection[str], *, skip_table: str) -> list[Mapping[str, Any]]:

@@ -9,11 +9,11 @@ from __future__ import annotations
 import os
 import signal
 import socket
-from collections.abc import Collection, Iterable
+from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
 from typing import Final
 
-from ctdbpy.host.ip import raw_packets
+from ctdbpy.host.ip import raw_packets, xfrm
 from ctdbpy.host.ip.connections import attach_filter
 
 _READ_BYTES: Final = 256
@@ -31,6 +31,29 @@ _ONLY_ADVERTISEMENTS: Final = (
 )
 #: The target address field of an advertisement.
 _TARGET: Final = slice(48, 64)
+_POLICY_LIFETIME_S: Final = 15
+
+
+class SilencePolicies:
+    """Drops the IP packets of silent addresses a second time, in case a firewall deletes our tables."""
+
+    def __init__(self, log: Callable[[str], None]) -> None:
+        self._policies = xfrm.BlockPolicies(xfrm.SILENCE_BIT, _POLICY_LIFETIME_S, log)
+        self._held: frozenset[bytes] = frozenset()
+
+    @property
+    def deadline_s(self) -> float | None:
+        """When to call `update` again, by the monotonic clock."""
+        return self._policies.deadline_s
+
+    def update(self, held: Collection[bytes], *, is_silent: bool) -> None:
+        """Block these addresses, or let them pass."""
+        if not self._held.issuperset(held):
+            # A killed helper may have left policies. Those for other addresses may be another cluster's.
+            self._policies.adopt(lambda flow: flow.address in held)
+        self._held = frozenset(held)
+        silent = held if is_silent else ()
+        self._policies.replace(xfrm.Flow(way, address) for address in silent for way in (xfrm.IN, xfrm.OUT))
 
 
 class TakeoverListener:

@@ -13,12 +13,14 @@ from __future__ import annotations
 import socket
 import struct
 import time
-from contextlib import suppress
+from collections.abc import Callable
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import Final
 
 from ctdbpy.config.parsing.addresses import is_local_address
 from ctdbpy.errors import ClientError
+from ctdbpy.host.ip.table_watch import RulesetEvents
 from ctdbpy.services.runtime import checks, commands, configured, jobs, state
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.jobs import Job
@@ -44,8 +46,11 @@ def has_left(event: ScriptEvent, address: str) -> bool:
     return _lock_file(event, address).exists() and not is_local_address(address.partition("/")[0])
 
 
-def watch(event: ScriptEvent) -> None:
-    """Listen until the address has left. Raises OSError or ServiceError."""
+def watch(event: ScriptEvent, restore_rules: Callable[[], None]) -> None:
+    """Listen until the address has left. Raises OSError or ServiceError.
+
+    restore_rules: is called when nftables have changed.
+    """
     address, device, interface = event.arguments
     host = address.partition("/")[0]
     # Only a gateway's or director's address has a lifetime.
@@ -54,18 +59,28 @@ def watch(event: ScriptEvent) -> None:
         suppress(BlockingIOError),  # A watcher from before an upgrade still runs.
         checks.locked(_lock_file(event, address), blocking=False),
         socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM) as listener,
+        closing(RulesetEvents()) as ruleset,
     ):
         listener.bind((interface, _ETH_P_ARP))
+        restore_rules()
         is_replaced = False
         while commands.run(show, timeout_s=_IP_TIMEOUT_S).output.strip():
             if is_replaced:
                 commands.run(["ip", "addr", "del", address, "dev", device], timeout_s=_IP_TIMEOUT_S)
-            is_replaced = _hears_announcement(listener, socket.inet_aton(host)) and not _serves(event)
+            is_announced = _hears_announcement(listener, socket.inet_aton(host), ruleset, restore_rules)
+            is_replaced = is_announced and not _serves(event)
 
 
-def _hears_announcement(listener: socket.socket, address: bytes) -> bool:
+def _hears_announcement(
+    listener: socket.socket, address: bytes, ruleset: RulesetEvents, restore_rules: Callable[[], None]
+) -> bool:
     until_s = time.monotonic() + _INTERVAL_S
-    while (left_s := until_s - time.monotonic()) > 0 and readable([listener], left_s):
+    while (left_s := until_s - time.monotonic()) > 0:
+        ready = readable([listener, *ruleset.sockets], left_s)
+        if ruleset.drain():
+            restore_rules()
+        if listener not in ready:
+            continue
         with suppress(OSError, struct.error):  # The interface is down, or the packet is too short.
             hardware, sender, target = _ARP.unpack(listener.recv(_ARP.size))
             if sender == target == address and hardware != listener.getsockname()[4]:

@@ -11,6 +11,7 @@ Besides events this answers `leader`, `list` and `status` for `ctdb natgw`.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from ipaddress import IPv4Address, IPv4Interface, IPv4Network
 from pathlib import Path
@@ -18,7 +19,7 @@ from typing import Final
 
 from ctdbpy.config.services.lists import GroupMember, read_members
 from ctdbpy.errors import ServiceError
-from ctdbpy.host.ip import nftables
+from ctdbpy.host.ip import nftables, table_watch
 from ctdbpy.services.network import address_conflict, groups, iproute
 from ctdbpy.services.network.iproute import ip, try_ip
 from ctdbpy.services.runtime import commands, configured, ctdb_tool
@@ -149,6 +150,17 @@ def desired_setup(
     return HostSetup(routes=tuple((to, gateway.address) for to, _ in options.routes))
 
 
+def restore_rules(event: ScriptEvent, address: str) -> None:
+    """If this node is the gateway with this address, undo what a firewall has done to its table."""
+    setups = _SETUPS.read(event) or []
+    if [each.address for each in setups] != [address] or _stamp(setups[0]).is_intact():
+        return
+    # An event may have deleted the table just now. It has changed the file before.
+    if _SETUPS.read(event) == setups:
+        with suppress(ServiceError):  # The next `monitor` retries, and reports it.
+            _replace_rules(setups[0], [])
+
+
 def _update(event: ScriptEvent, options: NatGatewayOptions) -> None:
     members = read_members(options.nodes, "CTDB_NATGW_NODES")
     nodes = ctdb_tool.node_statuses(event)
@@ -161,6 +173,9 @@ def _update(event: ScriptEvent, options: NatGatewayOptions) -> None:
     # is no better node, so its address does not expire.
     is_permanent = not setup.address or groups.local_node(nodes).has_any_flag("Inactive")
     _apply(event, setup, () if is_permanent else groups.lifetime_arguments(event))
+    if options.address and not setup.address and table_watch.exists(f"ip {_table(options.address)}"):
+        # The firewall has loaded a copy that was saved on a gateway.
+        _replace_rules(setup, [options.address])
     if not is_permanent:
         address_conflict.ensure_watcher(event, setup.address, setup.interface, setup.interface)
 
@@ -200,7 +215,13 @@ def _replace_rules(new: HostSetup, old_addresses: list[str]) -> None:
         rules += _RULES.format(
             table=_table(new.address), network=new.network, interface=new.interface, address=host
         )
+        rules += _stamp(new).commands
     nftables.load(commands.run, rules)
+
+
+def _stamp(setup: HostSetup) -> table_watch.Stamp:
+    """The same in each process, because both events and the watcher load the table."""
+    return table_watch.Stamp(f"ip {_table(setup.address)}", text=f"{setup.network} by {setup.interface}")
 
 
 def _table(address: str) -> str:

@@ -11,6 +11,8 @@ from ctdbpy.admin.qualify.actions.nfs import nfs_unlock
 from ctdbpy.admin.qualify.actions.state import AgentState
 from ctdbpy.errors import HostError
 from ctdbpy.host.ip.nftables import Nftables, delete_table
+from ctdbpy.host.ip.table_watch import RulesetEvents, Stamp
+from ctdbpy.waiting import readable
 
 TABLE: Final = "inet ctdbpy_qualify"
 _DROP_RULES: Final = f"""
@@ -46,11 +48,21 @@ def cut_off(state: AgentState, *, seconds: float) -> None:
             os.closerange(0, 1024)
             nftables = Nftables()
             time.sleep(START_DELAY_S)
-            nftables.run(_DROP_RULES)
             try:
-                time.sleep(seconds)
+                _drop_packets(nftables, time.monotonic() + seconds)
             finally:
-                nftables.run(f"delete table {TABLE}")
+                nftables.run(delete_table(TABLE))
             nfs_unlock(state)
         finally:
             os._exit(0)
+
+
+def _drop_packets(nftables: Nftables, until_s: float) -> None:
+    """Load the rules, and keep them through reloads of the firewall."""
+    events, stamp = RulesetEvents(), Stamp(TABLE)
+    while (left_s := until_s - time.monotonic()) > 0:
+        if not stamp.is_intact():
+            stamp = Stamp(TABLE)
+            nftables.run(delete_table(TABLE) + _DROP_RULES + stamp.commands)
+        readable(events.sockets, left_s)
+        events.drain()

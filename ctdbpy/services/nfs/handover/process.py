@@ -28,7 +28,6 @@ from typing import Any, Final
 
 from ctdbpy.config.schema.script_variables import VARIABLES
 from ctdbpy.errors import CtdbpyError
-from ctdbpy.host.ip import nftables
 from ctdbpy.services.nfs import handover_client
 from ctdbpy.services.nfs.client_names import host_of
 from ctdbpy.services.nfs.handover import database, firewall, notices, sentinels
@@ -39,7 +38,7 @@ from ctdbpy.services.nfs.handover.daemon_link import DaemonLink
 from ctdbpy.services.nfs.handover.local_server import LocalServer
 from ctdbpy.services.nfs.locking.status_relay import StatusRelay
 from ctdbpy.services.nfs.sentinel_locks import Sentinel
-from ctdbpy.services.runtime import checks, commands, configured, log
+from ctdbpy.services.runtime import checks, configured, log
 from ctdbpy.services.runtime.event import ScriptEvent
 
 _log = logging.getLogger(__name__)
@@ -81,7 +80,7 @@ def run(event: ScriptEvent) -> None:
             restarter.kill()
             restarter.wait()
         try:
-            nftables.load(commands.run, nftables.delete_table(firewall.TABLE))
+            firewall.remove()
         except CtdbpyError as error:
             _log.warning("%s", error)
         # A thread may hang in the file system, and an ordinary exit would wait for it.
@@ -150,7 +149,7 @@ class HandoverProcess:
         relay, locker = StatusRelay(self._event), self._spawn(self._hold_sentinels)
         for source in (self._follow_daemon, self._follow_database, self._follow_clients):
             self._spawn(source)
-        for source in (self._local.watch, self._accept_requests, relay.serve_forever):
+        for source in (self._local.watch, self._firewall.watch, self._accept_requests, relay.serve_forever):
             self._spawn(source)
         while self._step() and self._is_in_use():
             pass

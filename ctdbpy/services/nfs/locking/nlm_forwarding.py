@@ -26,7 +26,8 @@ from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition
 from ctdbpy.config.paths import Paths
 from ctdbpy.errors import ServiceError
-from ctdbpy.host.ip import nftables
+from ctdbpy.host.ip import nftables, table_watch
+from ctdbpy.host.ip.table_watch import Stamp
 from ctdbpy.services.nfs.locking.forwarding import probe, routes, rules, sysctls, upgrade
 from ctdbpy.services.nfs.locking.forwarding.routing import NODES_MAX
 from ctdbpy.services.nfs.locking.forwarding.routing import LockRouting as LockRouting
@@ -36,7 +37,7 @@ _TIMEOUT_S: Final = 5.0
 _PROTOCOLS: Final = ("tcp", "udp")
 
 
-def apply(routing: LockRouting, before: LockRouting | None = None) -> None:
+def apply(routing: LockRouting, before: LockRouting | None = None) -> Stamp:
     """Load the rules and routes, then flush the conntrack entries that they outdate. Raises ServiceError.
 
     before: what is applied now, if that is known.
@@ -46,30 +47,34 @@ def apply(routing: LockRouting, before: LockRouting | None = None) -> None:
     if not _record().exists():
         upgrade.take_over()
     routes.ensure(routing)
-    _configure(routing, replaces_table=True)
+    return load_table(routing, before)
+
+
+def load_table(routing: LockRouting, before: LockRouting | None = None) -> Stamp:
+    """As `apply`, but leave the routes alone."""
+    stamp = Stamp(rules.TABLE)
+    _configure(routing, stamp)
     if before and replace(before, public=routing.public) == routing:
         for address in set(routing.public) - set(before.public):
             flush_conntrack(routing.ports, address)
     else:
         flush_conntrack(routing.ports)
+    return stamp
 
 
-def is_applied() -> bool:
-    """Whether `apply` has loaded the table. A firewall that reloads its own rules may have deleted it."""
-    return _record().exists() and nftables.has_table(commands.run, rules.TABLE)
-
-
-def ensure_routes(routing: LockRouting, watch: routes.RouteWatch) -> bool:
+def ensure_routes(routing: LockRouting) -> bool:
     """Follow changes of the host since `apply`, and leave connections alone. Raises ServiceError.
 
     Returns True if an address, a routing rule or a route was missing. Network managers may remove them.
     """
-    _configure(routing, replaces_table=False)
-    return watch.ensure(routing)
+    _configure(routing)
+    return routes.ensure(routing)
 
 
 def check_path(routing: LockRouting) -> list[Condition]:
     """Probe the path to the lock node, and report each IP version that does not pass."""
+    if table_watch.has_elements(rules.TABLE, rules.DROPPED_SET):
+        return [codes.NFS_LOCKS_NOT_FORWARDED(lock_node=routing.lock_node)]
     return [
         codes.NFS_LOCK_PATH_BLOCKED(version=version, lock_node=routing.lock_node)
         for version in probe.blocked_versions(routing)
@@ -79,7 +84,7 @@ def check_path(routing: LockRouting) -> list[Condition]:
 def remove(ports: Sequence[int]) -> None:
     """Undo `apply`, so that this node's own server gets its lock traffic. Raises ServiceError."""
     if not _record().exists():
-        if missing_package() or not nftables.has_table(commands.run, rules.TABLE):
+        if missing_package() or not table_watch.exists(rules.TABLE):
             return
         upgrade.take_over()
     # First, because only the table keeps the host from routing other traffic.
@@ -88,6 +93,12 @@ def remove(ports: Sequence[int]) -> None:
     nftables.load(commands.run, nftables.delete_table(rules.TABLE))
     flush_conntrack(ports)
     state.delete(_record())
+
+
+def remove_saved_copy(ports: Sequence[int]) -> None:
+    """Remove a table that a firewall has loaded from its files, and not `apply`. Raises ServiceError."""
+    if table_watch.exists(rules.TABLE) and not _record().exists():
+        remove(ports)
 
 
 def shut_down(ports: Sequence[int]) -> None:
@@ -147,15 +158,18 @@ def flush_conntrack(ports: Sequence[int], address: str = "") -> None:
             raise ServiceError(f"cannot delete connections with '{' '.join(argv)}': {result.last_line}")
 
 
-def _configure(routing: LockRouting, *, replaces_table: bool) -> None:
-    """Load the rules, and only then change the kernel's settings: no other packet is routed in between."""
+def _configure(routing: LockRouting, stamp: Stamp | None = None) -> None:
+    """Load the rules, and only then change the kernel's settings: no other packet is routed in between.
+
+    stamp: replace the whole table, and give it this stamp.
+    """
     saved = state.read_dict(_record())
     missing = {} if routing.lock_node is None else sysctls.missing(routing.versions)
     original = saved.get("original", {}) | {name: sysctls.read(name) for name in missing}
     transit = sysctls.transit(original)
     chain = rules.transit_chain(transit)
-    if replaces_table:
-        nftables.load(commands.run, rules.table(routing, transit))
+    if stamp:
+        nftables.load(commands.run, rules.table(routing, transit) + stamp.commands)
     elif chain != saved.get("transit"):
         nftables.load(commands.run, chain)
     if (record := {"original": original, "transit": chain}) != saved:

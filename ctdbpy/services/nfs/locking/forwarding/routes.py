@@ -7,6 +7,7 @@ All functions raise ServiceError.
 from __future__ import annotations
 
 import json
+import socket
 from collections.abc import Iterator, Mapping, Sequence
 from ipaddress import ip_address
 from typing import Any, Final
@@ -29,26 +30,13 @@ _PREFERENCE: Final = 9000
 #: systemd-networkd removes the rules and routes of other programs, except those with this protocol.
 _PROTOCOL: Final = "protocol kernel"
 _TIMEOUT_S: Final = 5.0
-#: RTNLGRP_IPV4_ROUTE, RTNLGRP_IPV4_RULE, RTNLGRP_IPV6_ROUTE and RTNLGRP_IPV6_RULE of linux/rtnetlink.h.
-_ROUTES_AND_RULES: Final = sum(1 << group - 1 for group in (7, 8, 11, 19))
+#: RTNLGRP_IPV4_ROUTE, _RULE and _NETCONF of linux/rtnetlink.h, and the same for IPv6.
+_ROUTING_GROUPS: Final = sum(1 << group - 1 for group in (7, 8, 24, 11, 19, 25))
 
 
-class RouteWatch:
-    """Spares a health check the runs of ip(8) while the kernel reports no change of the network."""
-
-    def __init__(self) -> None:
-        self._events = netlink.open_events(netlink.LINKS_AND_ADDRESSES | _ROUTES_AND_RULES)
-        self._checked: LockRouting | None = None
-
-    def ensure(self, routing: LockRouting) -> bool:
-        """As the function `ensure`."""
-        if netlink.drain(self._events):
-            self._checked = None
-        if routing == self._checked:
-            return False
-        was_missing = ensure(routing)
-        self._checked = routing
-        return was_missing
+def open_events() -> socket.socket:
+    """Open a socket that becomes readable when links, addresses, routing or its settings change."""
+    return netlink.open_events(netlink.LINKS_AND_ADDRESSES | _ROUTING_GROUPS)
 
 
 def ensure(routing: LockRouting) -> bool:

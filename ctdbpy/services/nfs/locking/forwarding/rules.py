@@ -6,7 +6,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final
 
-from ctdbpy.host.ip import nftables
+from ctdbpy.host.ip import nftables, xfrm
 from ctdbpy.services.nfs.locking.forwarding.routing import (
     NODES_NETWORK,
     PROBE_CLIENTS,
@@ -20,12 +20,16 @@ from ctdbpy.services.nfs.locking.forwarding.routing import (
 TABLE: Final = "inet ctdb_nlm"
 #: The chain for packets that the kernel would route, and that are no lock traffic.
 TRANSIT_CHAIN: Final = "transit"
+#: This set has an element if another table has dropped the last connection that this node forwarded.
+DROPPED_SET: Final = "dropped"
 
 #: For each IP version of which the host is no router: the interfaces that route all the same.
 Transit = Mapping[int, Sequence[str]]
 
 _IP: Final = {4: "ip", 6: "ip6"}
 _CLIENTS_MAX: Final = 65535
+#: Priorities before and after the chains of any firewall.
+_FIRST, _LAST = -10000, 10000
 
 
 def table(routing: LockRouting, transit: Transit) -> str:
@@ -35,6 +39,7 @@ def table(routing: LockRouting, transit: Transit) -> str:
         f"add chain {TABLE} {TRANSIT_CHAIN}",
         _chain("early", "filter", "prerouting", -150),
         _chain("forward", "filter", "forward", 0),
+        _chain("admit", "filter", "input", _LAST),
     ]
     if routing.pnn in routing.nodes:
         for version in routing.versions:
@@ -42,6 +47,10 @@ def table(routing: LockRouting, transit: Transit) -> str:
     else:
         # If this node was the lock node before it lost power, other nodes may still forward to it.
         lines.append(_rule("early", f'iifname != "lo" {_lock_ports(routing)} drop'))
+    if routing.lock_node not in (None, routing.pnn):
+        lines += _drop_detection(routing)
+    # The hand-over's XFRM policies drop lock traffic that has not passed this table.
+    lines.append(_rule("admit", f"{_lock_ports(routing)} meta mark set meta mark | {xfrm.LOCK_ROUTING_BIT}"))
     lines.append(_rule("forward", f"jump {TRANSIT_CHAIN}"))
     return nftables.delete_table(TABLE) + "\n".join([*lines, transit_chain(transit)])
 
@@ -68,6 +77,10 @@ def _member(routing: LockRouting, version: int) -> Iterator[str]:
         else:
             yield from _forwarder(routing, version, routing.address(routing.lock_node, version))
         yield _rule("early", f"{ip} daddr {_set(closed)} {_lock_ports(routing)} drop")
+    if public := routing.public_of(version):
+        # NAT skips a connection that the kernel began to track while this table was missing.
+        call = f"{ip} daddr {_set(public)} meta l4proto {{ tcp, udp }} th dport {routing.ports[0]}"
+        yield _rule("admit", f'iifname != "lo" {call} drop')
     # Not even a router lets clients reach the nodes' own addresses, unless it has NAT rules for that.
     nodes = _set(routing.address(pnn, version) for pnn in routing.nodes)
     yield _rule("forward", f"ct state new ct status & dnat == 0 {ip} daddr {nodes} drop")
@@ -150,6 +163,20 @@ def _forwarder(routing: LockRouting, version: int, lock_address: str) -> Iterato
         # If clients and nodes share a link, a redirect would make the lock node bypass this node.
         # IPv6 has no `send_redirects`.
         yield _rule("own", f"ip6 daddr {NODES_NETWORK} icmpv6 type nd-redirect drop")
+
+
+def _drop_detection(routing: LockRouting) -> Iterator[str]:
+    """Note each forwarded SYN before the firewall's chains, and forget it after them.
+
+    No rule of ours can overrule their drop, and the probe does not pass the hook `forward`.
+    """
+    kind = f"type inet_service; flags dynamic, timeout; timeout 2m; size {_CLIENTS_MAX};"
+    yield f"add set {TABLE} {DROPPED_SET} {{ {kind} }}"
+    for chain, priority, verb in (("before_firewall", _FIRST, "update"), ("after_firewall", _LAST, "delete")):
+        yield _chain(chain, "filter", "forward", priority)
+        for port in ("tcp dport", "tcp sport"):
+            syn = f"ct status dnat {port} {routing.ports[0]} tcp flags & syn == syn"
+            yield _rule(chain, f"{syn} {verb} @{DROPPED_SET} {{ {port} }}")
 
 
 def _chain(name: str, kind: str, hook: str, priority: int) -> str:
