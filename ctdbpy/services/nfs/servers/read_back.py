@@ -54,6 +54,10 @@ def compare_ganesha(export: Export, served: ServedExport) -> str:
     clients = [(_plain(each.name), each) for each in served.clients]
     if admits_own_node(export) and [name for name, _ in clients[:1]] == ["127.0.0.1"]:
         del clients[0]
+    # Release 4 cannot parse a prefix of three digits, and skips the other clients of that list, too.
+    for rule in rules_of(export):
+        if re.search(r":.*/\d{3}$", rule.host) and _plain(rule.host) not in dict(clients):
+            return f"the server cannot parse {rule.host!r}; use a prefix of at most 99 bits, or addresses"
     return _compare(export, clients, partial(_ganesha_follows, export), r"[\d.]+|[\da-f]*:[\da-f:.]+")
 
 
@@ -74,7 +78,7 @@ def _compare(
     rules = {_plain(each.host): each for each in rules_of(export)}
     hosts = {name: each for name, each in rules.items() if re.fullmatch(r"[A-Za-z][\w.-]*", each.host)}
     if missing := rules.keys() - {name for name, _ in served} - set(hosts if served else ()):
-        return f"the server does not admit {min(missing)!r}"
+        return f"the server does not admit {', '.join(map(repr, sorted(missing)))}"
     for name, rights in served:
         possible = [rules[name]] if name in rules else []
         possible += hosts.values() if name not in hosts and re.fullmatch(host_pattern, name) else ()

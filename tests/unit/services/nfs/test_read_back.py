@@ -26,6 +26,12 @@ def reply(clients, options=READ_ONLY, path="/a"):
         (["host"], reply(["10.0.0.7/32", "fd00::7/128"]), ""),
         (["host"], reply(["*"]), "the server also admits '*'"),
         (["10.0.0.7", "*"], reply(["*"]), "the server does not admit '10.0.0.7'"),
+        (["10.0.0.7", "10.0.0.8"], reply([]), "the server does not admit '10.0.0.7', '10.0.0.8'"),
+        (
+            ["10.0.0.0/24", "fd00::/112"],
+            reply([]),
+            "the server cannot parse 'fd00::/112'; use a prefix of at most 99 bits, or addresses",
+        ),
         (["*"], reply(["*"], WRITABLE), "the server gives '*' other rights"),
         (["*(insecure,anonuid=7,anongid=8)"], reply(["*"]), ""),
         *(
