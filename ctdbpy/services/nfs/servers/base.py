@@ -19,6 +19,7 @@ from ctdbpy.services.facts.locations import Share
 from ctdbpy.services.facts.nfs_servers import ConfiguredExport
 from ctdbpy.services.nfs import handover_client
 from ctdbpy.services.nfs.export_table import Export
+from ctdbpy.services.nfs.servers import statd_list
 from ctdbpy.services.runtime import commands, service_control
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.service_control import Daemon
@@ -123,9 +124,18 @@ class NfsServer(ABC):
             _create_statd_directory()
         _clear_statd_lists(self._statd_state)
         service_control.restart(self.event, self._statd)
-        # A systemd unit has a directory of its own, which only the running process shows.
-        if not self.event.option("CTDB_NFS_STATD_DIR") and _clear_statd_lists(self.statd_directory()):
+        if not self.event.option("CTDB_NFS_STATD_DIR") and service_control.is_systemd(self.event):
+            self._prepare_statd_unit()
+
+    def _prepare_statd_unit(self) -> None:
+        """A systemd unit has a directory of its own, which only the running process shows."""
+        directory = self.statd_directory()
+        if _clear_statd_lists(directory):
             service_control.restart(self.event, self._statd)
+        try:
+            statd_list.mount(directory / "sm")
+        except (ServiceError, OSError) as error:
+            self.event.warnings.append(f"{error}; NFSv3 clients get no locks while '{directory}' is full")
 
     def stop(self) -> None:
         """Stop the server and rpc.statd.
@@ -134,6 +144,7 @@ class NfsServer(ABC):
         """
         self.stop_nfs()
         service_control.stop(self.event, self._statd)
+        statd_list.unmount()
 
     def restart(self, service: str) -> None:
         """Restart the daemon that answers for an RPC service. Raises ServiceError."""
