@@ -17,7 +17,6 @@ import os
 import resource
 import signal
 import socket
-import sys
 import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack
@@ -85,6 +84,7 @@ from ctdbpy.host.files.directories import RUN_MODE, ensure_directories
 from ctdbpy.host.interface_script import skipped_code_warnings
 from ctdbpy.host.logging.lines import NOTICE, python_level
 from ctdbpy.host.logging.logs import Logs
+from ctdbpy.host.logging.streams import open_closed_streams, print_error
 from ctdbpy.host.process.children import Children
 from ctdbpy.host.process.container_init import fork_if_pid_1
 from ctdbpy.host.process.pidfile import PidFile
@@ -150,13 +150,14 @@ def run(
     `log_level` replaces the configured one. `on_started` is called when nothing can prevent the start any
     more, before clients are served.
     """
+    open_closed_streams()
     try:
         base = Paths.from_environment(os.environ)
         notes = restore_at_start(base.cluster)
         notes += own_address.replace_if_lost(base)
         configuration = load(base)
     except ConfigError as error:
-        sys.stderr.write(f"{error}\n")
+        print_error(str(error))
         return EXIT_CANNOT_START
     configuration = replace(configuration, warnings=(*notes, *configuration.warnings))
     if log_level is not None:
@@ -171,7 +172,7 @@ def run(
                 is_interactive=is_interactive,
             )
         except HostError as error:
-            sys.stderr.write(f"{error}\n")
+            print_error(str(error))
             return EXIT_CANNOT_START
         stack.callback(logs.close)
         if logs.note:
@@ -230,7 +231,7 @@ def _run(
         end_leftovers(paths.volatile, pnn, mutexes=configuration.settings.tdb_mutexes)
     except (HostError, StoreError) as error:
         log.error("%s", error)
-        sys.stderr.write(f"{error}\n")
+        print_error(str(error))
         return code
     if on_started is not None:
         on_started()
@@ -255,7 +256,7 @@ def _run(
             result = runner.run(daemon.serve(records, poller, selector, sockets))
     except (HostError, StoreError) as error:
         log.error("%s", error)
-        sys.stderr.write(f"{error}\n")
+        print_error(str(error))
         return EXIT_CANNOT_START
     except Exception as error:
         # `on_crash` gets exceptions from within the loop. This one came from outside of it.

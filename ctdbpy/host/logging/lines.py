@@ -43,6 +43,11 @@ def printable_record(record: logging.LogRecord, text: str) -> logging.LogRecord:
     return prepared
 
 
+def warning_record(text: str) -> logging.LogRecord:
+    """Return a warning of the log about itself."""
+    return logging.makeLogRecord({"msg": text, "levelno": logging.WARNING})
+
+
 def traceback_text(record: logging.LogRecord) -> str:
     """Return the traceback of a record, or "" if it has none."""
     if record.exc_info and record.exc_info[1] is not None:

@@ -10,23 +10,29 @@ from __future__ import annotations
 
 import logging
 import logging.handlers
-import os
 import queue
-import sys
 import threading
-import time
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from pathlib import Path
-from typing import TextIO
 
 from ctdbpy.errors import HostError
 from ctdbpy.host.logging.forwarding import FORWARDED
-from ctdbpy.host.logging.lines import JsonFormatter, LineFormatter, printable_record, python_level
+from ctdbpy.host.logging.lines import (
+    JsonFormatter,
+    LineFormatter,
+    printable_record,
+    python_level,
+    warning_record,
+)
+from ctdbpy.host.logging.log_file import LogFile
 from ctdbpy.host.logging.rate_limit import LogRateLimiter
 from ctdbpy.host.logging.syslog import SYSLOG_METHODS, SyslogHandler
 from ctdbpy.wire.text import with_node_names
 
 QUEUE_LINES_MAX = 10_000
+#: A daemon that exits waits this long for room in the queue, and again for the lines in it.
+CLOSE_TIMEOUT_S = 3.0
 # The writer thread's stack size. mlockall makes the whole stack resident, and the default is 8 MiB.
 _STACK_BYTES = 512 << 10
 
@@ -44,14 +50,14 @@ class Logs:
         self.level = level
         self._handler = handler
         self._queue_handler = _QueueHandler()
-        self._listener = _Writer(self._queue_handler.waiting, handler)
+        self._writer = threading.Thread(target=self._write_lines, name="log", daemon=True)
         self._logger = logging.getLogger("ctdbpy")
         self._logger.propagate = False
         self._logger.setLevel(python_level(level))
         self._logger.addHandler(self._queue_handler)
         default_size = threading.stack_size(_STACK_BYTES)
         try:
-            self._listener.start()
+            self._writer.start()
         finally:
             threading.stack_size(default_size)
 
@@ -67,19 +73,18 @@ class Logs:
     ) -> Logs:
         """Start logging to `file:PATH` or `syslog[:METHOD]`. An interactive daemon logs to stderr.
 
-        form: text or json; syslog has a format of its own. Raises HostError if the location is not valid or
-        the file cannot be written. If there is no syslog, lines go to stderr until there is one, as upstream
-        does.
+        form: text or json; syslog has a format of its own. Raises HostError if the location is not valid.
+        While the file cannot be written, or there is no syslog, lines go to stderr.
         """
         kind, _colon, rest = location.partition(":")
         note: str | None = None
         handler: logging.Handler
         lines = JsonFormatter(program) if form == "json" else LineFormatter(program)
         if is_interactive or (kind == "file" and rest in ("", "-")):
-            handler = logging.StreamHandler(sys.stderr)
+            handler = LogFile(None)
             handler.setFormatter(lines)
         elif kind == "file":
-            handler = _LogFile(Path(rest))
+            handler = LogFile(Path(rest))
             handler.setFormatter(lines)
         elif kind == "syslog" and rest in ("", *SYSLOG_METHODS):
             syslog = SyslogHandler(rest, program)
@@ -103,10 +108,11 @@ class Logs:
         self._queue_handler.node_names = names
 
     def reopen(self) -> str:
-        """Open the log file again after rotation. Returns a line for the log that says how it went."""
-        if not isinstance(self._handler, _LogFile):
+        """Have the next line open the log file again, after rotation. Returns a line for the log."""
+        if not isinstance(self._handler, LogFile) or self._handler.path is None:
             return "there is no log file to reopen"
-        return self._handler.reopen()
+        self._handler.must_reopen = True
+        return f"log file '{self._handler.path}' opened again"
 
     @property
     def lost(self) -> int:
@@ -114,23 +120,21 @@ class Logs:
         return self._queue_handler.lost
 
     def close(self) -> None:
-        """Write all lines in the queue and stop. Lines logged later are lost."""
+        """Write all lines in the queue, unless the log hangs, and stop. Lines logged later are lost."""
         self._logger.removeHandler(self._queue_handler)
         self._queue_handler.finish()
-        self._listener.stop()
+        with suppress(queue.Full):
+            self._queue_handler.waiting.put(None, timeout=CLOSE_TIMEOUT_S)
+            self._writer.join(CLOSE_TIMEOUT_S)
+
+    def _write_lines(self) -> None:
+        while (record := self._queue_handler.waiting.get()) is not None:
+            # No error may end this thread. `handle` would hold a lock that Python's exit waits for.
+            with suppress(Exception):
+                self._handler.emit(record)
+        if isinstance(self._handler, LogFile):
+            self._handler.close_file()
         self._handler.close()
-
-
-class _Writer(logging.handlers.QueueListener):
-    """The thread that writes the lines."""
-
-    def __init__(self, waiting: _Queue, handler: logging.Handler) -> None:
-        super().__init__(waiting, handler)
-        self._waiting = waiting
-
-    def enqueue_sentinel(self) -> None:
-        """Tell the thread to exit. Blocks while the queue is full."""
-        self._waiting.put(None)
 
 
 class _QueueHandler(logging.handlers.QueueHandler):
@@ -161,14 +165,14 @@ class _QueueHandler(logging.handlers.QueueHandler):
         if record.levelno > logging.DEBUG and not self._rate_limiter.allow(record.msg, record.created):
             return
         for text in self._rate_limiter.summaries(record.created):
-            self._put(_warning(text))
+            self._put(warning_record(text))
         self._put(record)
 
     def _put(self, record: logging.LogRecord) -> None:
         try:
             if self._unreported:
                 text = f"{self._unreported} log lines were lost: the log is written too slowly"
-                self.queue.put_nowait(_warning(text))
+                self.queue.put_nowait(warning_record(text))
                 self._unreported = 0
             self.queue.put_nowait(record)
         except queue.Full:
@@ -178,38 +182,4 @@ class _QueueHandler(logging.handlers.QueueHandler):
     def finish(self) -> None:
         """Report the lines that were suppressed since the last report."""
         for text in self._rate_limiter.summaries(0.0, flush=True):
-            self._put(_warning(text))
-
-
-def _warning(text: str) -> logging.LogRecord:
-    return logging.makeLogRecord({"msg": text, "levelno": logging.WARNING, "created": time.time()})
-
-
-class _LogFile(logging.StreamHandler[TextIO]):
-    """A log file that can be opened again under the same name."""
-
-    def __init__(self, path: Path) -> None:
-        self._path = path
-        super().__init__(self._open())
-
-    def _open(self) -> TextIO:
-        try:
-            fd = os.open(self._path, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o644)
-        except OSError as error:
-            raise HostError(f"cannot log to '{self._path}': {error.strerror}") from error
-        return open(fd, "a", encoding="utf-8", errors="backslashreplace")
-
-    def reopen(self) -> str:
-        """Open the file that has the configured name now. If that fails, keep using the old one."""
-        try:
-            stream = self._open()
-        except HostError as error:
-            return f"{error}; still writing to the old file"
-        old = self.setStream(stream)
-        if old is not None:
-            old.close()
-        return f"log file '{self._path}' opened again"
-
-    def close(self) -> None:
-        super().close()
-        self.stream.close()
+            self._put(warning_record(text))

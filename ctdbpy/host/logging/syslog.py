@@ -9,8 +9,9 @@ from __future__ import annotations
 import logging
 import os
 import socket
-import sys
 from datetime import datetime
+
+from ctdbpy.host.logging.streams import print_error
 
 SYSLOG_METHODS = ("nonblocking", "udp", "udp-rfc5424")
 DEV_LOG = "/dev/log"
@@ -57,7 +58,7 @@ class SyslogHandler(logging.Handler):
 
     def emit(self, record: logging.LogRecord) -> None:
         if not self.send(record):
-            sys.stderr.write(record.getMessage() + "\n")
+            print_error(record.getMessage())
 
     def send(self, record: logging.LogRecord) -> bool:
         """Send one line, and return whether that has worked."""

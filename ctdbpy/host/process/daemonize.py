@@ -11,6 +11,8 @@ import os
 import sys
 from typing import Final
 
+from ctdbpy.host.logging.streams import open_closed_streams
+
 _READY: Final = b"1"
 
 
@@ -19,6 +21,7 @@ class Daemonizer:
 
     def __init__(self) -> None:
         """Fork. Call this before threads, locks and sockets exist."""
+        open_closed_streams()
         read_fd, self._ready_fd = os.pipe()
         child = os.fork()
         if child:

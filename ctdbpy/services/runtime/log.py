@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import logging
 import os
+import threading
 from collections.abc import Mapping
 from contextlib import closing, suppress
 from pathlib import Path
@@ -29,6 +30,7 @@ __all__ = ["NOTICE", "start"]
 _PROGRAM: Final = "ctdbpy"
 #: For a script that was run by hand.
 _DEFAULT_FILE: Final = Path("/var/log/ctdb/log.ctdb")
+_WRITE_TIMEOUT_S: Final = 1.0
 
 
 def start(name: str) -> None:
@@ -51,6 +53,7 @@ class _NodeLog(logging.Handler):
         super().__init__()
         self._process_name = process_name
         self._environ = environ
+        self._writer: threading.Thread | None = None
 
     def emit(self, record: logging.LogRecord) -> None:
         # `handleError` would print to stderr, which is a part of an event script's output.
@@ -61,7 +64,19 @@ class _NodeLog(logging.Handler):
                 forwarding.send(paths.log_socket, record, text)
             except OSError:
                 if record.levelno >= self._configured_level():
-                    self._write(paths, printable_record(record, text))
+                    self._write_in_thread(paths, printable_record(record, text))
+
+    def _write_in_thread(self, paths: Paths, record: logging.LogRecord) -> None:
+        """A disk that hangs delays this process once. Until that write has ended, records are lost."""
+
+        def write() -> None:
+            with suppress(Exception):
+                self._write(paths, record)
+
+        if self._writer is None or not self._writer.is_alive():
+            self._writer = threading.Thread(target=write, name="log", daemon=True)
+            self._writer.start()
+            self._writer.join(_WRITE_TIMEOUT_S)
 
     def _configured_level(self) -> int:
         level = parse_log_level(self._environ.get("CTDB_DEBUGLEVEL", ""))

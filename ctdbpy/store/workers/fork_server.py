@@ -16,6 +16,7 @@ import signal
 import socket
 import sys
 
+from ctdbpy.host.logging.streams import print_error
 from ctdbpy.store.tdb import robust_mutexes_supported
 from ctdbpy.store.workers import sampler, waiter, worker
 from ctdbpy.store.workers.fork_ipc import COMMAND, STARTED, ForkCommand
@@ -70,7 +71,7 @@ class ForkServer:
             pid = os.fork()
         except OSError as error:
             # The daemon notices that the socket is closed.
-            sys.stderr.write(f"cannot start a {command.name.lower()}: {error.strerror}\n")
+            print_error(f"cannot start a {command.name.lower()}: {error.strerror}")
             return
         if pid == 0:
             try:

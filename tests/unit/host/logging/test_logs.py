@@ -8,6 +8,8 @@ import logging
 import os
 import re
 import socket
+import subprocess
+import sys
 import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor, wait
@@ -20,6 +22,7 @@ import pytest
 from ctdbpy.errors import HostError
 from ctdbpy.host.logging import logs as logs_module
 from ctdbpy.host.logging.lines import NOTICE, python_level
+from ctdbpy.host.logging.log_file import LogFile
 from ctdbpy.host.logging.logs import Logs
 from ctdbpy.host.logging.rate_limit import BURST
 from ctdbpy.host.logging.syslog import LINE_BYTES_MAX, SyslogHandler
@@ -150,9 +153,60 @@ def test_a_file_that_cannot_be_opened_again_stays_in_use(tmp_path: Path) -> None
     (tmp_path / "d").mkdir()
     with opened(f"file:{tmp_path}/d/log") as logs:
         (tmp_path / "d").rename(tmp_path / "e")
-        assert "still writing to the old file" in logs.reopen()
+        logs.reopen()
         LOG.warning("after")
     assert texts(tmp_path / "e" / "log") == ["WARNING: after"]
+
+
+def test_a_log_on_a_full_disk_can_be_rotated_and_closed(capfd: pytest.CaptureFixture[str]) -> None:
+    with opened("file:/dev/full") as logs:
+        LOG.warning("before")
+        logs.reopen()
+        LOG.warning("after")
+    assert LINE.sub("", capfd.readouterr().err).splitlines() == [
+        "cannot log to '/dev/full': No space left on device; lines go to standard error",
+        "WARNING: before",
+        "WARNING: after",
+    ]
+
+
+@pytest.mark.parametrize(
+    ("target", "why"), [("/dev/full", "No space left on device"), ("no/log", "No such file or directory")]
+)
+def test_a_log_resumes_by_itself_and_says_what_it_lacks(tmp_path: Path, target: str, why: str) -> None:
+    path = tmp_path / "log"
+    path.symlink_to(target)
+    file = LogFile(path)
+    file.emit(record("one"))
+    file.emit(record("two"))
+    path.unlink()
+    file.emit(record("three"))
+    assert texts(path) == [f"2 log lines could not be written: {why}", "three"]
+    path.unlink()
+    file.emit(record("four"))
+    assert texts(path) == ["four"]
+    file.close_file()
+
+
+@pytest.mark.parametrize("location", ["file:", "file:/nosuch/log"])
+@pytest.mark.parametrize("redirection", ["2>&-", "2>/dev/full", "2<>unread"])
+def test_a_process_exits_cleanly_whatever_its_stderr_does(
+    tmp_path: Path, location: str, redirection: str
+) -> None:
+    os.mkfifo(tmp_path / "unread")
+    script = f"""if True:
+        import logging
+        from ctdbpy.host.logging import logs, streams
+        streams.open_closed_streams()
+        assert open("/dev/null").fileno() > 2
+        logs.CLOSE_TIMEOUT_S = 0.1
+        log = logs.Logs.open({location!r}, 3)
+        logging.getLogger("ctdbpy").error("x" * 200_000)
+        log.reopen()
+        log.close()
+    """
+    shell = 'exec "$@" ' + redirection.replace("unread", f"{tmp_path}/unread")
+    subprocess.run(["sh", "-c", shell, "sh", sys.executable, "-c", script], check=True, timeout=60)
 
 
 def test_a_file_is_appended_to(tmp_path: Path) -> None:
@@ -180,9 +234,9 @@ def test_a_file_without_a_name_is_stderr(capfd: pytest.CaptureFixture[str]) -> N
 
 @pytest.mark.parametrize(
     ("location", "why"),
-    [("file:/nosuch/log", "No such file"), ("/log", "write file:PATH"), ("syslog:tcp", "write")],
+    [("/log", "write file:PATH"), ("syslog:tcp", "write")],
 )
-def test_a_log_file_that_cannot_be_written_is_refused(location: str, why: str) -> None:
+def test_a_location_that_is_not_valid_is_refused(location: str, why: str) -> None:
     with pytest.raises(HostError, match=f"cannot log to .*{why}"):
         Logs.open(location, 3)
 
