@@ -231,6 +231,10 @@ def test_the_nat_gateway_moves_when_its_node_dies(nodes: Nodes) -> None:
     # From the private address, which no host outside knows, so the answer proves the gateway.
     ping = f"ping -c 1 -W 20 -I 10.77.0.3 {OUTSIDE}"
     assert "1 received" in nodes.sh("n2", ping)
+    nodes.lab.wait_for("n0", "pgrep -f '^ctdbpy job watch-address'")
+    for _ in range(5):  # Health checks are too rare to restore the table each time.
+        nodes.sh("n0", "nft flush ruleset; sleep 1; nft list tables | grep ctdbpy_natgw")
+    assert "1 received" in nodes.sh("n2", ping)
     nodes.lab.power_off("n0")
     wait_until("n1 is the gateway", lambda: GATEWAY in nodes.on_host("n1"), timeout_s=LIMIT_S)
     wait_until(
