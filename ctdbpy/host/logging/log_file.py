@@ -63,6 +63,8 @@ class LogFile(logging.Handler):
         if self.path is None:
             return
         try:
+            # Not its parents: they may be missing because a file system is not mounted.
+            self.path.parent.mkdir(0o755, exist_ok=True)
             fd = os.open(self.path, _FLAGS, 0o644)
         except OSError as error:
             self.must_reopen, self._error = True, str(error.strerror)

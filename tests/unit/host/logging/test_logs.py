@@ -153,6 +153,7 @@ def test_a_file_that_cannot_be_opened_again_stays_in_use(tmp_path: Path) -> None
     (tmp_path / "d").mkdir()
     with opened(f"file:{tmp_path}/d/log") as logs:
         (tmp_path / "d").rename(tmp_path / "e")
+        (tmp_path / "d").touch()
         logs.reopen()
         LOG.warning("after")
     assert texts(tmp_path / "e" / "log") == ["WARNING: after"]
@@ -183,12 +184,13 @@ def test_a_log_resumes_by_itself_and_says_what_it_lacks(tmp_path: Path, target: 
     file.emit(record("three"))
     assert texts(path) == [f"2 log lines could not be written: {why}", "three"]
     path.unlink()
+    tmp_path.rmdir()
     file.emit(record("four"))
     assert texts(path) == ["four"]
     file.close_file()
 
 
-@pytest.mark.parametrize("location", ["file:", "file:/nosuch/log"])
+@pytest.mark.parametrize("location", ["file:", "file:/dev/full"])
 @pytest.mark.parametrize("redirection", ["2>&-", "2>/dev/full", "2<>unread"])
 def test_a_process_exits_cleanly_whatever_its_stderr_does(
     tmp_path: Path, location: str, redirection: str
