@@ -609,8 +609,10 @@ class State:
 
     def record_pause(self, pnn: int, seconds: float) -> None:
         """Record a pause that caused no failover. Nothing else would explain why clients had to wait."""
-        if seconds >= _NOTICEABLE_PAUSE_S:
+        # Lost packets can explain a shorter silence of another node.
+        if seconds >= _NOTICEABLE_PAUSE_S or pnn == self.pnn:
             self.liveness.last_pause_s[pnn] = self.now_s
+        if seconds >= _NOTICEABLE_PAUSE_S:
             code = codes.PAUSE_TOLERATED if pnn == self.pnn else codes.SILENCE_TOLERATED
             self.record_event("pause", pnn, code(seconds=f"{seconds:.1f}"))
 

@@ -17,7 +17,7 @@ def test_a_paused_cluster_moves_nothing_for_a_dead_port_fails_over_a_power_loss_
     with Bed(3, ["smb"]) as bed:
         lab, holders = bed.lab, bed.holders()
         assert "is not paused" in bed.ctl("cluster resume")
-        assert "paused until" in bed.ctl("cluster pause 30", "n1")
+        assert "paused until" in bed.ctl("cluster pause 30")
         with session_kept(bed, "n2"):
             lab.cut("n2", "public", manner="silent")
             wait(bed, "the node is unhealthy", lambda: "UNHEALTHY" in bed.ctl("node list"))
@@ -27,10 +27,10 @@ def test_a_paused_cluster_moves_nothing_for_a_dead_port_fails_over_a_power_loss_
             assert "cluster_paused" in status(bed) and "'pub0' has a link" in status(bed)
             lab.mend("n2")
 
-        lab.power_off("n1")
+        lab.power_off("n0")
         wait(bed, "the others serve all addresses", lambda: serves(bed))
-        bed.ctl("cluster pause 1")
-        bed.boot("n1")
+        bed.ctl("cluster pause 1", "n1")
+        bed.boot("n0")
         wait(bed, "the pause is over", lambda: "cluster_paused" not in status(bed), 120)
         bed.wait_balanced()
         assert bed.holders() == holders and serves(bed)

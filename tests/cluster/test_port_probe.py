@@ -26,7 +26,7 @@ def states(probe, rounds):
 
 @pytest.mark.parametrize("client", ["10.79.0.2", "fd00:79::2"])
 def test_an_idle_client_disproves_a_dead_port_for_as_long_as_it_can_be_reached(client):
-    with Lab(1) as lab:
+    with Lab(nodes=1) as lab:
         for number, host in enumerate(("n0", "c0"), 1):
             lab.shell(host, f"ip addr add 10.79.0.{number}/24 dev pub0")
             lab.shell(host, f"ip addr add fd00:79::{number}/64 dev pub0 nodad")

@@ -284,3 +284,14 @@ def test_one_link_that_is_silent_within_the_tolerance_bans_neither_end() -> None
         cluster.network.heal()
         cluster.world.run(TOLERANCE_S + 2)
     assert [line for line in cluster.world.trace[known:] if any(word in line for word in _HARM)] == []
+
+
+@pytest.mark.release
+def test_pauses_that_only_their_host_notices_are_no_failed_link() -> None:
+    cluster = running(3, parts=True)
+    leader = cluster.nodes[cluster.nodes[0].node.state.leader]
+    for _ in range(45):
+        cluster.nodes[leader.pnn - 1].pause(0.6)
+        cluster.world.run(1.1)
+    assert "node_slow" in [each.condition.code.name for each in leader.node.state.history.warnings]
+    assert not [line for line in cluster.world.trace if "banned" in line]

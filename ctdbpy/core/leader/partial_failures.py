@@ -29,6 +29,7 @@ from ctdbpy.core.membership.bans import Bans
 from ctdbpy.core.membership.promptness import WINDOW, Promptness
 from ctdbpy.core.model.parts import (
     COMPARISON,
+    HOST_PAUSED,
     WRITE,
     Part,
     format_report,
@@ -139,6 +140,8 @@ class PartialFailures:
         links = self._promptness.measure(peers)
         works = {str(part): fault is None for part, fault in probes.items()}
         self._add_write_proof(works, peers)
+        if self._has_seen_pause(state.pnn):
+            works[HOST_PAUSED] = True
         self._own_report = works | {str(pnn): each for pnn, each in links.items()}
         slow = [pnn for pnn, is_prompt in links.items() if not is_prompt]
         state.set_warning("slow nodes", codes.NODE_SLOW(peers=slow) if slow else None)
@@ -215,11 +218,14 @@ class PartialFailures:
         if part not in _HARMS_OTHERS:
             return False
         action = actions.BAN_FOR_PART
-        last_pause_s = state.liveness.last_pause_s.get(pnn, -math.inf)
-        is_pausing = pnn in state.liveness.late or state.now_s - last_pause_s < _PAUSE_SHOWS_S
-        if part is Part.LINK and is_pausing:
+        if part is Part.LINK and (self._has_seen_pause(pnn) or HOST_PAUSED in self._reports[pnn]):
             action = actions.BAN_FOR_PAUSES
         return state.action_policy.is_due(action, self._worse_for_s(pnn, part))
+
+    def _has_seen_pause(self, pnn: int) -> bool:
+        state = self._state
+        last_pause_s = state.liveness.last_pause_s.get(pnn, -math.inf)
+        return pnn in state.liveness.late or state.now_s - last_pause_s < _PAUSE_SHOWS_S
 
     def _makes_unhealthy(self, part: Part) -> bool:
         state = self._state

@@ -18,6 +18,8 @@ from ctdbpy.policy.comparison import Report, fails_alone
 COMPARISON: Final = "comparison"
 #: Whether the node can write data to the storage. It tries that only while another node may wait for it.
 WRITE: Final = "write"
+#: The host has been paused lately, which explains why it has answered late. This never fails.
+HOST_PAUSED: Final = "paused"
 
 
 class Part(StrEnum):
