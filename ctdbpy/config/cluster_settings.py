@@ -111,6 +111,10 @@ def own_node(file: ClusterFile, node_file: Path, is_ours: Callable[[str], bool] 
     for node in nodes:
         if (is_ours or is_local_address)(node.address):
             return node
+    # A network manager removes the private address while its interface has no carrier.
+    for node in nodes:
+        if node.second_address and (is_ours or is_local_address)(node.second_address):
+            return node
     addresses = ", ".join(f"{node.address} (line {node.line})" for node in nodes)
     raise ConfigError(
         f"cannot find this node in '{file.source}': the host has none of the addresses {addresses}; "

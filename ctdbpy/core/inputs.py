@@ -862,6 +862,11 @@ class InterfacesChanged:
 
 
 @dataclass(frozen=True, slots=True)
+class RoutesDisturbed:
+    """The host's network has changed, so that routes, rules or addresses of event scripts may be missing."""
+
+
+@dataclass(frozen=True, slots=True)
 class DuplicateIpDetected:
     """Another machine answers for an address that this host has.
 
@@ -941,6 +946,7 @@ Input = (
     | AddressesSilenced
     | ConnectionsEnded
     | InterfacesChanged
+    | RoutesDisturbed
     | DuplicateIpDetected
     | ShutdownRequested
 )

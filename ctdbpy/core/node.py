@@ -268,6 +268,8 @@ class Node:
                 components.connections.add_orphans(connections)
             case inputs.InterfacesChanged():
                 components.on_host_changed(event)
+            case inputs.RoutesDisturbed():
+                components.addresses.route_repair.request()
             case inputs.DuplicateIpDetected():
                 components.address_repair.on_duplicate_ip(event)
             case inputs.Started():

@@ -189,6 +189,8 @@ class AddressHelper:
                 self._on_input(inputs.AddressesSilenced(rest))
             case "seen":
                 self._on_input(parse_snapshot(rest))
+            case "disturbed":
+                self._on_input(inputs.RoutesDisturbed())
             case "duplicate":
                 address, _, hardware_address = rest.partition(" ")
                 self._on_input(inputs.DuplicateIpDetected(address, hardware_address))

@@ -78,7 +78,7 @@ from ctdbpy.daemon.loop.tasks import Tasks
 from ctdbpy.daemon.node_host import NodeHost
 from ctdbpy.daemon.processes.spawn import snapshot_package
 from ctdbpy.daemon.pump import Pump
-from ctdbpy.daemon.second_path import SecondPath
+from ctdbpy.daemon.second_path import SecondPath, private_address_kept
 from ctdbpy.errors import ConfigError, HostError, StoreError
 from ctdbpy.host.files.directories import RUN_MODE, ensure_directories
 from ctdbpy.host.interface_script import skipped_code_warnings
@@ -222,6 +222,9 @@ def _run(
         if configuration.settings.realtime_scheduling and not paths.test_mode:
             for outcome in (lock_memory(), set_nice()):
                 log.log(logging.INFO if outcome.succeeded else logging.WARNING, "%s", outcome.text)
+        private, second = configuration.settings.node_address, configuration.settings.second_address
+        if private and second and not paths.test_mode:
+            stack.enter_context(private_address_kept(private, second))
         addresses = {node.pnn: node.address for node in configuration.nodes if not node.deleted}
         pnn, node_listener = listen_on_node_address(
             addresses, configuration.port, configuration.settings.node_address, is_local_address

@@ -16,7 +16,7 @@ from typing import Final
 
 import pytest
 
-from ctdbpy.core.inputs import HostAddress
+from ctdbpy.core.inputs import HostAddress, LinkState
 from ctdbpy.host.ip.announcements import pack_address
 from ctdbpy.host.ip.raw_packets import ArpKind
 from ctdbpy.lab import Lab, wait_until
@@ -318,6 +318,21 @@ def test_an_address_on_infiniband_is_announced() -> None:
     assert request.endswith("0020080014040001" + card + address + "00" * 20 + address)
     assert reply.endswith("0020080014040002" + (card + address) * 2)
     assert advertisement.endswith("02030000" + card)
+
+
+@pytest.mark.release
+def test_addresses_are_announced_when_the_carrier_returns(stage: Stage, holder: Holder) -> None:
+    sniffer = stage.talk("c0", "sniff", "pub0")
+    assert sniffer.hear() == "ready"
+    assert holder.do("put", IPV4, "24", "pub0") == ""
+    assert holder.do("put", IPV6, "64", "pub0") == ""
+    stage.lab.cut("n0", "public")
+    while LinkState("pub0", False) not in holder.seen.links:
+        holder.see()
+    stage.lab.mend("n0")
+    missing = {"request", "advertisement"}
+    while missing:
+        missing.discard(_announced(bytes.fromhex(sniffer.hear().split()[1])))
 
 
 def _announced(frame: bytes) -> str:

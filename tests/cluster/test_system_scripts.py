@@ -227,7 +227,7 @@ def test_the_nat_gateway_moves_when_its_node_dies(nodes: Nodes) -> None:
     wait_until("n0 is the gateway", lambda: GATEWAY in nodes.on_host("n0"), timeout_s=LIMIT_S)
     # The address is not the script's last step, and n2 runs its own script. `sync` waits for all of them.
     nodes.cluster.tool("n0", "sync")
-    assert "default via 10.77.0.1 dev priv0 metric 10" in nodes.sh("n2", "ip route show")
+    assert "default via 10.77.0.1 dev priv0 proto kernel metric 10" in nodes.sh("n2", "ip route show")
     # From the private address, which no host outside knows, so the answer proves the gateway.
     ping = f"ping -c 1 -W 20 -I 10.77.0.3 {OUTSIDE}"
     assert "1 received" in nodes.sh("n2", ping)

@@ -23,6 +23,7 @@ from ctdbpy.core.effects import LogLevel, ReadPublicAddresses
 from ctdbpy.core.failover import smbd_sessions
 from ctdbpy.core.failover.address_operations import AddressOperations
 from ctdbpy.core.failover.relapses import Relapses
+from ctdbpy.core.failover.route_repair import RouteRepair
 from ctdbpy.core.failover.silence import AddressSilence
 from ctdbpy.core.failover.table import AddressEntry, AddressTable
 from ctdbpy.core.inputs import PublicAddressEntry, PublicAddressesRead
@@ -72,6 +73,7 @@ class LocalAddresses:
         self.operations = AddressOperations(state, runner)
         self.silence = AddressSilence(state, self.table, self.operations)
         self.relapses = Relapses(state, self.table, self.request_rebalance)
+        self.route_repair = RouteRepair(state, runner, run_event)
         self._releases: dict[str, Procedure[str]] = {}
         #: By address: the event `takeip` that is still running.
         self._takeips: dict[str, Procedure[str]] = {}

@@ -32,6 +32,7 @@ priority                                                none: take a real-time p
 
 Lines that this process sends by itself:
 seen NAME=UP… ADDRESS/PREFIX/NAME…       interfaces and addresses, at the start and soon after each change
+disturbed                                the routes, rules or addresses of event scripts may be missing
 ended [SERVER PORT CLIENT PORT]…         connections that were killed with their address, before its `done`
 duplicate ADDRESS MAC                    another host answers ARP for an address that is held here
 duplicate ADDRESS                        that conflict is resolved
@@ -51,16 +52,18 @@ import sys
 import time
 from collections.abc import Iterator
 from contextlib import suppress
+from itertools import chain
 from typing import Final
 
 from ctdbpy.errors import HostError
 from ctdbpy.host.atomics import load_acquire
-from ctdbpy.host.ip.addresses import HostAddresses
+from ctdbpy.host.ip.addresses import HostAddresses, HostSnapshot
 from ctdbpy.host.ip.announcements import Announcer, Endpoints, format_address, pack_address
 from ctdbpy.host.ip.connection_drain import ConnectionDrainer
 from ctdbpy.host.ip.connections import TcpSocket
 from ctdbpy.host.ip.dead_man_switch import DeadManSwitch
 from ctdbpy.host.ip.duplicate_ip import DuplicateIpDetector
+from ctdbpy.host.ip.foreign_changes import ForeignChangeWatch
 from ctdbpy.host.ip.silence import PausedProcesses, SilencePolicies, TakeoverListener
 from ctdbpy.host.ip.table_watch import RulesetEvents
 from ctdbpy.host.process.realtime import lock_memory, raise_priority
@@ -121,6 +124,11 @@ class AddressServer:
         #: Lines not sent yet. This process must not wait for a daemon that is paused and reads nothing.
         self._unsent = bytearray()
         self._host = HostAddresses(self._log)
+        present = chain.from_iterable(self._host.snapshot().addresses.values())
+        self._foreign = ForeignChangeWatch(present, self._host.managed)
+        self._is_disturbed = False
+        #: The interfaces that had no link at the last report.
+        self._without_link: set[str] = set()
         self._announcer = Announcer()
         self._lease = AddressLease()
         self._dead_man = DeadManSwitch(self._log, _UNNAMED)
@@ -146,6 +154,7 @@ class AddressServer:
         poll.register(self._host, select.POLLIN)
         for events in self._ruleset.sockets:
             poll.register(events, select.POLLIN)
+        poll.register(self._foreign, select.POLLIN)
         if self._duplicates is not None:
             poll.register(self._duplicates, select.POLLIN)
         try:
@@ -165,8 +174,9 @@ class AddressServer:
                 self._poll_drains()
                 if self._host.fileno() in ready:
                     self._host.drain_events()
-                    if self._report_due_s is None:
-                        self._report_due_s = time.monotonic() + REPORT_DELAY_S
+                    self._report_soon()
+                if self._foreign.fileno() in ready:
+                    self._follow_foreign_changes()
                 if self._connection.fileno() in ready and not self._receive():
                     return
                 now_s = time.monotonic()
@@ -255,6 +265,25 @@ class AddressServer:
         self._send(f"silenced {reason}")
         self._remove_all()
         self._dead_man.update(self._held, 0.0)
+
+    def _follow_foreign_changes(self) -> None:
+        changes = self._foreign.read()
+        for fixed in changes.new_addresses:
+            try:
+                self._host.yield_to(fixed, self._held)
+            except HostError as error:
+                self._log(str(error))
+        if changes.affects_routes:
+            self._is_disturbed = True
+            self._report_soon()
+
+    def _announce_on_returned_links(self, snapshot: HostSnapshot) -> None:
+        """Switches have forgotten the port, and neighbours may have given the addresses up."""
+        returned = self._without_link & {link.name for link in snapshot.links.values() if link.is_up}
+        self._without_link = {link.name for link in snapshot.links.values() if not link.is_up}
+        for address, interface in self._held.items():
+            if interface in returned:
+                self._announce(address, interface, self._announcer.pending_tickles(address))
 
     def _own_macs(self) -> set[bytes]:
         try:
@@ -395,6 +424,8 @@ class AddressServer:
             name = format_address(address)
             self._send(f"done {request_id} cannot put '{name}' on '{interface}': the lease is over")
             return
+        # If another program removes the address at once, the next report equals the last, but is news.
+        self._last_report = ""
         try:
             self._host.add(address, prefix, interface, self._held)
         except HostError as error:
@@ -476,6 +507,10 @@ class AddressServer:
 
     # -- reports to the daemon --------------------------------------------------------------------
 
+    def _report_soon(self) -> None:
+        if self._report_due_s is None:
+            self._report_due_s = time.monotonic() + REPORT_DELAY_S
+
     def _report_snapshot(self) -> None:
         self._report_due_s = None
         if self._unsent:
@@ -497,6 +532,10 @@ class AddressServer:
         if text != self._last_report:
             self._last_report = text
             self._send(f"seen {text}")
+        if self._is_disturbed:
+            self._is_disturbed = False
+            self._send("disturbed")
+        self._announce_on_returned_links(snapshot)
 
     def _log(self, text: str) -> None:
         if text and len(self._unsent) < UNSENT_BYTES_MAX:

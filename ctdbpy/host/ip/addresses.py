@@ -59,6 +59,8 @@ class HostAddresses:
         self._snapshot = HostSnapshot({}, {})
         self._is_stale = True
         self._prepared: set[int] = set()
+        #: All addresses that this process has added or removed.
+        self.managed: set[bytes] = set(_DUMMIES.values())
         #: True if the kernel itself can end TCP connections.
         self.can_destroy = connections.can_destroy(self._diag)
         if not self.can_destroy:
@@ -109,6 +111,7 @@ class HostAddresses:
 
         `public`: the public addresses that this host has already.
         """
+        self.managed.add(address)
         link = self.link(interface)
         self._enable_promote_secondaries(link)
         # Outgoing connections must not use a public address as their source. The kernel ensures that for
@@ -132,6 +135,48 @@ class HostAddresses:
                 raise HostError(f"cannot put an address on '{interface}': {error.strerror}") from error
         if not is_present:
             self._delete(dummy)
+
+    def yield_to(self, fixed: InterfaceAddress, public: Collection[bytes]) -> None:
+        """Make an address that came after the public ones the source of the host's own connections.
+
+        Otherwise those, to Ceph or LDAP for example, would break when a public address moves.
+        Raises HostError.
+        """
+        try:
+            on_link = [
+                each
+                for each in netlink.addresses(self._route)
+                if each.index == fixed.index and len(each.address) == len(fixed.address)
+            ]
+            if fixed not in on_link:
+                return
+            if len(fixed.address) == 16:
+                for each in on_link:
+                    if each.address in public:
+                        netlink.deprecate_address(self._route, each)
+                return
+            # IPv4 uses the first address of a subnet.
+            subnet = [each for each in on_link if _subnet(each) == _subnet(fixed)]
+            if subnet[0].address in public:
+                for each in reversed(subnet[: subnet.index(fixed)]):
+                    if each.address in public:
+                        self._move_to_end(each)
+        except OSError as error:
+            name = format_address(fixed.address)
+            raise HostError(
+                f"cannot make '{name}' the source of new connections: {error.strerror}"
+            ) from error
+
+    def _move_to_end(self, entry: InterfaceAddress) -> None:
+        """Remove and add an IPv4 address. Meanwhile a copy keeps its packets and routes working."""
+        copy = InterfaceAddress(entry.address, 32, entry.index)
+        netlink.add_address(self._route, copy)
+        try:
+            self._delete(entry)
+            netlink.add_address(self._route, entry)
+        finally:
+            self._is_stale = True
+            self._delete(copy)
 
     def _has_fixed_ipv6(self, link: Link, public: Collection[bytes]) -> bool:
         return any(
@@ -180,6 +225,7 @@ class HostAddresses:
 
         Returns whether no interface has it now. Raises HostError.
         """
+        self.managed.add(address)
         # Another program may have added the address since the last snapshot.
         snapshot = self.snapshot()
         if not self.has_address(address):
@@ -256,3 +302,8 @@ class HostAddresses:
                 f"cannot set '{path}' to 1: {error.strerror}; "
                 "when its first address is removed, the others of that network go with it"
             )
+
+
+def _subnet(entry: InterfaceAddress) -> tuple[int, int]:
+    """The network bits of an IPv4 address, and their number."""
+    return int.from_bytes(entry.address, "big") >> 32 - entry.prefix, entry.prefix

@@ -93,6 +93,11 @@ class Announcer:
         self._running[address] = announcement
         return self._send(now_s, address, announcement)
 
+    def pending_tickles(self, address: bytes) -> tuple[Endpoints, ...]:
+        """The connections of the address's running announcement, which a new one would replace."""
+        running = self._running.get(address)
+        return running.connections if running else ()
+
     def send_arp_probe(self, address: bytes, link: Link) -> None:
         """Probe whether another host has an IPv4 address, if the link allows it."""
         own_mac, hardware = link.hardware_address, link.hardware

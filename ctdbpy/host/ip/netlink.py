@@ -14,7 +14,7 @@ import os
 import socket
 import struct
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final
 
 from ctdbpy.errors import HostError
@@ -25,29 +25,46 @@ READ_BYTES: Final = 1 << 16
 REPLY_TIMEOUT_S: Final = 10
 #: If a list changes during a dump, the dump is retried up to this many times.
 DUMP_ATTEMPTS: Final = 5
+#: A routing daemon can cause events faster than they are read.
+EVENTS_PER_READ: Final = 256
+
+LOOPBACK_INDEX: Final = 1
 
 REQUEST: Final = 0x1
 ACK: Final = 0x4
 DUMP: Final = 0x300
 _DUMP_CHANGED: Final = 0x10
+_REPLACE: Final = 0x100
 CREATE: Final = 0x400
 CREATE_NEW: Final = CREATE | 0x200
 
 _NLMSG_ERROR: Final = 2
 _NLMSG_DONE: Final = 3
+#: Stands for events that were lost in a full buffer.
+OVERRUN: Final = 4
 
-_RTM_NEWLINK: Final = 16
+RTM_NEWLINK: Final = 16
 _RTM_GETLINK: Final = 18
-_RTM_NEWADDR: Final = 20
-_RTM_DELADDR: Final = 21
+RTM_NEWADDR: Final = 20
+RTM_DELADDR: Final = 21
 _RTM_GETADDR: Final = 22
 _RTM_NEWROUTE: Final = 24
+RTM_DELROUTE: Final = 25
 _RTM_GETROUTE: Final = 26
+RTM_DELRULE: Final = 33
 #: Groups of events.
 LINKS_AND_ADDRESSES: Final = 0x1 | 0x10 | 0x100
 IPV6_ROUTES: Final = 0x400
+ROUTES: Final = 0x40 | IPV6_ROUTES
+RULES: Final = 0x80 | 0x40000
 
 _RTA_DST: Final = 1
+_RTA_SRC: Final = 2
+_RTA_GATEWAY: Final = 5
+_RTA_SPORT, _RTA_DPORT = 28, 29
+_FRA_PROTOCOL: Final = 21
+_RTPROT_KERNEL: Final = 2
+_TABLE_MAIN, _TABLE_LOCAL = 254, 255
 _RTN_LOCAL: Final = 2
 _IFF_UP: Final = 0x1
 _IFF_LOOPBACK: Final = 0x8
@@ -60,16 +77,20 @@ _IFA_F_SECONDARY, _IFA_F_PERMANENT = 0x01, 0x80
 _IFA_LOCAL: Final = 2
 _IFA_BROADCAST: Final = 4
 _IFA_CACHEINFO: Final = 6
+_IFA_RT_PRIORITY: Final = 9
 _IFA_F_NODAD: Final = 0x02
+_IFA_F_TENTATIVE: Final = 0x40
 #: struct ifa_cacheinfo: preferred for 0 s, valid forever, and two times that only the kernel sets.
 _DEPRECATED: Final = struct.pack("=IIII", 0, 0xFFFFFFFF, 0, 0)
 _SCOPE_LINK: Final = 253
+_SCOPE_HOST: Final = 254
 
 _HEADER: Final = struct.Struct("=IHHII")
 _LINK: Final = struct.Struct("=BxHiII")
 _ADDRESS: Final = struct.Struct("=BBBBI")
 _ROUTE: Final = struct.Struct("=BBBBBBBBI")
 _ATTRIBUTE: Final = struct.Struct("=HH")
+_METRIC: Final = struct.Struct("=I")
 _ERRNO: Final = struct.Struct("=i")
 
 
@@ -92,6 +113,9 @@ class InterfaceAddress:
     address: bytes
     prefix: int
     index: int
+    metric: int = field(default=0, compare=False)
+    #: IPv6 has not finished its duplicate address detection, so the address cannot be used.
+    is_tentative: bool = field(default=False, compare=False)
 
 
 class Netlink:
@@ -190,11 +214,48 @@ def drain(events: socket.socket) -> bool:
         had_events = True
 
 
+def read_events(events: socket.socket) -> Iterator[tuple[int, bytes]]:
+    """Yield the kind and body of the waiting events, up to EVENTS_PER_READ packets."""
+    for _ in range(EVENTS_PER_READ):
+        try:
+            packet = events.recv(READ_BYTES)
+        except BlockingIOError:
+            return
+        except OSError as error:
+            if error.errno != errno.ENOBUFS:
+                raise
+            yield OVERRUN, b""
+            continue
+        for _sequence, kind, _flags, body in _messages(packet):
+            yield kind, body
+
+
+def interface_set_up(body: bytes) -> int | None:
+    """Return the interface's number if an event RTM_NEWLINK says that a program has set it up."""
+    _family, _hardware, index, flags, changed = _LINK.unpack_from(body)
+    return int(index) if flags & changed & _IFF_UP else None
+
+
+def is_protected_route(body: bytes) -> bool:
+    """Whether a route has `protocol kernel`, as ours do, although the kernel makes no such route."""
+    table, protocol = _ROUTE.unpack_from(body)[4:6]
+    if protocol != _RTPROT_KERNEL:
+        return False
+    return table not in (_TABLE_MAIN, _TABLE_LOCAL) or _RTA_GATEWAY in dict(
+        parse_attributes(body, _ROUTE.size)
+    )
+
+
+def is_protected_rule(body: bytes) -> bool:
+    """Whether a rule has `protocol kernel`, as ours do. Its header is as long as that of a route."""
+    return (_FRA_PROTOCOL, bytes([_RTPROT_KERNEL])) in parse_attributes(body, _ROUTE.size)
+
+
 def links(netlink: Netlink) -> dict[int, Link]:
     """Return all interfaces by their numbers. Raises OSError."""
     found: dict[int, Link] = {}
     for kind, body in netlink.dump(_RTM_GETLINK, _LINK.pack(socket.AF_UNSPEC, 0, 0, 0, 0)):
-        if kind != _RTM_NEWLINK:
+        if kind != RTM_NEWLINK:
             continue
         _family, hardware, index, flags, _change = _LINK.unpack_from(body)
         attributes = dict(parse_attributes(body, _LINK.size))
@@ -213,31 +274,52 @@ def addresses(netlink: Netlink, *, only_fixed: bool = False) -> list[InterfaceAd
     """
     found: list[InterfaceAddress] = []
     for kind, body in netlink.dump(_RTM_GETADDR, _ADDRESS.pack(socket.AF_UNSPEC, 0, 0, 0, 0)):
-        if kind != _RTM_NEWADDR:
+        if kind != RTM_NEWADDR:
             continue
-        _family, prefix, flags, _scope, index = _ADDRESS.unpack_from(body)
+        _family, _prefix, flags, _scope, _index = _ADDRESS.unpack_from(body)
         if only_fixed and flags & (_IFA_F_SECONDARY | _IFA_F_PERMANENT) != _IFA_F_PERMANENT:
             continue
-        attributes = dict(parse_attributes(body, _ADDRESS.size))
-        # On a point-to-point interface, IFA_ADDRESS is the address of the other end.
-        address = attributes.get(_IFA_LOCAL) or attributes.get(_IFA_ADDRESS)
-        if address:
-            found.append(InterfaceAddress(address, prefix, index))
+        if entry := parse_address(body):
+            found.append(entry)
     return found
 
 
-def add_address(netlink: Netlink, entry: InterfaceAddress, *, is_deprecated: bool = False) -> None:
+def parse_address(body: bytes) -> InterfaceAddress | None:
+    """Decode a message RTM_NEWADDR or RTM_DELADDR."""
+    _family, prefix, flags, _scope, index = _ADDRESS.unpack_from(body)
+    attributes = dict(parse_attributes(body, _ADDRESS.size))
+    # On a point-to-point interface, IFA_ADDRESS is the address of the other end.
+    address = attributes.get(_IFA_LOCAL) or attributes.get(_IFA_ADDRESS)
+    if not address:
+        return None
+    (metric,) = _METRIC.unpack(attributes.get(_IFA_RT_PRIORITY, bytes(_METRIC.size)))
+    return InterfaceAddress(address, prefix, index, metric, is_tentative=bool(flags & _IFA_F_TENTATIVE))
+
+
+def add_address(
+    netlink: Netlink, entry: InterfaceAddress, *, is_deprecated: bool = False, has_host_scope: bool = False
+) -> None:
     """Add an address, without IPv6 duplicate address detection. Raises OSError.
 
-    The kernel avoids a deprecated address as the source of new connections (RFC 6724, section 5, rule 3).
+    The kernel avoids a deprecated IPv6 address as the source of new connections (RFC 6724, section 5,
+    rule 3), and an IPv4 address with host scope.
     """
-    lifetimes = attribute(_IFA_CACHEINFO, _DEPRECATED) if is_deprecated else b""
-    netlink.request(_RTM_NEWADDR, CREATE_NEW, _address_body(entry) + lifetimes)
+    body = _address_body(entry, _SCOPE_HOST if has_host_scope else 0)
+    if is_deprecated:
+        body += attribute(_IFA_CACHEINFO, _DEPRECATED)
+    if entry.metric:
+        body += attribute(_IFA_RT_PRIORITY, _METRIC.pack(entry.metric))
+    netlink.request(RTM_NEWADDR, CREATE_NEW, body)
+
+
+def deprecate_address(netlink: Netlink, entry: InterfaceAddress) -> None:
+    """Mark an IPv6 address as deprecated. Raises OSError."""
+    netlink.request(RTM_NEWADDR, _REPLACE, _address_body(entry) + attribute(_IFA_CACHEINFO, _DEPRECATED))
 
 
 def delete_address(netlink: Netlink, entry: InterfaceAddress) -> None:
     """Remove an address. Raises OSError."""
-    netlink.request(_RTM_DELADDR, 0, _address_body(entry))
+    netlink.request(RTM_DELADDR, 0, _address_body(entry))
 
 
 def is_local(netlink: Netlink, address: bytes) -> bool:
@@ -252,16 +334,34 @@ def is_local(netlink: Netlink, address: bytes) -> bool:
     return any(kind == _RTM_NEWROUTE and _ROUTE.unpack_from(each)[7] == _RTN_LOCAL for kind, each in answers)
 
 
+def gateway_of(netlink: Netlink, source: tuple[bytes, int], destination: tuple[bytes, int]) -> bytes | None:
+    """Return the gateway that rules and routes choose between two pairs of address and port.
+
+    None if the packet needs no gateway, or cannot be sent.
+    """
+    bits = 8 * len(source[0])
+    family = socket.AF_INET6 if bits == 128 else socket.AF_INET
+    body = _ROUTE.pack(family, bits, bits, 0, 0, 0, 0, 0, 0)
+    body += attribute(_RTA_SRC, source[0]) + attribute(_RTA_SPORT, source[1].to_bytes(2, "big"))
+    body += attribute(_RTA_DST, destination[0]) + attribute(_RTA_DPORT, destination[1].to_bytes(2, "big"))
+    try:
+        _kind, route = netlink.get(_RTM_GETROUTE, body)[0]
+    except OSError:
+        return None
+    return dict(parse_attributes(route, _ROUTE.size)).get(_RTA_GATEWAY)
+
+
 def is_link_local(address: bytes) -> bool:
     """Return whether this is an IPv6 address that is valid on one link only."""
     return len(address) == 16 and address[:2] == b"\xfe\x80"
 
 
-def _address_body(entry: InterfaceAddress) -> bytes:
+def _address_body(entry: InterfaceAddress, scope: int = 0) -> bytes:
     is_ipv6 = len(entry.address) == 16
     family = socket.AF_INET6 if is_ipv6 else socket.AF_INET
     flags = _IFA_F_NODAD if is_ipv6 else 0
-    scope = _SCOPE_LINK if is_link_local(entry.address) else 0
+    if is_link_local(entry.address):
+        scope = _SCOPE_LINK
     body = _ADDRESS.pack(family, entry.prefix, flags, scope, entry.index)
     body += attribute(_IFA_LOCAL, entry.address) + attribute(_IFA_ADDRESS, entry.address)
     if not is_ipv6 and entry.prefix < 31:

@@ -22,11 +22,13 @@ PROBE_TABLE, TRAFFIC_TABLE = 43790000, 43790001
 ANSWERS_MARK, _ANSWERS_TABLE = 0x4E4C_4D01, 43790002
 _FORWARDERS_MAX: Final = 63
 _PREFERENCE: Final = 8990
+#: Behind the tables `main` and `default`.
+_LAST_PREFERENCE: Final = 43790
 #: systemd-networkd removes the rules and routes of other programs, except those with this protocol.
 _PROTOCOL: Final = "protocol kernel"
 
 
-def rules(verb: str, own_address: str, port: int, peers: Iterable[int]) -> Iterator[str]:
+def rules(verb: str, own_address: str, second_address: str, port: int, peers: Iterable[int]) -> Iterator[str]:
     """verb: "add" or "del"."""
     for end, other in (("sport", "dport"), ("dport", "sport")):
         tables = (
@@ -36,7 +38,12 @@ def rules(verb: str, own_address: str, port: int, peers: Iterable[int]) -> Itera
         )
         for preference, table in enumerate(tables, _PREFERENCE):
             yield f"rule {verb} pref {preference} from {own_address} {end} {port} {table} {_PROTOCOL}"
+        # If `main` has lost the private subnet, a probe of the first path must not take the second.
+        first_probe = f"from {own_address} {end} {port} {other} {FIRST_PROBE_PORT}"
+        yield f"rule {verb} pref {_PREFERENCE + 1} {first_probe} goto {_PREFERENCE + 3} {_PROTOCOL}"
     yield f"rule {verb} pref {_PREFERENCE + 3} not iif lo table {TRAFFIC_TABLE} {_PROTOCOL}"
+    # A node asks by ARP from its private address. Even a loose rp_filter needs some route back to that.
+    yield f"rule {verb} pref {_LAST_PREFERENCE} from {second_address} table {PROBE_TABLE} {_PROTOCOL}"
     for pnn in (each for each in peers if each < _FORWARDERS_MAX):
         answers = f"fwmark {ANSWERS_MARK + pnn} table {_ANSWERS_TABLE + pnn}"
         yield f"rule {verb} pref {_PREFERENCE + 4} {answers} {_PROTOCOL}"
@@ -57,8 +64,8 @@ def _route(table: int, address: str, gateway: str | None) -> str:
     return f"route replace {target} table {table} {_PROTOCOL}"
 
 
-def removal(own_address: str, port: int) -> Iterator[str]:
+def removal(own_address: str, second_address: str, port: int) -> Iterator[str]:
     """Lines that fail for what does not exist."""
-    yield from rules("del", own_address, port, range(_FORWARDERS_MAX))
+    yield from rules("del", own_address, second_address, port, range(_FORWARDERS_MAX))
     for table in range(PROBE_TABLE, _ANSWERS_TABLE + _FORWARDERS_MAX):
         yield f"route flush table {table}"

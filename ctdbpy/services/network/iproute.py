@@ -9,6 +9,9 @@ from typing import Any, Final
 from ctdbpy.errors import ServiceError
 from ctdbpy.services.runtime import commands
 
+#: For each route and rule. systemd-networkd removes those of other programs unless they have this protocol.
+#: If one is removed all the same, the daemon runs the event `ipreallocated`.
+PROTECTED: Final = ("protocol", "kernel")
 _TIMEOUT_S: Final = 5.0
 
 
@@ -50,6 +53,12 @@ def require_link(interface: str) -> None:
         ip("link", "set", interface, "up")
     if "LOWER_UP" not in _flags(interface):
         raise ServiceError(f"interface '{interface}' has no link")
+
+
+def can_route_from(address: str) -> bool:
+    """Whether a network interface has the address and is set up, as its routes need. Raises ServiceError."""
+    links = query_ip("address", "show", "up", "to", address)
+    return any(link.get("ifname") not in (None, "lo") for link in links)
 
 
 def _flags(interface: str) -> frozenset[str]:

@@ -15,6 +15,7 @@ from ipaddress import IPv4Address
 from pathlib import Path
 from typing import Final
 
+from ctdbpy.config.parsing.addresses import is_local_address
 from ctdbpy.config.services.lists import read_members
 from ctdbpy.errors import ServiceError
 from ctdbpy.services.network import address_conflict, groups, iproute
@@ -129,6 +130,8 @@ def _update(event: ScriptEvent, options: LvsOptions) -> None:
             if was_lost:
                 ctdb_tool.run(event, "gratarp", options.address, options.interface)
             _watch_address(event, options)
+        elif not is_local_address(options.address):
+            _set_address(options, "scope", "host")
         return
     # Forget the old state first. If a step below fails, the next event starts from scratch.
     _ROLE.delete(event)

@@ -199,11 +199,24 @@ def _apply(event: ScriptEvent, new: HostSetup, lifetime: Sequence[str] = ()) -> 
         iproute.set_sysctl("ipv4/ip_forward", "1")
         ip("addr", "replace", new.address, "brd", "+", "dev", new.interface, *lifetime)
     for to, via in new.routes:
-        ip("route", "replace", to, "via", via, "metric", METRIC)
+        _add_route(event, new, to, via)
     if new.address and (was_lost or (new.address, new.interface) not in old_addresses):
         # Last, because it starts a program, and the other nodes already send their packets here.
         _announce(event, new)
     _SETUPS.write(event, [new])
+
+
+def _add_route(event: ScriptEvent, setup: HostSetup, destination: str, gateway: str) -> None:
+    route = ("route", "replace", destination, "via", gateway, "metric", METRIC, *iproute.PROTECTED)
+    try:
+        ip(*route)
+    except ServiceError:
+        source = setup.address.partition("/")[0] or groups.local_node(ctdb_tool.node_statuses(event)).address
+        if iproute.can_route_from(source):
+            ip(*route)  # The address may just have returned.
+        else:
+            # The network restarts, or the second path is in use. Neither is a reason to move clients.
+            event.warnings.append(f"WARNING: the route to {destination} waits for the interface of {source}")
 
 
 def _replace_rules(new: HostSetup, old_addresses: list[str]) -> None:

@@ -112,11 +112,22 @@ def _add(event: ScriptEvent, options: RoutingOptions, address: str, interface: s
     table = _ensure_table(event, options, address)
     # First remove an earlier event's rule, perhaps for another interface. Otherwise there would be two.
     _remove(options, address)
-    ip(_family(address), "rule", "add", "from", address, "pref", str(options.preference), "table", table)
+    rule = ("from", address, "pref", str(options.preference), "table", table)
+    ip(_family(address), "rule", "add", *rule, *iproute.PROTECTED)
+    _add_routes(options, address, interface)
+
+
+def _add_routes(options: RoutingOptions, address: str, interface: str) -> None:
     # Routes without a gateway come first, because a gateway can be used only if a route leads to it.
-    for route in sorted(routes, key=lambda route: bool(route.gateway)):
+    for route in sorted(options.routes[address], key=lambda route: bool(route.gateway)):
         via = ["via", route.gateway] if route.gateway else []
-        ip(_family(address), "route", "replace", route.destination, *via, "dev", interface, "table", table)
+        target = (route.destination, *via, "dev", interface, *iproute.PROTECTED, "table", PREFIX + address)
+        try:
+            ip(_family(address), "route", "replace", *target)
+        except ServiceError:
+            if not iproute.can_route_from(address):
+                return  # The network restarts. `ipreallocated` follows when the interface is back.
+            ip(_family(address), "route", "replace", *target)  # It may just have returned.
 
 
 def _remove(options: RoutingOptions, address: str) -> None:
@@ -134,12 +145,18 @@ def _remove(options: RoutingOptions, address: str) -> None:
 def _reconcile(event: ScriptEvent, options: RoutingOptions, *, force: bool = False) -> None:
     """Set up rules and tables for the addresses on this node, and remove all others. Raises ServiceError."""
     hosted = ctdb_tool.hosted_addresses(event)
-    for address in _addresses_with_rules(options) - hosted.keys():
+    with_rules = _addresses_with_rules(options)
+    for address in with_rules - hosted.keys():
         event.warnings.append(f"address {address} is not on this node: its rule and routes are removed")
         _remove(options, address)
     for address, interface in hosted.items():
-        if force or not query_ip(_family(address), "route", "show", "table", f"{PREFIX}{address}"):
+        if force or address not in with_rules:
             _add(event, options, address, interface)
+            continue
+        present = query_ip(_family(address), "route", "show", "table", f"{PREFIX}{address}")
+        if len(present) < len(options.routes.get(address, ())):
+            _ensure_table(event, options, address)
+            _add_routes(options, address, interface)
 
 
 def _remove_all(options: RoutingOptions) -> None:

@@ -189,8 +189,8 @@ def test_static_routes_are_set_again_after_addresses_have_moved(stand: Interface
     )
     assert stand.run("11.routing", "ipreallocated") == Ended(0, "")
     both = [
-        "ip route add 10.3.0.0/16 via 10.0.0.254 dev eth0",
-        "ip route add 10.4.0.0/16 via 10.0.1.254 dev eth1",
+        "ip route add 10.3.0.0/16 via 10.0.0.254 dev eth0 protocol kernel",
+        "ip route add 10.4.0.0/16 via 10.0.1.254 dev eth1 protocol kernel",
     ]
     assert stand.calls() == both
     assert stand.run("11.routing", "updateip", "eth1", "eth2", "10.0.1.1", "24") == Ended(0, "")

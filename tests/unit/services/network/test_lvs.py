@@ -178,3 +178,11 @@ def test_the_tool_lists_the_nodes_that_serve(stand: Lvs) -> None:
     stand.statuses("Disabled", "Disabled", "Disabled")
     assert stand.helper("ctdb_lvs", "leader") == Ended(255, "")
     assert stand.helper("ctdb_lvs", "list") == Ended(0, "")
+
+
+def test_a_server_gets_its_address_back(stand: Lvs) -> None:
+    stand.statuses("", "", "")
+    stand.event("ipreallocated")
+    stand.calls()
+    assert stand.event("ipreallocated") == Ended(0, "")
+    assert stand.calls("ip")[-1] == f"ip addr add {IP}/32 dev lo scope host"

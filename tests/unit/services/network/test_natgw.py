@@ -74,7 +74,7 @@ def test_without_a_group_nothing_happens(stand: Natgw) -> None:
 
 def test_a_follower_uses_a_route_through_the_gateway(stand: Natgw) -> None:
     assert stand.event("ipreallocated").status == 0
-    assert stand.deeds() == ["ip route replace 0.0.0.0/0 via 192.168.1.21 metric 10"]
+    assert stand.deeds() == ["ip route replace 0.0.0.0/0 via 192.168.1.21 metric 10 protocol kernel"]
 
 
 def test_the_gateway_has_the_address_and_masks_the_others(stand: Natgw) -> None:
@@ -87,7 +87,7 @@ def test_the_gateway_has_the_address_and_masks_the_others(stand: Natgw) -> None:
         "nft -f -",
         "sysctl -q -w net/ipv4/ip_forward=1",
         "ip addr replace 10.1.1.121/24 brd + dev eth1 valid_lft 75 preferred_lft 75",
-        "ip route replace 0.0.0.0/0 via 10.1.1.254 metric 10",
+        "ip route replace 0.0.0.0/0 via 10.1.1.254 metric 10 protocol kernel",
         "ctdb gratarp 10.1.1.121 eth1",
     ]
     assert "ip saddr 192.168.1.0/24 ip daddr != 192.168.1.0/24 masquerade" in stand.rules()
@@ -104,7 +104,7 @@ def test_a_former_gateway_removes_its_settings(stand: Natgw) -> None:
     assert stand.deeds() == [
         "ip route del 0.0.0.0/0 via 10.1.1.254 metric 10",
         "ip addr del 10.1.1.121/24 dev eth1",
-        "ip route replace 0.0.0.0/0 via 192.168.1.21 metric 10",
+        "ip route replace 0.0.0.0/0 via 192.168.1.21 metric 10 protocol kernel",
     ]
     assert "add table" in stand.rules()
     assert "chain" not in stand.rules()
@@ -120,13 +120,13 @@ def test_other_routes_than_the_default_one_are_possible(stand: Natgw) -> None:
     routes = "10.1.1.0/24 10.1.2.0/24@10.1.1.253"
     stand.event("ipreallocated", CTDB_NATGW_STATIC_ROUTES=routes)
     assert sorted(stand.deeds()) == [
-        "ip route replace 10.1.1.0/24 via 192.168.1.21 metric 10",
-        "ip route replace 10.1.2.0/24 via 192.168.1.21 metric 10",
+        "ip route replace 10.1.1.0/24 via 192.168.1.21 metric 10 protocol kernel",
+        "ip route replace 10.1.2.0/24 via 192.168.1.21 metric 10 protocol kernel",
     ]
     stand.statuses("Disabled", "", "")
     stand.event("ipreallocated", CTDB_NATGW_STATIC_ROUTES=routes, CTDB_NATGW_DEFAULT_GATEWAY="")
     assert [deed for deed in stand.deeds() if "replace 10.1.1.1" not in deed][-1] == (
-        "ip route replace 10.1.2.0/24 via 10.1.1.253 metric 10"
+        "ip route replace 10.1.2.0/24 via 10.1.1.253 metric 10 protocol kernel"
     )
 
 
@@ -174,11 +174,26 @@ def test_without_a_gateway_the_takeover_run_continues_and_monitor_fails(stand: N
     assert stand.event("monitor") == Ended(1, reason)
 
 
+def _refusing_routes(private_interface: str) -> str:
+    return f"""case $* in
+        *"link show"*) {_UP} ;;
+        *"address show"*) echo '[{{"ifname":"{private_interface}"}}]' ;;
+        route*) echo "no way" >&2; exit 2 ;;
+    esac"""
+
+
+def test_a_follower_stays_healthy_while_the_private_subnet_is_gone(stand: Natgw) -> None:
+    stand.program("ip", _refusing_routes(private_interface="lo"))
+    done = stand.event("monitor")
+    assert done.status == 0
+    assert "waits for the interface" in done.said
+
+
 def test_monitor_repeats_failed_steps(stand: Natgw) -> None:
-    stand.program("ip", f'case $* in *"link show"*) {_UP} ;; route*) echo "no way" >&2; exit 2 ;; esac')
+    stand.program("ip", _refusing_routes(private_interface="eth0"))
     done = stand.event("ipreallocated")
     assert done.status == 0
-    assert done.said.endswith("metric 10': exit status 2: no way\n")
+    assert done.said.endswith("protocol kernel': exit status 2: no way\n")
     assert stand.event("monitor").status == 1
     stand.program("ip", f'case $* in *"link show"*) {_UP} ;; esac')
     assert stand.event("monitor") == Ended(0, "")

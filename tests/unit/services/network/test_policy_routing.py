@@ -16,7 +16,7 @@ pytestmark = pytest.mark.release
 _IP = """
 case $* in
     "-json -4 rule show") cat {rules} ;;
-    *"route show table "*) [ -e {tables}/${{6}} ] && echo '[{{"dst":"x"}}]' ;;
+    *"route show table "*) [ -e {tables}/${{6}} ] && echo '[{{"dst":"x"}},{{"dst":"y"}}]' ;;
     *"rule del"*) exit 2 ;;
     *"route replace"*) for table; do :; done; touch {tables}/$table ;;
     *"route flush table "*) rm -f {tables}/${{5}} ;;
@@ -87,9 +87,9 @@ def gone(address: str) -> list[str]:
 def put(interface: str = "eth0") -> list[str]:
     return [
         *gone("10.0.0.1"),
-        "ip -4 rule add from 10.0.0.1 pref 100 table ctdb.10.0.0.1",
-        f"ip -4 route replace 10.0.0.0/24 dev {interface} table ctdb.10.0.0.1",
-        f"ip -4 route replace 0.0.0.0/0 via 10.0.0.254 dev {interface} table ctdb.10.0.0.1",
+        "ip -4 rule add from 10.0.0.1 pref 100 table ctdb.10.0.0.1 protocol kernel",
+        f"ip -4 route replace 10.0.0.0/24 dev {interface} protocol kernel table ctdb.10.0.0.1",
+        f"ip -4 route replace 0.0.0.0/0 via 10.0.0.254 dev {interface} protocol kernel table ctdb.10.0.0.1",
     ]
 
 
@@ -113,7 +113,9 @@ def test_an_address_that_is_not_configured_is_ignored(stand: Routing) -> None:
 
 def test_an_ipv6_address_is_routed_too(stand: Routing) -> None:
     assert stand.event("takeip", "eth0", "fd00::1", "64") == Ended(0, "")
-    assert "ip -6 route replace ::/0 via fd00::fe dev eth0 table ctdb.fd00::1" in stand.deeds()
+    assert (
+        "ip -6 route replace ::/0 via fd00::fe dev eth0 protocol kernel table ctdb.fd00::1" in stand.deeds()
+    )
 
 
 def test_an_address_that_changes_its_interface_is_routed_there(stand: Routing) -> None:
@@ -143,7 +145,7 @@ def test_missing_rules_are_added_and_extra_ones_removed(stand: Routing) -> None:
 def test_routes_can_be_derived_from_the_link(stand: Routing) -> None:
     done = stand.event("takeip", "eth0", "10.0.0.2", "24", CTDB_PER_IP_ROUTING_CONF="__auto_link_local__")
     assert done == Ended(0, "")
-    assert stand.deeds()[-1] == "ip -4 route replace 10.0.0.0/24 dev eth0 table ctdb.10.0.0.2"
+    assert stand.deeds()[-1] == "ip -4 route replace 10.0.0.0/24 dev eth0 protocol kernel table ctdb.10.0.0.2"
 
 
 def test_startup_and_shutdown_leave_no_rule(stand: Routing) -> None:
@@ -185,10 +187,11 @@ def test_a_table_outside_the_range_gets_a_new_number(stand: Routing) -> None:
     assert stand.rt_tables.read_text() == "1000\tctdb.10.0.0.1\n"
 
 
-def test_a_route_that_cannot_be_set_fails_the_event(stand: Routing) -> None:
-    stand.program(
-        "ip", 'case $* in *"route replace"*) echo "no such gateway" >&2; exit 2 ;; *del*) exit 2 ;; esac'
-    )
+def test_a_route_that_cannot_be_set_fails_the_event_unless_its_interface_is_down(stand: Routing) -> None:
+    refusal = 'case $* in *"route replace"*) echo "no such gateway" >&2; exit 2 ;; *del*) exit 2 ;; esac'
+    stand.program("ip", refusal)
+    assert stand.event("takeip", "eth0", "10.0.0.1", "24") == Ended(0, "")
+    stand.program("ip", refusal + """; echo '[{"ifname":"eth0"}]'""")
     done = stand.event("takeip", "eth0", "10.0.0.1", "24")
     assert done.status == 1
     assert done.said.endswith(": exit status 2: no such gateway\n")

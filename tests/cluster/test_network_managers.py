@@ -1,0 +1,143 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Addresses, routes, rules and connections outlast the restart of a real network manager.
+
+`test_installations` has NetworkManager, which needs an image.
+"""
+
+from __future__ import annotations
+
+import socket
+import subprocess
+import time
+from contextlib import ExitStack, contextmanager, suppress
+
+import pytest
+
+from ctdbpy.errors import LabError
+from ctdbpy.lab import Lab, wait_until
+from ctdbpy.lab.services import Cluster
+
+pytestmark = pytest.mark.release
+
+ADDRESSES = ("10.78.0.200/24", "10.78.0.201/24", "fd00:78::200/64", "fd00:78::201/64")
+OPTIONS = {
+    "CTDB_NATGW_NODES": "/etc/ctdb/natgw_nodes",
+    "CTDB_NATGW_PRIVATE_NETWORK": "10.77.0.0/24",
+    "CTDB_NATGW_PUBLIC_IP": "10.79.0.250/24",
+    "CTDB_NATGW_PUBLIC_IFACE": "pub0",
+    "CTDB_NATGW_DEFAULT_GATEWAY": "10.79.0.1",
+    "CTDB_PER_IP_ROUTING_CONF": "__auto_link_local__",
+    "CTDB_PER_IP_ROUTING_RULE_PREF": "100",
+    "CTDB_PER_IP_ROUTING_TABLE_ID_LOW": "1000",
+    "CTDB_PER_IP_ROUTING_TABLE_ID_HIGH": "9000",
+}
+STATE = """
+    ip -o address show scope global | awk '{ print $2, $4 }'
+    ip rule; ip -6 rule
+    ip route show table all | grep -E ' via |table ctdb' | grep -v 'table 4379000[1-9]'
+    ip route get 10.78.0.99
+    ctdb status | grep Generation
+    """
+PORT = 4001
+
+
+@pytest.fixture
+def lab():
+    with Lab(None, 2, 1) as lab:
+        cluster = Cluster(
+            lab,
+            "ctdbpy",
+            scripts=("00.ctdb", "10.interface", "11.natgw", "11.routing", "13.per_ip_routing"),
+            options=OPTIONS,
+            public_addresses=ADDRESSES,
+            cluster_file=True,
+            secure=True,
+            second_path=True,
+            tolerates_pauses=True,
+        )
+        cluster.configure()
+        lab.shell("c0", "ip address add fd00:78::101/64 dev pub0 nodad")
+        for host in lab.nodes:
+            lab.path(host, "/etc/ctdb/natgw_nodes").write_text("10.77.0.1\n10.77.0.2\n")
+            lab.path(host, "/etc/ctdb/static-routes").write_text("pub0 10.80.0.0/16 10.78.0.101\n")
+        cluster.up()
+        cluster.tool("n0", "sync")
+        yield lab
+
+
+@contextmanager
+def nothing_lost(lab):
+    """After the block, the hosts' networks return to what they were, and clients have their connections."""
+
+    def state():
+        return {(host, line) for host in lab.nodes for line in lab.shell(host, STATE).splitlines()}
+
+    with ExitStack() as stack:
+        before, connections = state(), []
+        for host in lab.nodes:
+            with lab.network(host):
+                listener = socket.create_server(("", PORT), family=socket.AF_INET6, dualstack_ipv6=True)
+            with listener, lab.network("c0"):
+                for address in (each for each in ADDRESSES if (host, f"pub0 {each}") in before):
+                    client = stack.enter_context(
+                        socket.create_connection((address.partition("/")[0], PORT), 60)
+                    )
+                    connections.append((client, stack.enter_context(listener.accept()[0])))
+        assert len(connections) == len(ADDRESSES)
+        yield
+        for client, server in connections:
+            server.sendall(b"x")
+            assert client.recv(1) == b"x"
+        with suppress(LabError):
+            wait_until("all is back", lambda: state() == before, timeout_s=60, pause_s=0.5)
+            return
+        assert state() == before
+
+
+def fixed_addresses(lab, host):
+    return {"priv0": lab.address(host, "private"), "pub0": lab.address(host)}.items()
+
+
+def test_networkd_starts_and_reconfigures(lab):
+    for host in lab.nodes:
+        for interface, address in fixed_addresses(lab, host):
+            text = f"[Match]\nName={interface}\n[Network]\nAddress={address}/24\n"
+            lab.path(host, f"/etc/systemd/network/{interface}.network").write_text(text)
+        lab.shell(host, "mkdir -p /run/dbus /run/systemd; dbus-daemon --system --fork")
+        for is_start in (True, False):
+            with nothing_lost(lab):
+                lab.shell(host, "ip address add 10.81.0.1/24 dev pub0")
+                if is_start:
+                    # With a read-only /sys it does not wait for udev.
+                    start = "mount -o remount,bind,ro /sys; exec /lib/systemd/systemd-networkd"
+                    lab.spawn(
+                        host, ["unshare", "--mount", "sh", "-ec", start], lab.path(host, "/tmp/networkd")
+                    )
+                else:
+                    lab.shell(host, "networkctl reconfigure priv0 pub0")
+                lab.wait_for(host, "! ip address | grep 10.81.0.1", timeout_s=60)
+
+
+def test_ifupdown_restarts(lab, tmp_path):
+    # Installed, it would become a network manager of this machine.
+    subprocess.run(["apt-get", "download", "ifupdown"], cwd=tmp_path, check=True, timeout=120)
+    (package,) = tmp_path.glob("*.deb")
+    for host in lab.nodes:
+        subprocess.run(["dpkg-deb", "-x", package, lab.path(host, "/tmp/ifupdown")], check=True, timeout=60)
+        stanzas = (
+            f"iface {name} inet static\naddress {each}/24\n" for name, each in fixed_addresses(lab, host)
+        )
+        lab.path(host, "/tmp/interfaces").write_text("".join(stanzas))
+        path = "PATH=/tmp/ifupdown/sbin:/tmp/ifupdown/usr/sbin:$PATH"
+        options = "--force --no-scripts -i /tmp/interfaces priv0 pub0"
+        for pause_s in (0, 2):
+            with nothing_lost(lab):
+                lab.shell(host, f"{path} ifdown {options}")
+                time.sleep(pause_s)
+                lab.shell(host, f"{path} ifup {options}")
+
+
+def test_removed_rules_and_routes_return(lab):
+    for script in ("ip rule del pref 100", "ip rule del pref 8992", "ip route del 10.80.0.0/16"):
+        with nothing_lost(lab):
+            lab.shell("n0", script)
