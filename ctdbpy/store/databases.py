@@ -20,6 +20,7 @@ from ctdbpy.errors import StoreError
 from ctdbpy.store import journal
 from ctdbpy.store.chains import are_empty, chain_starts
 from ctdbpy.store.disk_errors import is_transient, require_space, sync_path
+from ctdbpy.store.reserves import is_on_tmpfs
 from ctdbpy.store.tdb import (
     CLEAR_IF_FIRST,
     DEFAULT,
@@ -44,9 +45,9 @@ _SMALL_VOLATILE: Final = (
     "smbXsrv_tcon_global.tdb",
     "smbXsrv_version_global.tdb",
 )
-#: No fewer: if a recovery changes less than 100 KiB, libtdb grows the file by a hundred times that, and not
-#: by twice. That is more than the file's reserve, so the recovery would fail on a full disk.
-_SMALL_HASH_SIZE: Final = 26003
+_SMALL_HASH_SIZE: Final = 10007
+#: A hash table below 100 KiB needs a far larger reserve, which on a tmpfs costs more memory than it saves.
+_SMALL_HASH_SIZE_ON_TMPFS: Final = 26003
 #: The most hash chains of persistent databases, by the ends of their names.
 _HASH_SIZES_MAX: Final = {
     # libtdb copies the whole hash table for each transaction; an open of a persistent handle takes five.
@@ -142,7 +143,7 @@ def open_database(
     if kind is DatabaseKind.PERSISTENT:
         return _open_persistent(path, name, flags, hash_size, now or datetime.now(UTC))
     if name in _SMALL_VOLATILE and hash_size == HASH_SIZE:
-        hash_size = _SMALL_HASH_SIZE
+        hash_size = _SMALL_HASH_SIZE_ON_TMPFS if is_on_tmpfs(directory) else _SMALL_HASH_SIZE
     require_space(os.fspath(path), hash_size * _CHAIN_SIZE)
     tdb = Tdb.open(path, hash_size=hash_size, flags=flags)
     if not _is_empty(tdb):

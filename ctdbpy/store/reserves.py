@@ -4,7 +4,7 @@
 A recovery rewrites a file in a transaction, for which libtdb appends a copy of the old blocks. The reserved
 blocks belong to the file, but not to its size: no other program can take them, and libtdb does not see them.
 
-Source: fallocate(2), FALLOC_FL_KEEP_SIZE; statfs(2).
+Source: fallocate(2), FALLOC_FL_KEEP_SIZE; statfs(2); tdb_expand_adjust in Samba's lib/tdb/common/io.c.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ import os
 from contextlib import suppress
 from typing import Final
 
+from ctdbpy.store.chains import OFFSET_BYTES
 from ctdbpy.store.disk_errors import free_bytes
 from ctdbpy.store.tdb import Tdb
 
@@ -21,8 +22,11 @@ _MIB: Final = 1 << 20
 RESERVE_BYTES_MAX: Final = 64 * _MIB
 #: Reserves leave this much free. On a small file system they would take the space of other databases.
 FREE_BYTES_MIN: Final = 128 * _MIB
+#: libtdb grows a file by twice the size of the copy, but by a hundred times that of a small one.
+_SMALL_COPY_BYTES, _SMALL_COPY_FACTOR = 100 * 1024, 100
 _KEEP_SIZE: Final = 1
 _XFS_MAGIC: Final = 0x58465342
+_TMPFS_MAGIC: Final = 0x01021994
 
 _libc: Final = ctypes.CDLL(None)
 _fallocate: Final = getattr(_libc, "fallocate64", None) or _libc.fallocate
@@ -54,12 +58,24 @@ def make_reserve_usable(tdb: Tdb) -> None:
             os.ftruncate(tdb.fileno(), os.fstat(tdb.fileno()).st_size)
 
 
+def is_on_tmpfs(path: str | os.PathLike[str]) -> bool:
+    """If so, files and their reserves take memory."""
+    return _file_system_type(path) == _TMPFS_MAGIC
+
+
 def _is_on_xfs(tdb: Tdb) -> bool:
+    return _file_system_type(tdb.path) == _XFS_MAGIC
+
+
+def _file_system_type(path: str | os.PathLike[str]) -> int | None:
     # The type is the first field of `struct statfs`, which has at most 120 bytes.
     status = (ctypes.c_ulong * 64)()
-    return bool(_libc.fstatfs(tdb.fileno(), status) == 0 and status[0] == _XFS_MAGIC)
+    return int(status[0]) if _libc.statfs(os.fsencode(path), status) == 0 else None
 
 
 def _wanted_bytes(tdb: Tdb) -> int:
-    # libtdb allocates twice the size that it needs for the copy.
-    return min(2 * tdb.map_size + _MIB, RESERVE_BYTES_MAX)
+    growth = 2 * tdb.map_size
+    # The copy includes the hash table, so it can be small only if that is.
+    if tdb.hash_size * OFFSET_BYTES <= _SMALL_COPY_BYTES:
+        growth = max(growth, _SMALL_COPY_FACTOR * _SMALL_COPY_BYTES)
+    return min(growth + _MIB, RESERVE_BYTES_MAX)

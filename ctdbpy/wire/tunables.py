@@ -193,7 +193,7 @@ class Tunables(Structure):
         "DatabaseHashSize",
         100001,
         "chains",
-        "number of hash chains in a new TDB file; at the default, those of sessions and g_lock.tdb get 26003",
+        "number of hash chains in a new TDB file; at the default, those of sessions and g_lock.tdb get fewer",
     )
     # Dead records are reused only in their own hash chain, so with random keys they make a file grow.
     database_max_dead: int = _no_effect(

@@ -193,9 +193,11 @@ def test_the_hash_table_fits_the_database(tmp_path, name, chains):
 
 @pytest.mark.parametrize(
     ("name", "tunable", "chains"),
-    [("locking.tdb", 100001, 100001), ("g_lock.tdb", 100001, 26003), ("g_lock.tdb", 200003, 200003)],
+    [("locking.tdb", 100001, 100001), ("g_lock.tdb", 100001, 10007), ("g_lock.tdb", 200003, 200003)],
 )
 def test_small_volatile_databases_get_fewer_chains_unless_the_tunable_is_set(tmp_path, name, tunable, chains):
+    if reserves.is_on_tmpfs(tmp_path):
+        chains = max(chains, 26003)
     with open_database(tmp_path, name, 0, DatabaseKind.VOLATILE, hash_size=tunable) as tdb:
         assert tdb.hash_size == chains
 
