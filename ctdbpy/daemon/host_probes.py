@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import asyncio
 import errno
+import logging
 import os
 import threading
 import time
@@ -18,6 +19,9 @@ from ctdbpy.conditions.condition import Condition
 from ctdbpy.core.effects import ProbeHost
 from ctdbpy.core.inputs import HostProbed
 from ctdbpy.host.ip.port_probe import PortProbe, PortState
+from ctdbpy.store import volatile_copies
+
+log = logging.getLogger("ctdbpy.daemon")
 
 INTERVAL_S: Final = 2.0
 #: A busy disk can take seconds to sync.
@@ -74,6 +78,9 @@ class HostProbes:
         while not self._stopping.is_set():
             self._disk_fault = next(filter(None, map(self._write_to, self._directories)), None)
             self._write = None
+            for directory in self._directories:
+                for line in volatile_copies.free_space(directory):
+                    log.warning("%s", line)
             self._stopping.wait(INTERVAL_S)
 
     def _write_to(self, directory: Path) -> Condition | None:

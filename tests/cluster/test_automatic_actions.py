@@ -191,6 +191,23 @@ def test_free_space_ends_the_bans_of_nodes_that_could_not_recover_on_full_disks(
         assert logged(cluster, "not banned any more: its disk has more free space")
 
 
+@pytest.mark.release
+def test_copies_of_damaged_volatile_databases_give_way_to_a_recovery() -> None:
+    volatile = "/var/lib/ctdb/volatile/open.tdb.1.20260101.120000.corrupt"
+    persistent = "/var/lib/ctdb/persistent/users.tdb.1.corrupted.20260101120000.0Z"
+    with running() as cluster:
+        lab = cluster.lab
+        lab.shell("n1", f"fallocate -l 70M {volatile}; fallocate -l 1M {persistent}")
+        # Under its name, the copy would give way to the filler. Truncating frees the reserves.
+        lab.shell("n1", f"mv {volatile} {volatile}.hidden; truncate -s +0 /var/lib/ctdb/*/*.tdb.?")
+        fill_disks(cluster)
+        lab.shell("n1", f"mv {volatile}.hidden {volatile}")
+        cluster.tool("n0", "recover", check=False)
+        wait_logged(cluster, "a damaged volatile database, because space is short")
+        wait_whole(cluster)
+        lab.shell("n1", f"test ! -e {volatile}; test -s {persistent}")
+
+
 @pytest.mark.long
 def test_a_paused_host_that_was_fenced_gets_its_power_back_and_one_that_was_off_does_not(timeouts) -> None:
     with running(fencing=True, PowerOnDelay=2, **timeouts()) as cluster:

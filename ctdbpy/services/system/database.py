@@ -3,7 +3,7 @@
 
 The daemon puts a corrupt persistent file aside, and fetches its records from the other nodes. Only a file
 that crashes libtdb has to be moved here, before the daemon opens it. A corrupt volatile file would be emptied
-anyway, so it is renamed and kept for later examination.
+anyway, so it is renamed and kept for later examination, while there is space.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from ctdbpy.programs import run_forked
 from ctdbpy.services.runtime import configured, state
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.system import maintenance
-from ctdbpy.store import tdb
+from ctdbpy.store import tdb, volatile_copies
 
 #: Timeout for all files together. The event has 30 s, and if it fails the daemon exits.
 CHECK_TIMEOUT_S: Final = 20.0
@@ -87,6 +87,7 @@ def check_files(event: ScriptEvent) -> None:
             event.warnings.append(
                 f"WARNING: volatile database '{path}' is corrupt ({reason}); it was renamed to '{aside.name}'"
             )
+    event.warnings.extend(f"WARNING: {line}" for line in volatile_copies.free_space(paths.volatile))
 
 
 def _files(directory: Path) -> list[Path]:
