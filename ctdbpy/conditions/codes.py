@@ -682,6 +682,13 @@ DATABASE_COPIES_KEPT: Final = _code(
     "A recovery has replaced a copy that had commits of its own, and has saved it.",
     "'ctdbctl db kept' lists the files; restore or repeat what is missing, then run 'ctdbctl db dismiss'",
 )
+DAMAGED_COPIES_KEPT: Final = _code(
+    "damaged_copies_kept",
+    _WARNING,
+    "damaged copies of databases were put aside: {files}",
+    "The node gets the records from the other nodes. A change is lost only if no other node had it.",
+    "check that node's disk; if 'ctdbctl db status' shows healthy databases, run 'ctdbctl db dismiss'",
+)
 DATABASE_DAMAGED: Final = _code(
     "database_damaged",
     _WARNING,

@@ -90,6 +90,8 @@ def test_a_block_of_zeros_in_the_passwords_is_repaired_and_no_session_is_lost(be
                 os.pwrite(file.fileno(), bytes(4096), each.start() // 4096 * 4096)
         wait(bed, "logins work again", lambda: serves(bed), BUDGET_S)
     assert "passdb.tdb.0.corrupted." in bed.ctl("db kept")
+    status = bed.lab.ctdbctl("n0", "status", "--check", timeout_s=60).stdout
+    assert "damaged copies of databases were put aside" in status and "may be missing" not in status
 
 
 def test_deleted_passwords_come_back_without_a_restart_of_the_daemon(bed):

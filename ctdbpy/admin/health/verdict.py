@@ -496,7 +496,7 @@ def _check_risks(snapshot: Snapshot) -> Iterator[Finding]:
 def _is_relevant(snapshot: Snapshot, pnn: int, condition: Condition) -> bool:
     """Work on a node causes warnings there. An inactive node runs no checks, so their reports are old."""
     if pnn in snapshot.maintenance:
-        return condition.code == codes.DATABASE_COPIES_KEPT
+        return condition.code in (codes.DATABASE_COPIES_KEPT, codes.DAMAGED_COPIES_KEPT)
     is_from_script = condition.origin or condition.fact("script")
     return not (snapshot.flags(pnn) & NodeFlag.INACTIVE and is_from_script)
 

@@ -315,11 +315,12 @@ class Histories:
             raise StoreError(f"cannot keep the copy of {database.name!r} that loses: {outcome.error}")
         self._kept.add((database.db_id, content.digest))
         announced = self._entry(database).announced
-        fate = (
-            "is in doubt"
-            if announced and announced.is_undecided
-            else "is replaced, and its changes may be missing"
-        )
+        if announced and announced.is_undecided:
+            fate = "is in doubt"
+        elif relation is Relation.CORRUPTED:
+            fate = "is damaged, and is replaced"
+        else:
+            fate = "is replaced, and its changes may be missing"
         self._state.log(
             LogLevel.ERROR,
             f"the copy of {database.name!r} on node {pnn} ({kind}, {content.number} commits) {fate}; "
@@ -338,7 +339,10 @@ class Histories:
         names = [path.rpartition("/")[2] for path in listed.paths]
         more = f" and {len(names) - _NAMED_MAX} more" if len(names) > _NAMED_MAX else ""
         named = ", ".join(names[:_NAMED_MAX]) + more
-        self._state.set_warning("kept copies", codes.DATABASE_COPIES_KEPT(files=named) if names else None)
+        # A damaged copy that alone has the last commits wins. The sound ones are then kept, and say so.
+        are_all_damaged = all(f".{Relation.CORRUPTED.value}." in name for name in names)
+        code = codes.DAMAGED_COPIES_KEPT if are_all_damaged else codes.DATABASE_COPIES_KEPT
+        self._state.set_warning("kept copies", code(files=named) if names else None)
         self._listings.resolve(listed.list_id, listed)
 
     # -- the history file -----------------------------------------------------------------------

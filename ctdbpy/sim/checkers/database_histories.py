@@ -49,7 +49,8 @@ class NothingVanishes(LineageChecker):
             raise self.fail(f"the acknowledged commits {sorted(lost)} are neither in the database nor kept")
         for node in self.history.present:
             is_reported = any(
-                each.condition and each.condition.involves(codes.DATABASE_COPIES_KEPT)
+                each.condition and each.condition.involves(code)
+                for code in (codes.DATABASE_COPIES_KEPT, codes.DAMAGED_COPIES_KEPT)
                 for each in node.node.state.history.warnings
             )
             if bool(node.local_disk.kept) != is_reported:
