@@ -1,8 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Addresses, routes, rules and connections outlast the restart of a real network manager.
-
-`test_installations` has NetworkManager, which needs an image.
-"""
+"""Addresses, routes, rules and connections outlast the restart of a real network manager."""
 
 from __future__ import annotations
 
@@ -39,6 +36,14 @@ STATE = """
     ctdb status | grep Generation
     """
 PORT = 4001
+#: Lets the following commands find the programs that `unpack` has put on a node.
+UNPACKED = """
+    cd /tmp/unpacked
+    export PATH=$PWD/sbin:$PWD/usr/sbin:$PWD/usr/bin:$PATH LD_LIBRARY_PATH=$(echo $PWD/usr/lib/*-linux-gnu)
+    """
+NETWORK_MANAGER_CONF = (
+    "[main]\nplugins=keyfile\ndns=none\nhostname-mode=none\nno-auto-default=*\nauth-polkit=false\n"
+)
 
 
 @pytest.fixture
@@ -89,13 +94,23 @@ def nothing_lost(lab):
             server.sendall(b"x")
             assert client.recv(1) == b"x"
         with suppress(LabError):
-            wait_until("all is back", lambda: state() == before, timeout_s=60, pause_s=0.5)
+            wait_until("all is back", lambda: state() == before, timeout_s=30, pause_s=0.5)
             return
         assert state() == before
 
 
 def fixed_addresses(lab, host):
     return {"priv0": lab.address(host, "private"), "pub0": lab.address(host)}.items()
+
+
+def unpack(lab, package, directory):
+    """Give the nodes a package and what it needs. Installed, it would manage this machine's network."""
+    options = ["--download-only", "--reinstall", "--no-install-recommends", "--yes", "-oDebug::NoLocking=1"]
+    download = ["apt-get", "install", *options, f"-oDir::Cache::archives={directory}", package]
+    subprocess.run(download, check=True, timeout=180)
+    for host in lab.nodes:
+        for file in directory.glob("*.deb"):
+            subprocess.run(["dpkg-deb", "-x", file, lab.path(host, "/tmp/unpacked")], check=True, timeout=60)
 
 
 def test_networkd_starts_and_reconfigures(lab):
@@ -119,22 +134,42 @@ def test_networkd_starts_and_reconfigures(lab):
 
 
 def test_ifupdown_restarts(lab, tmp_path):
-    # Installed, it would become a network manager of this machine.
-    subprocess.run(["apt-get", "download", "ifupdown"], cwd=tmp_path, check=True, timeout=120)
-    (package,) = tmp_path.glob("*.deb")
+    unpack(lab, "ifupdown", tmp_path)
     for host in lab.nodes:
-        subprocess.run(["dpkg-deb", "-x", package, lab.path(host, "/tmp/ifupdown")], check=True, timeout=60)
         stanzas = (
             f"iface {name} inet static\naddress {each}/24\n" for name, each in fixed_addresses(lab, host)
         )
         lab.path(host, "/tmp/interfaces").write_text("".join(stanzas))
-        path = "PATH=/tmp/ifupdown/sbin:/tmp/ifupdown/usr/sbin:$PATH"
         options = "--force --no-scripts -i /tmp/interfaces priv0 pub0"
         for pause_s in (0, 2):
             with nothing_lost(lab):
-                lab.shell(host, f"{path} ifdown {options}")
+                lab.shell(host, f"{UNPACKED} ifdown {options}")
                 time.sleep(pause_s)
-                lab.shell(host, f"{path} ifup {options}")
+                lab.shell(host, f"{UNPACKED} ifup {options}")
+
+
+def test_networkmanager_reapplies_and_reconnects(lab, tmp_path):
+    unpack(lab, "network-manager", tmp_path)
+    lab.path("n0", "/tmp/nm.conf").write_text(NETWORK_MANAGER_CONF)
+    start = f"""{UNPACKED}
+        mkdir -p /run/dbus /etc/dbus-1/system.d /etc/NetworkManager/system-connections
+        cp usr/share/dbus-1/system.d/*NetworkManager.conf /etc/dbus-1/system.d
+        dbus-daemon --system --fork
+        mount -o remount,bind,ro /sys
+        mount -t tmpfs none /var/lib
+        exec NetworkManager --debug --config /tmp/nm.conf
+        """
+    lab.spawn("n0", ["unshare", "--mount", "sh", "-ec", start], lab.path("n0", "/tmp/nm.log"))
+    lab.wait_for("n0", f"{UNPACKED} cat /tmp/nm.log; nmcli device | grep 'pub0.*connected'", timeout_s=30)
+    for name, address in fixed_addresses(lab, "n0"):
+        settings = (
+            f"ipv4.method manual ipv4.addresses {address}/24 ipv4.route-metric 0 ipv6.method link-local"
+        )
+        profile = f"con-name lab-{name} type veth ifname {name} veth.peer unused autoconnect no {settings}"
+        lab.shell("n0", f"{UNPACKED} nmcli connection add {profile}")
+        for command in (f"connection up lab-{name}", f"device reapply {name}", f"connection up lab-{name}"):
+            with nothing_lost(lab):
+                lab.shell("n0", f"{UNPACKED} nmcli {command}")
 
 
 def test_removed_rules_and_routes_return(lab):
