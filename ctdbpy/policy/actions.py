@@ -325,7 +325,8 @@ RESTORE_NETWORK: Final = Action(
 SECOND_PATH: Final = Action(
     purpose=Purpose.REPAIR,
     scope=Scope.NODE,
-    step="Its links use the [second path](../how-to/nodes.md#a-second-path-between-the-nodes)",
+    step="Its links use the [second path](../how-to/nodes.md#a-second-path-between-the-nodes). If a network "
+    "manager has removed its private address, it keeps that on the loopback interface meanwhile",
     evidence="three of the last 40 probes have failed on the private network alone",
     end="40 succeed in a row, or the second path fails",
     look_alike="the other host is paused, so that both paths are silent",

@@ -8,11 +8,14 @@ from typing import Any, Final
 
 from ctdbpy.errors import ServiceError
 from ctdbpy.services.runtime import commands
+from ctdbpy.waiting import attempts
 
 #: For each route and rule. systemd-networkd removes those of other programs unless they have this protocol.
 #: If one is removed all the same, the daemon runs the event `ipreallocated`.
 PROTECTED: Final = ("protocol", "kernel")
 _TIMEOUT_S: Final = 5.0
+#: A failed check moves all addresses of the node. So it waits out a restart of the network or of a port.
+_LINK_TIMEOUT_S, _LINK_POLL_S = 5.0, 0.5
 
 
 def ip(*arguments: str) -> None:
@@ -49,10 +52,17 @@ def require_link(interface: str) -> None:
 
     VLANs and bonds have a link as long as the interfaces below them do.
     """
-    if "UP" not in _flags(interface):
-        ip("link", "set", interface, "up")
-    if "LOWER_UP" not in _flags(interface):
-        raise ServiceError(f"interface '{interface}' has no link")
+    flags = None
+    for _ in attempts(_LINK_POLL_S, _LINK_TIMEOUT_S):
+        flags = _flags(interface)
+        if flags is None:
+            continue  # A restart of the network deletes VLANs and bonds.
+        if "LOWER_UP" in flags:
+            return
+        if "UP" not in flags:
+            ip("link", "set", interface, "up")
+    fault = "does not exist" if flags is None else "has no link"
+    raise ServiceError(f"interface '{interface}' {fault}")
 
 
 def can_route_from(address: str) -> bool:
@@ -61,8 +71,8 @@ def can_route_from(address: str) -> bool:
     return any(link.get("ifname") not in (None, "lo") for link in links)
 
 
-def _flags(interface: str) -> frozenset[str]:
+def _flags(interface: str) -> frozenset[str] | None:
     links = query_ip("link", "show", "dev", interface)
     if not links:
-        raise ServiceError(f"interface '{interface}' does not exist")
+        return None
     return frozenset(links[0].get("flags", ()))

@@ -142,6 +142,7 @@ def test_shutdown_removes_everything(stand: Lvs) -> None:
     assert stand.calls() == [*both(f"-D {{}} {IP}"), f"ip addr del {IP}/32 dev lo"]
 
 
+@pytest.mark.release
 def test_an_interface_without_a_link_makes_unhealthy(stand: Lvs) -> None:
     stand.program("ip", 'echo \'[{"flags":["UP"]}]\'')
     assert stand.event("monitor") == Ended(1, "interface 'eth1' has no link\n")

@@ -174,6 +174,13 @@ def test_without_a_gateway_the_takeover_run_continues_and_monitor_fails(stand: N
     assert stand.event("monitor") == Ended(1, reason)
 
 
+def test_a_link_that_returns_during_the_check_makes_nobody_unhealthy(stand: Natgw) -> None:
+    stand.program(
+        "ip", f"""mkdir {stand.directory}/asked 2>/dev/null && echo '[{{"flags":["UP"]}}]' || {_UP}"""
+    )
+    assert stand.event("monitor") == Ended(0, "")
+
+
 def _refusing_routes(private_interface: str) -> str:
     return f"""case $* in
         *"link show"*) {_UP} ;;
