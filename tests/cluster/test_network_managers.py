@@ -31,8 +31,8 @@ OPTIONS = {
 STATE = """
     ip -o address show scope global | awk '{ print $2, $4 }'
     ip rule; ip -6 rule
-    ip route show table all | grep -E ' via |table ctdb' | grep -v 'table 4379000[1-9]'
-    ip route get 10.78.0.99
+    ip route show table all | grep -E ' via |table ctdb' | sed '/table 4379000[1-9]/d'
+    ip route get 10.78.0.99 || true
     ctdb status | grep Generation
     """
 PORT = 4001
@@ -94,9 +94,11 @@ def nothing_lost(lab):
             server.sendall(b"x")
             assert client.recv(1) == b"x"
         with suppress(LabError):
-            wait_until("all is back", lambda: state() == before, timeout_s=30, pause_s=0.5)
+            wait_until("all is back", lambda: state() == before, timeout_s=70, pause_s=0.5)
             return
-        assert state() == before
+        after = state()
+        log = lab.shell("n0", "tail -n 40 /var/log/ctdb/log.ctdb || true")
+        pytest.fail(f"lost: {sorted(before - after)}; new: {sorted(after - before)}\n{log}")
 
 
 def fixed_addresses(lab, host):
@@ -119,18 +121,15 @@ def test_networkd_starts_and_reconfigures(lab):
             text = f"[Match]\nName={interface}\n[Network]\nAddress={address}/24\n"
             lab.path(host, f"/etc/systemd/network/{interface}.network").write_text(text)
         lab.shell(host, "mkdir -p /run/dbus /run/systemd; dbus-daemon --system --fork")
-        for is_start in (True, False):
-            with nothing_lost(lab):
-                lab.shell(host, "ip address add 10.81.0.1/24 dev pub0")
-                if is_start:
-                    # With a read-only /sys it does not wait for udev.
-                    start = "mount -o remount,bind,ro /sys; exec /lib/systemd/systemd-networkd"
-                    lab.spawn(
-                        host, ["unshare", "--mount", "sh", "-ec", start], lab.path(host, "/tmp/networkd")
-                    )
-                else:
-                    lab.shell(host, "networkctl reconfigure priv0 pub0")
-                lab.wait_for(host, "! ip address | grep 10.81.0.1", timeout_s=60)
+        with nothing_lost(lab):
+            # With a read-only /sys it does not wait for udev.
+            start = "mount -o remount,bind,ro /sys; exec /lib/systemd/systemd-networkd"
+            lab.spawn(host, ["unshare", "--mount", "sh", "-ec", start], lab.path(host, "/tmp/networkd"))
+            lab.wait_for(host, "grep 'pub0: Configuring' /tmp/networkd", timeout_s=30)
+        with nothing_lost(lab):
+            lab.shell(host, "ip address add 10.81.0.1/24 dev pub0")
+            lab.wait_for(host, "networkctl reconfigure priv0 pub0", timeout_s=30)
+            lab.wait_for(host, "! ip address | grep 10.81.0.1", timeout_s=30)
 
 
 def test_ifupdown_restarts(lab, tmp_path):

@@ -148,9 +148,10 @@ def test_the_second_path_works_although_networkd_removes_the_private_addresses()
         bed.stop_daemon("n2")
         assert lab.address("n2", "private") not in lab.shell("n2", "ip address; ip rule")
         bed.start_daemon("n2")
-        bed.cluster.wait_healthy()
+        bed.wait_balanced()
         bed.kill_daemon("n0")
-        bed.cluster.wait_healthy()
+        lab.wait_for("n0", "ctdb nodestatus all")
+        bed.wait_balanced()
 
         before = generations(bed.cluster)
         for host in lab.nodes:

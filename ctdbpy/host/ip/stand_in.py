@@ -18,7 +18,7 @@ from ctdbpy.host.ip import netlink
 from ctdbpy.host.ip.announcements import pack_address
 
 #: Tells a stand-in, also that of a killed daemon, from an address that the site has put on that interface.
-_METRIC: Final = 43790000
+METRIC: Final = 43790000
 
 
 def update(address: str) -> None:
@@ -33,12 +33,12 @@ def remove(address: str) -> None:
 
 def _change(address: str, *, may_exist: bool) -> None:
     packed = pack_address(address)
-    stand_in = netlink.InterfaceAddress(packed, 8 * len(packed), netlink.LOOPBACK_INDEX, metric=_METRIC)
+    stand_in = netlink.InterfaceAddress(packed, 8 * len(packed), netlink.LOOPBACK_INDEX, metric=METRIC)
     try:
         with closing(netlink.Netlink()) as kernel:
             found = [each for each in netlink.addresses(kernel) if each.address == packed]
-            exists = any(each.metric == _METRIC for each in found)
-            has_original = any(each.metric != _METRIC and not each.is_tentative for each in found)
+            exists = any(each.metric == METRIC for each in found)
+            has_original = any(each.metric != METRIC and not each.is_tentative for each in found)
             is_needed = may_exist and not has_original
             if is_needed and not exists:
                 netlink.add_address(kernel, stand_in, is_deprecated=len(packed) == 16, has_host_scope=True)

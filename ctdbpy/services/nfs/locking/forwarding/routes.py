@@ -12,7 +12,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from ipaddress import ip_address
 from typing import Any, Final
 
-from ctdbpy.host.ip import netlink
+from ctdbpy.host.ip import netlink, stand_in
 from ctdbpy.services.nfs.locking.forwarding import sysctls
 from ctdbpy.services.nfs.locking.forwarding.routing import (
     CLIENTS_MARK,
@@ -50,18 +50,20 @@ def ensure(routing: LockRouting) -> bool:
         return False
     interfaces = _interfaces_by_address()
     interface = interfaces.get(routing.nodes[routing.pnn], "lo")
+    # Without the private subnet, no forwarder can be a gateway. The second path has its own routes for IPv4.
+    is_cut_off = bool(routing.peers) and routing.nodes[routing.pnn] not in interfaces
     was_missing = False
     for version in routing.versions:
         lines = []
         if version == 6:
-            if not sysctls.has_ipv6(interface):
+            if is_cut_off or not sysctls.has_ipv6(interface):
                 continue  # The probe reports it, and IPv4 clients are served.
             if (own := routing.address(routing.pnn, 6)) not in interfaces:
                 # Deprecated, so that other connections of the host do not use it as their source.
                 cidr = f"{own}/{NODES_NETWORK.prefixlen}"
                 lines.append(f"address replace {cidr} dev {interface} nodad preferred_lft 0")
         if is_lock_node:
-            lines += _missing_routes(routing, version, interface)
+            lines += _missing_routes(routing, version, interface, is_cut_off=is_cut_off)
         _change(version, lines)
         was_missing |= bool(lines)
     return was_missing
@@ -104,7 +106,7 @@ def _follow_source_rules(version: int, marks: Mapping[str, int]) -> None:
     _change(version, lines)
 
 
-def _missing_routes(routing: LockRouting, version: int, interface: str) -> Iterator[str]:
+def _missing_routes(routing: LockRouting, version: int, interface: str, *, is_cut_off: bool) -> Iterator[str]:
     """Packets with a forwarder's mark go through that forwarder: they answer what it has forwarded."""
     wanted: list[tuple[str, str, str | None]] = [
         (_TABLES[pnn], f"pref {_PREFERENCE} fwmark {mark(pnn)}", routing.address(pnn, version))
@@ -115,11 +117,13 @@ def _missing_routes(routing: LockRouting, version: int, interface: str) -> Itera
     unmarked = f"to {PROBE_CLIENTS[4]}" if version == 4 else f"from {NODES_NETWORK} fwmark 0/0xffffffff"
     wanted.append((_TABLES[-1], f"pref {_PREFERENCE + 1} {unmarked}", None))
     tables = {each["table"] for each in _rules(version)}
-    gateways = {(each["table"], each.get("gateway")) for each in _routes(version)}
+    next_hops = {(each["table"], each.get("gateway") or each.get("dev")) for each in _routes(version)}
     for table, selector, gateway in wanted:
         if table not in tables:
             yield f"rule add {selector} lookup {table} {_PROTOCOL}"
-        if (table, gateway) not in gateways:
+        if gateway and is_cut_off:
+            continue
+        if (table, gateway or interface) not in next_hops:
             next_hop = f"via {gateway}" if gateway else f"dev {interface}"
             yield f"route replace default {next_hop} table {table} {_PROTOCOL}"
 
@@ -134,7 +138,12 @@ def _routes(version: int) -> list[dict[str, Any]]:
 
 
 def _interfaces_by_address() -> dict[str, str]:
-    return {each["local"]: link["ifname"] for link in _query("address", "show") for each in link["addr_info"]}
+    return {
+        each["local"]: link["ifname"]
+        for link in _query("address", "show")
+        for each in link["addr_info"]
+        if each.get("metric") != stand_in.METRIC
+    }
 
 
 def _query(*args: str) -> list[dict[str, Any]]:
