@@ -60,6 +60,8 @@ class Event:
     needs: Need = Need.NOTHING
     in_soak: InSoak = InSoak.ALONE
     allowance: Allowance | None = None
+    #: No node can write for 30 s or more.
+    stalls_storage: bool = False
 
 
 _ALWAYS: Final = InSoak.ALWAYS
@@ -116,8 +118,8 @@ _ROWS: Final = (
     Event("dns-away", directories.dns_away, Need.LOCAL_USERS, _ALWAYS),
     Event("ldap-away", directories.ldap_away, Need.BOOTED | Need.LOCAL_USERS),
     Event("controller-away", directories.controller_away, Need.DOMAIN),
-    Event("osd-pause", storage.osd_pause, Need.CEPH),
-    Event("mds-pause", storage.mds_pause, Need.CEPH),
+    Event("osd-pause", storage.osd_pause, Need.CEPH, stalls_storage=True),
+    Event("mds-pause", storage.mds_pause, Need.CEPH, stalls_storage=True),
     Event("mds-restart", storage.mds_restart, Need.CEPH),
     Event("storage-blip", storage.storage_blip, Need.CEPH),
     Event("full-share", storage.full_share, Need.CEPH | Need.MOUNT | Need.CTDBPY, InSoak.NEVER),

@@ -69,6 +69,8 @@ def lost_sessions(history: History) -> Iterator[Violation]:
             continue
         clients = _undisturbed_clients(history, burst, burst.whole_s)
         for at_s, client, error in history.errors:
+            if burst.stalls_storage and "iSCSI" in client and error == "timed out":
+                continue  # The initiator has given up by itself, as it would with any server.
             if client in clients and burst.began_s <= at_s <= burst.whole_s:
                 clients.remove(client)
                 yield Violation(at_s, f"its node had no fault that ends sessions, but {client} got: {error}")

@@ -117,6 +117,8 @@ class Burst:
     faults_at_recoveries: int = 0
     #: The nodes whose clients have to keep their sessions.
     undisturbed: list[str] = field(default_factory=list)
+    #: An event pauses the storage for longer than an iSCSI initiator waits for a command.
+    stalls_storage: bool = False
 
 
 @dataclass(slots=True)

@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from ctdbpy.errors import LabError
+from ctdbpy.lab.everyday.table import EVENTS
 from ctdbpy.lab.soak.checkers import CHECKERS, Violation, longest_wait_s
 from ctdbpy.lab.soak.faults import Injector
 from ctdbpy.lab.soak.history import Burst, History, Level
@@ -162,6 +163,7 @@ class Soak:
         """Cause everyday events. Two at once could add up to a fault, so all clients work between them."""
         for event in events:
             burst.faults.append(str(event))
+            burst.stalls_storage |= EVENTS[event.event].stalls_storage
             self._log(f"  {event}")
             self._injector.inject(event)
             if event is not events[-1] and self._wait_whole(Level.WARNING):

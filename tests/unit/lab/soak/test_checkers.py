@@ -144,3 +144,13 @@ def test_each_checker_has_a_fault_here():
 def test_late_writes_are_counted_where_they_are_no_violation():
     (late,) = checkers.late_writes(held(*LATE_WRITE, stops_late_writes=False))
     assert late.at_s == THIRD.granted_s
+
+
+@pytest.mark.parametrize(
+    ("client", "error", "is_violation"),
+    [("iSCSI", "timed out", False), ("iSCSI", "connection reset", True), (A, "timed out", True)],
+)
+def test_a_pause_of_the_storage_excuses_only_the_initiators_own_timeout(client, error, is_violation):
+    history = replace(reset(client, 15, "n0", "n1"), errors=[(15, client, error)])
+    history.bursts[0].stalls_storage = True
+    assert any(checkers.lost_sessions(history)) == is_violation
