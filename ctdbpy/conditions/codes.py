@@ -749,6 +749,14 @@ STORAGE_HANGS: Final = _code(
     "check the network between this node and the storage, and the storage's servers",
     subject="mount_point",
 )
+STORAGE_WRITES_FAIL: Final = _code(
+    "storage_writes_fail",
+    _WARNING,
+    "the file system at '{mount_point}' answers, but has not stored a write within 2 s",
+    "Ceph's OSDs are paused, peering, full or overloaded, so clients wait. No address moves for that.",
+    "see 'ceph status'",
+    subject="mount_point",
+)
 DATABASE_DISK_FAILING: Final = _code(
     "database_disk_failing",
     _WARNING,

@@ -184,6 +184,10 @@ class MountMonitor:
             probes[Part.STORAGE] = codes.STORAGE_HANGS(mount_point=hung[0])
         elif mounts and all(each.state is MountState.WORKS for each in mounts):
             probes[Part.STORAGE] = None
+        # This only warns, because a node with many writers waits longer than the others.
+        stalled = [each.mount_point for each in mounts if each.fails_writes]
+        warning = codes.STORAGE_WRITES_FAIL(mount_point=stalled[0]) if stalled else None
+        self._state.set_warning("storage writes", warning, is_urgent=True)
 
     def _must_replace(self, mount: ProbedMount, needed: set[str]) -> bool:
         if mount.state not in _DEAD or mount.obstacle or not self._state.config.remounts:

@@ -99,10 +99,7 @@ class MountProbes:
         if self._driver != CEPHFS:
             return set()
         mounts = [each for each in mounts_of(CEPHFS) if each.mount_point in working]
-        if writes:
-            return self._writes.find_failing(mounts, TIMEOUT_S)
-        self._writes.prepare(mounts)
-        return set()
+        return self._writes.find_failing(mounts, TIMEOUT_S, is_proof=writes)
 
     def _run(self) -> dict[str, MountFinding]:
         if (table := MOUNTS.read_bytes()) != self._table:

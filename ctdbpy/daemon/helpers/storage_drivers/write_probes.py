@@ -1,8 +1,9 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """Proves that this host can write data to CephFS, whose MDS answers even while no OSD does.
 
-The proof is needed when another node hangs. To create a file then, this host might have to wait for that
-node's capabilities on the directory. So each host keeps an empty file of its own ready.
+Each probe writes one byte, so that the status shows a stall. The full proof is needed when another node
+hangs. To create a file then, this host might have to wait for that node's capabilities on the directory. So
+each host keeps a file of its own.
 
 Source: docs/decisions/027.
 """
@@ -13,7 +14,6 @@ import errno
 import os
 import socket
 import threading
-import time
 from collections.abc import Iterator, Sequence
 from concurrent.futures import Future, wait
 from contextlib import ExitStack, contextmanager, suppress
@@ -23,10 +23,9 @@ from ctdbpy.config.schema.mounts import Mount
 
 #: At the top of a mount. With this prefix, `share add` still takes a new file system for empty.
 DIRECTORY: Final = ".ctdbctl-probe-writes"
-#: A lost OSD blocks only some objects, so a probe writes to many. The size is that of the default layout.
+#: A lost OSD blocks only some objects, so a proof writes to many. The size is that of the default layout.
 _OBJECTS: Final = 32
 _OBJECT_BYTES: Final = 4 << 20
-_PREPARE_INTERVAL_S: Final = 60.0
 #: With these, the mount does not allow the probe, however well the OSDs work.
 _NOT_ALLOWED: Final = (errno.EROFS, errno.EACCES, errno.EPERM, errno.EDQUOT, errno.ENOTDIR, errno.ELOOP)
 
@@ -37,21 +36,12 @@ class WriteProbes:
     def __init__(self) -> None:
         #: By device, which a bind mount shares with its source.
         self._probes: dict[str, Future[bool]] = {}
-        self._prepare_at_s: dict[str, float] = {}
 
-    def prepare(self, mounts: Sequence[Mount]) -> None:
-        """Create or empty this host's files now and then, in the background."""
-        now_s = time.monotonic()
-        for device, mount_point in self._idle(mounts).items():
-            if now_s >= self._prepare_at_s.get(device, 0.0):
-                self._prepare_at_s[device] = now_s + _PREPARE_INTERVAL_S
-                self._probes[device] = _start(mount_point, writes=False)
-
-    def find_failing(self, mounts: Sequence[Mount], timeout_s: float) -> set[str]:
+    def find_failing(self, mounts: Sequence[Mount], timeout_s: float, *, is_proof: bool = True) -> set[str]:
         """The mount points that have not stored a new write in time. An earlier write proves nothing."""
-        new = {device: _start(mount_point, writes=True) for device, mount_point in self._idle(mounts).items()}
+        objects = _OBJECTS if is_proof else 1
+        new = {device: _start(mount_point, objects) for device, mount_point in self._idle(mounts).items()}
         self._probes |= new
-        self._prepare_at_s.clear()
         done = wait(new.values(), timeout_s).done
         working = {device for device, probe in new.items() if probe in done and probe.result()}
         return {each.mount_point for each in mounts if each.device not in working}
@@ -65,24 +55,21 @@ class WriteProbes:
         return found
 
 
-def _start(mount_point: str, *, writes: bool) -> Future[bool]:
+def _start(mount_point: str, objects: int) -> Future[bool]:
     answer: Future[bool] = Future()
-    threading.Thread(
-        target=lambda: answer.set_result(_probe(mount_point, writes=writes)), daemon=True
-    ).start()
+    threading.Thread(target=lambda: answer.set_result(_probe(mount_point, objects)), daemon=True).start()
     return answer
 
 
-def _probe(mount_point: str, *, writes: bool) -> bool:
-    """Write to this host's file, or empty it. Returns False if the storage has failed."""
+def _probe(mount_point: str, objects: int) -> bool:
+    """Write a byte to the first objects of this host's file. Returns False if the storage has failed."""
     try:
         with _own_file(mount_point) as file:
-            if writes:
-                for index in range(_OBJECTS):
-                    os.pwrite(file, b"x", index * _OBJECT_BYTES)
-                os.fdatasync(file)
-            elif os.fstat(file).st_size:
+            if os.fstat(file).st_size > objects * _OBJECT_BYTES:
                 os.ftruncate(file, 0)  # CephFS counts the holes against quotas.
+            for index in range(objects):
+                os.pwrite(file, b"x", index * _OBJECT_BYTES)
+            os.fdatasync(file)
     except OSError as error:
         return error.errno in _NOT_ALLOWED
     return True

@@ -90,7 +90,7 @@ class OnCeph(Addressed):
         for effect in effects:
             if isinstance(effect, ProbeStorage):
                 self.writes += effect.writes
-                mount = ProbedMount("/nas", MountState.WORKS, fails_writes=effect.writes and self.is_paused)
+                mount = ProbedMount("/nas", MountState.WORKS, fails_writes=self.is_paused)
                 if harness.config.pnn in self.hung:
                     mount = ProbedMount("/nas", MountState.SILENT, is_hung=True)
                 self._queue.append((harness.config.pnn, StorageProbed((mount,))))
@@ -111,7 +111,15 @@ def test_a_busy_node_outlasts_a_pause_of_the_osds_and_gets_time_to_catch_up(is_l
     assert banned(cluster) == list(cluster.hung)
 
 
-def test_nodes_write_only_while_one_hangs_and_then_ban_it_without_delay():
+def test_a_pause_of_the_osds_is_a_warning_although_all_mounts_answer():
+    cluster = OnCeph()
+    for cluster.is_paused in (True, False):
+        cluster.advance(6)
+        warnings = [each.condition.code for each in cluster.nodes[0].node.state.history.warnings]
+        assert (codes.STORAGE_WRITES_FAIL in warnings) == cluster.is_paused
+
+
+def test_nodes_give_proof_only_while_one_hangs_and_then_ban_it_without_delay():
     cluster = OnCeph()
     cluster.advance(10)
     assert not cluster.writes

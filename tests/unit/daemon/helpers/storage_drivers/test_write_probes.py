@@ -21,14 +21,13 @@ def mounts(tmp_path):
     return [SimpleNamespace(mount_point=str(tmp_path), device="0:50")]
 
 
-def test_the_file_is_emptied_after_a_proof_and_is_no_file_of_a_share(mounts, tmp_path):
+def test_the_file_shrinks_after_a_proof_and_is_no_file_of_a_share(mounts, tmp_path):
     probes = WriteProbes()
     assert not probes.find_failing(mounts, LIMIT_S)
     (file,) = (tmp_path / DIRECTORY).iterdir()
-    assert file.stat().st_size
-    probes.prepare(mounts)
-    assert probes._probes["0:50"].result(LIMIT_S)
-    assert not file.stat().st_size and not has_files(str(tmp_path))
+    assert file.stat().st_size > 1
+    assert not probes.find_failing(mounts, LIMIT_S, is_proof=False)
+    assert file.stat().st_size == 1 and not has_files(str(tmp_path))
 
 
 def test_a_write_that_hangs_is_no_proof_and_gets_no_second_one(mounts, tmp_path, monkeypatch):
