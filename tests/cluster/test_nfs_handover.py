@@ -84,6 +84,22 @@ def test_a_lock_node_with_a_full_disk_grants_the_reclaims():
 
 
 @pytest.mark.release
+def test_locks_outlast_restarts_of_the_hosts_units_and_a_failover_to_a_full_disk():
+    with Bed(2, ["nfs"], booted=True) as bed, Lockers(bed, [3]) as lockers:
+        bed.on_all_nodes(
+            lambda host: bed.lab.shell(host, "for _ in 1 2 3; do systemctl restart nftables; done")
+        )
+        bed.on_all_nodes(lambda host: bed.lab.shell(host, "systemctl restart systemd-networkd"))
+        assert not logged(bed, "a grace period begins")
+        successor = other_than(bed, lock_node(bed))
+        # A second mount refuses writes as a full disk does.
+        bed.lab.shell(successor, "cd /var/lib; mount --rbind nfs nfs; mount -o remount,bind,ro nfs")
+        bed.stop_daemon(other_than(bed, successor))
+        assert not lockers.report().problems
+        assert bed.lab.shell(successor, "ls /var/lib/nfs/sm").strip()
+
+
+@pytest.mark.release
 def test_an_nfsv3_lock_is_released_after_its_address_has_moved_to_the_lock_node_or_away():
     with Bed(3, ["nfs"]) as bed, NfsHost(bed.lab) as one, NfsHost(bed.lab) as two:
         bed.wait_no_grace()

@@ -19,7 +19,7 @@ from ctdbpy.services.facts.locations import Share
 from ctdbpy.services.facts.nfs_servers import ConfiguredExport
 from ctdbpy.services.nfs import handover_client
 from ctdbpy.services.nfs.export_table import Export
-from ctdbpy.services.nfs.servers import statd_list
+from ctdbpy.services.nfs.servers import memory_lists
 from ctdbpy.services.runtime import commands, service_control
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.service_control import Daemon
@@ -133,7 +133,7 @@ class NfsServer(ABC):
         if _clear_statd_lists(directory):
             service_control.restart(self.event, self._statd)
         try:
-            statd_list.mount(directory / "sm")
+            memory_lists.mount(directory / "sm")
         except (ServiceError, OSError) as error:
             self.event.warnings.append(f"{error}; NFSv3 clients get no locks while '{directory}' is full")
 
@@ -144,7 +144,7 @@ class NfsServer(ABC):
         """
         self.stop_nfs()
         service_control.stop(self.event, self._statd)
-        statd_list.unmount()
+        memory_lists.unmount()
 
     def restart(self, service: str) -> None:
         """Restart the daemon that answers for an RPC service. Raises ServiceError."""

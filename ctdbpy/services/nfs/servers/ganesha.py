@@ -83,6 +83,9 @@ class Ganesha(NfsServer):
         if self._is_a_port_taken():
             self.event.warnings.append("a port of NFS-Ganesha is in use at 127.0.0.1; rpc.statd is restarted")
             service_control.restart(self.event, self._statd)
+        with suppress(ServiceError, OSError):
+            if self._client_list:
+                self._client_list.prepare()
         unmounted = self.unmounted_exports()
         if unmounted:
             self._check_removable(unmounted)

@@ -10,16 +10,18 @@ Source: nfs-ganesha 4.3, 6.5 and 15.13, src/SAL/recovery/recovery_fs.c.
 
 from __future__ import annotations
 
+import errno
 import os
 import re
 import shutil
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
 from ctdbpy.errors import ServiceError
+from ctdbpy.services.nfs.servers import memory_lists
 
 #: The ADDRESS for the clients of other nodes. New releases accept only an address, and all release the NFSv3
 #: locks that were taken at it. So this is the IPv4 dummy address, which no host has.
@@ -56,22 +58,36 @@ class ClientList:
                     for parent in Path(client).parents[:-1]:
                         (top / parent).rmdir()
 
-    def offer(self, clients: Iterable[str], *, with_marker: bool) -> None:
+    def prepare(self) -> None:
+        """Create the mount point that `offer` needs once the disk is full. Raises OSError."""
+        (self.root / TAKEOVER_ADDRESS).mkdir(parents=True, exist_ok=True)
+
+    def offer(self, clients: Collection[str], *, with_marker: bool) -> None:
         """List the clients of other nodes where NFS-Ganesha looks for them. Raises ServiceError.
 
         with_marker: add the file that says that a client has completed its last reclaim.
         """
         directory = self.root / TAKEOVER_ADDRESS / self.name
         try:
-            shutil.rmtree(directory, ignore_errors=True)
-            for client in (*filter(_is_safe_name, clients), _ABSENT_CLIENT):
-                (directory / client).mkdir(parents=True, exist_ok=True)
-                if with_marker:
-                    (directory / client / "reclaim_complete").touch()
+            try:
+                _write_list(directory, clients, with_marker=with_marker)
+            except OSError as error:
+                if error.errno not in (errno.ENOSPC, errno.EDQUOT, errno.EROFS):
+                    raise
+                memory_lists.mount(self.root / TAKEOVER_ADDRESS)
+                _write_list(directory, clients, with_marker=with_marker)
         except OSError as error:
             raise ServiceError(
                 f"cannot list clients for NFS-Ganesha in '{directory}': {error.strerror}"
             ) from None
+
+
+def _write_list(directory: Path, clients: Iterable[str], *, with_marker: bool) -> None:
+    shutil.rmtree(directory, ignore_errors=True)
+    for client in (*filter(_is_safe_name, clients), _ABSENT_CLIENT):
+        (directory / client).mkdir(parents=True, exist_ok=True)
+        if with_marker:
+            (directory / client / "reclaim_complete").touch()
 
 
 def _leaves(directory: Path) -> list[str]:

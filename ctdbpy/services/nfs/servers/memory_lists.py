@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Keeps the client list of a rpc.statd that systemd has started in memory, by a tmpfs on its directory `sm`.
+"""Keeps lists of clients in memory, by a tmpfs on their directory, so that a full disk costs no locks.
 
-On a full disk rpc.statd cannot note a client, and the lock manager refuses its locks and reclaims. The list
-need not outlast a reboot, because the cluster's database says whom to notify. A mount leaves the site's unit
-and nfs.conf as they are, and rpc.statd can still start without the cluster.
+These are the list of a rpc.statd that systemd has started, and that of the clients which NFS-Ganesha takes
+over. Neither has to outlast a reboot, because the cluster's database has the clients. A mount leaves the
+site's units and configuration as they are.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from typing import Final
 from ctdbpy.config.schema import mounts
 from ctdbpy.services.runtime import commands
 
-_SOURCE: Final = "ctdbpy-statd"
+_SOURCE: Final = "ctdbpy-nfs"
 _TIMEOUT_S: Final = 5.0
 
 
@@ -26,7 +26,7 @@ def mount(directory: Path) -> None:
     current = mounts.mount_of(str(directory))
     if current and current.kind == "tmpfs" and current.mount_point in ("/run", str(directory)):
         return
-    # rpc.statd runs as the owner of this directory.
+    # rpc.statd runs as the owner of its directory.
     old = directory.stat()
     options = f"nosuid,nodev,noexec,uid={old.st_uid},gid={old.st_gid},mode={stat.S_IMODE(old.st_mode):o}"
     with suppress(OSError):  # The host has no SELinux.
