@@ -15,8 +15,8 @@ import os
 import signal
 import socket
 import sys
+from contextlib import suppress
 
-from ctdbpy.host.logging.streams import print_error
 from ctdbpy.store.tdb import robust_mutexes_supported
 from ctdbpy.store.workers import sampler, waiter, worker
 from ctdbpy.store.workers.fork_ipc import COMMAND, STARTED, ForkCommand
@@ -71,7 +71,8 @@ class ForkServer:
             pid = os.fork()
         except OSError as error:
             # The daemon notices that the socket is closed.
-            print_error(f"cannot start a {command.name.lower()}: {error.strerror}")
+            with suppress(OSError):
+                print(f"cannot start a {command.name.lower()}: {error.strerror}", file=sys.stderr, flush=True)
             return
         if pid == 0:
             try:

@@ -16,13 +16,14 @@ import errno
 import os
 import select
 import socket
+import sys
 import time
 from collections import deque
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import NoReturn
 
 from ctdbpy.errors import ProtocolError, StoreError
-from ctdbpy.host.logging.streams import print_error
 from ctdbpy.store.disk_errors import describe_disk_error
 from ctdbpy.store.lock_holders import find_holders
 from ctdbpy.store.lost_files import is_lost
@@ -326,7 +327,8 @@ def run(connection: socket.socket) -> NoReturn:
     except (EOFError, ConnectionError):
         pass
     except (StoreError, ProtocolError) as error:
-        print_error(f"bulk worker: {error}")
+        with suppress(OSError):
+            print(f"bulk worker: {error}", file=sys.stderr, flush=True)
         status = 1
     # Exit without clean-up: the kernel releases robust mutexes only if they are still mapped. Child processes
     # that hold locks end with this one.
