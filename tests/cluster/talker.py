@@ -101,6 +101,8 @@ async def _hold(places: list[tuple[str, ...]]) -> None:
                 if not left and helper.pid not in told and wanted <= {each.address for each in addresses}:
                     told.append(helper.pid)
                     say(f"held {helper.pid}")
+            case inputs.RoutesDisturbed():
+                pass  # There are no event scripts.
             case _:
                 raise AssertionError(event)
 
