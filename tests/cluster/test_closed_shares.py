@@ -10,7 +10,7 @@ import pytest
 
 from ctdbpy.errors import LabError
 from ctdbpy.lab import wait_until
-from ctdbpy.lab.bed import CLIENT_NETWORK, TARGET, Bed
+from ctdbpy.lab.bed import CLIENT_NETWORK, EXPORT, TARGET, Bed
 from ctdbpy.lab.clients import smb
 from ctdbpy.lab.clients.nfs import MOUNTS, NfsHost
 from ctdbpy.lab.services import PASSWORD
@@ -141,3 +141,38 @@ def test_a_cluster_starts_without_a_share_and_still_moves_addresses_to_a_node_th
     bed.wait_balanced(90)
     wait(bed, "all are served", lambda: admissions(bed) == {True})
     bed.lab.wait_for(bed.host_of(portal), f"{luns} | grep lun2")
+
+
+def test_an_nfs_client_moves_with_its_lock_from_the_only_node_that_lacks_its_export(bed):
+    bed.wait_no_grace()
+    (address,) = bed.holders()["n0"]
+    with NfsHost(bed.lab) as host:
+        mount = MOUNTS[4](host, address, ARCHIVE)
+        file = mount.open("locked")
+        assert mount.lock(file)
+        bed.lab.shell("n0", f"umount -l {ARCHIVE}")
+
+        def has_reclaimed():
+            mount.write(file, 0, b"x")
+            return mount.reclaims_s
+
+        wait(bed, "the client has moved", has_reclaimed)
+        mount.unmount()
+
+
+def test_nodes_without_any_export_start_and_fail_over_their_other_shares(bed):
+    bed.ctl(f"export remove {EXPORT} --yes")
+    bed.on_all_nodes(bed.stop_daemon)
+    everywhere(bed, f"umount -l {ARCHIVE}")
+    bed.on_all_nodes(bed.start_daemon)
+    bed.wait_balanced(90)
+    everywhere(bed, "! pgrep -x ganesha.nfsd")
+    bed.stop_daemon("n0")
+    wait(bed, "the other node serves", lambda: serves(bed))
+    bed.start_daemon("n0")
+    bed.wait_balanced(90)
+    bed.add_export()
+    with NfsHost(bed.lab) as host:
+        MOUNTS[3](host, bed.addresses[0], EXPORT).unmount()
+    everywhere(bed, "mount -a")
+    wait(bed, "all are served", lambda: admissions(bed) == {True})
