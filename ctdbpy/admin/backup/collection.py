@@ -46,9 +46,9 @@ _LAST_TESTPARM: Final = Path("scripts/samba/smb.conf")
 _NFS: Final = ("/etc/exports", "/etc/exports.d/*.exports", "/etc/nfs.conf", "/etc/nfs.conf.d/*.conf")
 _DOMAIN: Final = ("/etc/krb5.conf", "/etc/krb5.conf.d/*", "/etc/nsswitch.conf")
 
-#: Options of smb.conf that name a file with more configuration.
 #: This include is no configuration: it lasts only while a file system is not mounted.
 _CLOSED_SHARES: Final = "/closed-shares/%R"
+#: Options of smb.conf that name a file with more configuration.
 _SAMBA_FILES: Final = frozenset({"include", "config file", "username map"})
 _SAMBA_KEYTAB: Final = "dedicated keytab file"
 _SAMBA_PRIVATE: Final = ("private dir", "private directory")
