@@ -27,8 +27,8 @@ class Danger(Answer):
     """Something that clients would lose.
 
     Attributes:
-        cause: `majority`, `lock`, `stale_databases`, `role`, `no_node`, `site`, `addresses`, `no_leader`
-            or `storage`.
+        cause: `majority`, `lock`, `stale_databases`, `role`, `no_node`, `site`, `shares`, `addresses`,
+            `no_leader` or `storage`.
     """
 
     cause: str

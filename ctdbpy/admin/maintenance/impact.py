@@ -33,6 +33,8 @@ ACTIONS: Final = {
 }
 #: A node reports one of these if its last check of the lock has failed.
 _LOCK_FAILS: Final = (codes.LOCK_FAILING, codes.LOCK_TIMEOUT, codes.LOCK_UNMOUNTED)
+#: A node that reports one of these can still be healthy.
+_NOT_SERVED: Final = (codes.SHARE_CLOSED, codes.SHARE_READ_ONLY, codes.LUN_NOT_SERVED)
 _TIMEOUT_S: Final = 2.0
 _ADDRESSES_SHOWN: Final = 5
 
@@ -50,6 +52,8 @@ class NodeFacts:
     data_status: str = ""
     #: It has the arbiter's vote, or can expect it.
     has_arbiter: bool = False
+    #: Its reports of shares, exports and LUNs that lack their storage.
+    not_served: frozenset[str] = frozenset()
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,6 +95,7 @@ def collect(connection: Connection) -> ClusterFacts:
             lock_fault="" if pnn == leader else _lock_fault(profile, report),
             data_status=profile.get("holding"),
             has_arbiter=pnn in arbiters and arbiters[pnn].status.can_vote,
+            not_served=_not_served(pnn, report),
         )
     return ClusterFacts(nodes, quorum, leader != UNKNOWN_PNN)
 
@@ -107,6 +112,11 @@ def _lock_fault(profile: Profile, report: ReasonReport) -> str:
         return profile.lock_doubt or "its cluster lock is not the leader's"
     found = (condition_of(each) for each in report.standing.entries if each.pnn == profile.pnn)
     return next((each.text for each in found if each.involves(*_LOCK_FAILS)), "")
+
+
+def _not_served(pnn: int, report: ReasonReport) -> frozenset[str]:
+    found = (condition_of(each) for each in report.standing.entries if each.pnn == pnn)
+    return frozenset(each.text for each in found if each.involves(*_NOT_SERVED))
 
 
 def after(facts: ClusterFacts, pnns: Collection[int], action: str, address: str = "") -> ClusterFacts:
@@ -199,6 +209,7 @@ def _losses(now: ClusterFacts, then: ClusterFacts) -> Iterator[tuple[str, str]]:
         return
     for site in sorted(lost_sites):
         yield "site", f"no healthy node is left at {f'site {site!r}' if site else 'the main site'}"
+    yield from _lost_shares(now, healthy)
     stranded = {address for each in now.nodes.values() for address in each.held}
     stranded -= {address for each in then.nodes.values() for address in each.held}
     stranded -= {address for each in healthy for address in each.available}
@@ -206,3 +217,11 @@ def _losses(now: ClusterFacts, then: ClusterFacts) -> Iterator[tuple[str, str]]:
         more = f" and {len(stranded) - _ADDRESSES_SHOWN} more" if len(stranded) > _ADDRESSES_SHOWN else ""
         shown = ", ".join(sorted(stranded)[:_ADDRESSES_SHOWN])
         yield "addresses", f"service ends at {shown}{more}: no other healthy node can take over"
+
+
+def _lost_shares(now: ClusterFacts, remaining: list[NodeFacts]) -> Iterator[tuple[str, str]]:
+    """A healthy node leaves, and each remaining one lacks something that it serves."""
+    for pnn, node in now.nodes.items():
+        lacking = [each.not_served - node.not_served for each in remaining]
+        if not node.flags and lacking and all(lacking):
+            yield "shares", f"no remaining node serves all that node {pnn} does: {min(lacking[0])}"

@@ -14,6 +14,7 @@ STOPPED, UNHEALTHY = NodeFacts(NodeFlag.STOPPED), NodeFacts(NodeFlag.UNHEALTHY)
 REMOTE = NodeFacts(remote_site="branch")
 HOLDER = NodeFacts(held=frozenset({"192.0.2.1"}), available=frozenset({"192.0.2.1"}))
 STANDBY = NodeFacts(available=HOLDER.held)
+LACKS_A, LACKS_B = NodeFacts(not_served=frozenset("A")), NodeFacts(not_served=frozenset("B"))
 ALONE = NodeFacts(data_status="running 7 2 0")
 BEHIND = NodeFacts(NodeFlag.STOPPED, data_status="stored 7 1 0-1")
 
@@ -38,6 +39,9 @@ BEHIND = NodeFacts(NodeFlag.STOPPED, data_status="stored 7 1 0-1")
         ("lock 0-1", [ALONE, BEHIND], "shutdown", ["stale_databases"]),
         ("lock 0-1", [HOLDER, UP], "disable", ["addresses"]),
         ("lock 0-1", [HOLDER, STANDBY], "disable", []),
+        ("lock 0-1", [LACKS_A, LACKS_B], "disable", ["shares"]),
+        ("lock 0-1", [LACKS_A, LACKS_A], "disable", []),
+        ("lock 0-1", [LACKS_A, UP], "disable", []),
         ("none 0", [UP, REMOTE], "stop", ["no_node"]),
         ("none 1", [REMOTE, UP], "shutdown", ["site"]),
         ("none 1", [REMOTE, UP, REMOTE], "shutdown", []),
