@@ -176,3 +176,17 @@ def test_nodes_without_any_export_start_and_fail_over_their_other_shares(bed):
         MOUNTS[3](host, bed.addresses[0], EXPORT).unmount()
     everywhere(bed, "mount -a")
     wait(bed, "all are served", lambda: admissions(bed) == {True})
+
+
+def test_a_node_that_serves_nothing_takes_no_address_from_an_unhealthy_one():
+    with Bed(2, ["smb"]) as bed:
+        script = "/etc/ctdb/events/legacy/99.site.script"
+        bed.lab.wait_for("n0", "grep /cluster /var/lib/ctdb/scripts/lasting/samba.mounts")
+        bed.ctl("node disable 0 --yes")
+        bed.lab.shell("n1", f"printf '#!/bin/sh\\ntest $1 != monitor\\n' >{script}; chmod +x {script}")
+        wait_for_status(bed, "99.site")
+        bed.lab.shell("n0", "umount -l /cluster")
+        bed.lab.wait_for("n0", "ctdb nodestatus | grep UNHEALTHY", timeout_s=60)
+        bed.ctl("node enable 0")
+        bed.ctl("ip distribute")
+        assert not bed.holders()["n0"] and serves(bed)

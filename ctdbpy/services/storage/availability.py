@@ -30,6 +30,7 @@ from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.script_database import Topic
 from ctdbpy.services.runtime.state import Lifetime, Marker, StateFile
 from ctdbpy.services.storage import mount_watcher, space
+from ctdbpy.wire.constants import NodeFlag
 
 #: The same peers have to be better for so long. An administrator unmounts on one node after the other.
 DELAY_S: Final = actions.UNHEALTHY_FOR_SHARE.delay_s
@@ -211,10 +212,11 @@ def _compare(
             peers = dict.fromkeys(last.better)
 
     gains = _find_gains(event, own_failed, _failed_probes({service: faults}), peers)
-    # A peer that is too busy to answer stays what it was.
-    silent = [pnn for pnn in last.better if faults and pnn in peers and peers[pnn] is None]
+    # A peer that is too busy to answer stays what it was. For a node that starts, it counts as better.
+    presumed = list(peers) if is_starting else last.better
+    silent = [pnn for pnn in presumed if faults and pnn in peers and peers[pnn] is None]
     better = sorted([*gains, *silent])
-    standing = _advance(last, better, 0.0 if is_starting else delay_s, is_proven=bool(gains))
+    standing = _advance(last, better, 0.0 if is_starting else delay_s, is_proven=is_starting or bool(gains))
     try:
         _STANDING.of(service).write(event, standing)
     except CheckError:
@@ -260,14 +262,18 @@ def _advance(last: _Standing, better: list[int], delay_s: float, *, is_proven: b
 def _survey(
     event: ScriptEvent, service: str, faults: dict[str, Fault], own_failed: set[str]
 ) -> tuple[Mapping[int, set[str] | None], float]:
-    """The probes that each healthy peer fails, or None if it does not answer; and the delay for that."""
+    """The probes that each peer fails, or None if it does not answer; and the delay for that."""
     with Connection(configured.daemon_socket(event), timeout_s=_TIMEOUT_S) as connection:
         nodes = Cluster(connection).nodes()
         healthy = [each.pnn for each in nodes if not each.flags and each.pnn != connection.pnn]
         profiles = profiles_of(connection)
         published = [pnn for pnn in healthy if pnn not in profiles]
+        # A node that serves nothing must not take the addresses of one that is unhealthy for another reason.
+        serves_nothing = _own_probes(event) <= own_failed
+        ignored = NodeFlag.UNHEALTHY if serves_nothing else NodeFlag(0)
+        rivals = [each.pnn for each in nodes if not each.flags & ~ignored and each.pnn != connection.pnn]
         peers = _ask(
-            connection, [pnn for pnn in healthy if pnn in profiles], _failed_probes({service: faults})
+            connection, [pnn for pnn in rivals if pnn in profiles], _failed_probes({service: faults})
         )
         if profiles and not published and not _HAS_PUBLISHED.exists(event):
             return peers, DELAY_S

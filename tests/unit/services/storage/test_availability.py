@@ -83,3 +83,8 @@ def test_a_peer_that_does_not_answer_neither_begins_nor_ends_a_move(fails):
 
 def test_a_starting_node_takes_no_address_from_a_better_one(fails):
     assert fails(0, "A", "", has_addresses=False)
+
+
+def test_a_starting_node_waits_for_the_answer_of_a_busy_peer(fails):
+    assert fails(0, "A", None, has_addresses=False)
+    assert not fails(1, "A", "A", has_addresses=False)
