@@ -31,6 +31,7 @@ class LogFile(logging.Handler):
         self._error = ""
         self._missed_lines = 0
         self._ends_within_line = False
+        self._has_warned_of_old_file = False
         self._reopen()
 
     def emit(self, record: logging.LogRecord) -> None:
@@ -70,7 +71,11 @@ class LogFile(logging.Handler):
             self.must_reopen, self._error = True, str(error.strerror)
             if self._is_deleted():
                 self.close_file()
+            elif not self._has_warned_of_old_file:
+                text = f"cannot open '{self.path}': {self._error}; still writing to the old file"
+                self._has_warned_of_old_file = self._write(self.format(warning_record(text)))
             return
+        self._has_warned_of_old_file = False
         os.set_blocking(fd, True)
         self.close_file()
         self._fd = fd
