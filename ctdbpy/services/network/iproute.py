@@ -61,8 +61,9 @@ def require_link(interface: str) -> None:
             return
         if "UP" not in flags:
             ip("link", "set", interface, "up")
-    fault = "does not exist" if flags is None else "has no link"
-    raise ServiceError(f"interface '{interface}' {fault}")
+    if flags is None:
+        raise ServiceError(f"interface '{interface}' does not exist")
+    raise ServiceError(f"interface '{interface}' has no link")
 
 
 def can_route_from(address: str) -> bool:
