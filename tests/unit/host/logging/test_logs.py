@@ -156,7 +156,8 @@ def test_a_file_that_cannot_be_opened_again_stays_in_use(tmp_path: Path) -> None
         (tmp_path / "d").touch()
         logs.reopen()
         LOG.warning("after")
-    assert texts(tmp_path / "e" / "log") == ["WARNING: after"]
+    warning, line = texts(tmp_path / "e" / "log")
+    assert warning.endswith("still writing to the old file") and line == "WARNING: after"
 
 
 def test_a_log_on_a_full_disk_can_be_rotated_and_closed(capfd: pytest.CaptureFixture[str]) -> None:
