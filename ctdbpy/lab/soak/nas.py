@@ -280,9 +280,10 @@ class Nas:
     def mds_crashes(self) -> int:
         """Return how often Ceph's MDS has crashed."""
         logs = [self.lab.path(host, "/var/log/ceph/ceph-mds.a.log") for host in self.lab.layout.servers]
-        return sum(
-            path.read_bytes().count(b"--- end dump of recent events") for path in logs if path.exists()
-        )
+        text = b"".join(path.read_bytes() for path in logs if path.exists())
+        # It also dumps its recent events when it is told to restart.
+        restarts = re.findall(rb"^\d.* respawn!$", text, re.MULTILINE)
+        return text.count(b"--- end dump of recent events") - len(restarts)
 
     def _unit_events(self, host: str) -> list[tuple[float, str, int]]:
         return unit.read_events(self.lab.path(host, DAEMON_OUTPUT).read_text("utf-8", "replace"))
