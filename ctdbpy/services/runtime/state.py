@@ -132,6 +132,8 @@ def write(path: Path, value: object) -> None:
             # No fsync needed: after a power failure 00.ctdb deletes these files anyway.
             temporary.rename(path)
     except OSError as error:
+        with suppress(OSError):
+            temporary.unlink()
         raise CheckError(f"cannot write '{path}': {error.strerror}") from None
 
 

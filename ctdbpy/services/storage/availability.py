@@ -112,7 +112,10 @@ def on_mounts_changed(
     troubles = sorted(unmounted)
     troubles += [f"{at} is read-only" for at in mount_points if at in table and table[at].is_read_only]
     if troubles != (_ANNOUNCED.of(service).read(event) or []):
-        _ANNOUNCED.of(service).write(event, troubles)
+        if troubles:
+            _ANNOUNCED.of(service).write(event, troubles)
+        else:
+            _ANNOUNCED.of(service).delete(event)
         supervisor.request_check(event)
 
     was_due = _read_standing(event, service).is_due

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import os
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import NotRequired, TypedDict
@@ -93,3 +94,10 @@ def test_each_subject_has_its_own_file(event: ScriptEvent) -> None:
     stopped.of("samba").set(event)
     assert (event.state / "lasting/samba.stopped").exists()
     assert not stopped.of("nfs").exists(event)
+
+
+def test_a_write_to_a_full_disk_leaves_no_file(event, tmp_path):
+    (tmp_path / f"record.{os.getpid()}").symlink_to("/dev/full")
+    with pytest.raises(CheckError, match="No space"):
+        FILE.write(event, Record(1))
+    assert not list(tmp_path.iterdir())
