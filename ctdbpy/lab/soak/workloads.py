@@ -34,7 +34,8 @@ _COMMIT_TIMEOUT_S: Final = 60.0
 _PROBE_TIMEOUT_S: Final = 10.0
 _RECORD_BYTES: Final = 16
 _READ_BYTES: Final = 1 << 16
-_DBWRAP_TOOL: Final = "dbwrap_tool --persistent soak.tdb"
+#: Without the option, an smb.conf that does not load would make it write to a local file.
+_DBWRAP_TOOL: Final = "dbwrap_tool --option=clustering=yes --persistent soak.tdb"
 _ISCSI_WRITER: Final = "the iSCSI writer"
 _BUSY: Final = (smb.SHARING_VIOLATION, smb.LOCK_NOT_GRANTED, smb.LOCK_CONFLICT)
 
