@@ -32,8 +32,16 @@ class Grace:
     @property
     def is_running(self) -> bool:
         """Whether the server is certainly in a grace period."""
-        state = self._state
-        return state.now_s < self._renewed_s + max(state.traits.grace_s - MARGIN_S, 2 * _RENEW_S)
+        return self._state.now_s < self._certain_until_s
+
+    @property
+    def has_expired(self) -> bool:
+        """Whether the server's timer has run out, so that it may have granted locks."""
+        return self._state.now_s >= self._certain_until_s + MARGIN_S
+
+    @property
+    def _certain_until_s(self) -> float:
+        return self._renewed_s + max(self._state.traits.grace_s - MARGIN_S, 2 * _RENEW_S)
 
     @property
     def is_missing(self) -> bool:

@@ -70,7 +70,11 @@ class Handover:
 
     def step(self, now_s: float, event: inputs.Input) -> list[Effect]:
         """Handle one input. The effects have to be started in their order."""
+        was_in_grace = bool(self._grace.reason) and self._grace.is_running
         self.state.advance(now_s)
+        if was_in_grace and self._grace.has_expired:
+            self._stalls.on_grace_missed()
+            self.roles.on_stalled()
         self._handle(event)
         self._reconcile()
         found, self.state.effects = self.state.effects, []

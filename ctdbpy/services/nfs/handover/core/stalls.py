@@ -5,6 +5,8 @@ The server checks for a grace period only when a request arrives. One that an ou
 get a lock that another server has released for its client to reclaim. So a stalled server hands its roles
 over to itself: its clients get no answer, and it releases all their state when the requests have ended.
 Until then, no node admits clients.
+
+The same holds for a server whose grace period has run out while its host was paused.
 """
 
 from __future__ import annotations
@@ -47,6 +49,14 @@ class Stalls:
     def reset(self) -> None:
         """The server is a new one, or has accepted new requests."""
         self._phase, self._checked_s = _Phase.UNCHECKED, NEVER
+
+    def on_grace_missed(self) -> None:
+        """This host was paused, so it could neither renew the grace period nor block the ports."""
+        state = self._state
+        self._phase, self._since_service_s, self._seen_s = _Phase.STALLED, state.service_s, state.now_s
+        state.warn(
+            "the grace period has run out while this host was paused: its clients have to reclaim, too"
+        )
 
     def on_checked(self, *, is_stalled: bool) -> None:
         state = self._state

@@ -337,6 +337,16 @@ def test_no_client_reclaims_before_a_stalled_server_has_released_what_late_reque
     assert log.index(f"released the state of the clients of {C}") < log.index("may reclaim")
 
 
+@pytest.mark.parametrize("pause_s", [1, 25])
+def test_a_server_whose_grace_period_has_run_out_in_a_pause_of_its_host_counts_as_stalled(pause_s):
+    world = busy()
+    world.move(A, world.nodes[1])
+    machine = world.nodes[2].machine
+    machine.step(world.now_s + pause_s, inputs.Woken())
+    machine.validate()
+    assert machine.roles.by_name[C].has_late_requests == (pause_s > world.traits.grace_s)
+
+
 def test_no_client_reclaims_while_a_stalled_server_is_cut_off_but_not_left_out():
     world = busy()
     for node, stall_s in zip(world.nodes, (2, 2, 16), strict=True):
