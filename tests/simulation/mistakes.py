@@ -512,7 +512,7 @@ def an_old_answer_on_the_disk_counts(patch: pytest.MonkeyPatch) -> None:
 
 
 def others_always_have_the_disk(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(SharedDisk, "_peers_reach_disk", lambda _self: True)
+    patch.setattr(SharedDisk, "_has_better_peer", lambda _self, _own: True)
 
 
 def a_node_goes_without_ranges(patch: pytest.MonkeyPatch) -> None:
