@@ -86,7 +86,9 @@ def stop_smbd_in_record(
             while not is_over.is_set():
                 open_and_close(client)
 
-    victim = connect(address, _FOREVER_S)
+    # A node that is banned meanwhile never answers the login.
+    victim = connect(address, timeout_s)
+    victim.set_timeout(_FOREVER_S)
     listing = f"ss -Htnp state established src {address}:{smb.PORT} dport {victim.port}"
     threading.Thread(target=keep_busy, args=(victim,), daemon=True).start()
     try:

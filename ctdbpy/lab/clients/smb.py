@@ -203,6 +203,10 @@ class SmbConnection:
         self._socket.sendall(struct.pack(">I", len(message)) + message)
         return message_id
 
+    def set_timeout(self, timeout_s: float) -> None:
+        """Wait this long for each further response."""
+        self._socket.settimeout(timeout_s)
+
     def receive(self) -> Iterator[SmbResponse]:
         """Wait for data, and yield the complete responses, except interim ones (STATUS_PENDING)."""
         part = self._socket.recv(_READ_BYTES)
