@@ -101,6 +101,8 @@ REFUSED = {
     "Shares.Setup": "node",
     "Shares.UndoSetup": "node",
     "Users.Add": "cannot use the user",
+    "Users.Disable": "cannot find the user",
+    "Users.Enable": "cannot find the user",
     "Users.Remove": "cannot find the user",
     "Users.Set": "no setting",
     "Users.SetPassword": "cannot use this password",

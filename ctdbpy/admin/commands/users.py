@@ -11,11 +11,21 @@ from ctdbpy.admin.commands.answers import Answer, Done
 from ctdbpy.admin.commands.definition import Role, command
 from ctdbpy.admin.commands.serving import find_serving_node
 from ctdbpy.admin.nas import actions
-from ctdbpy.admin.nas.change import Changes, Current, change, drop, put, read, require_ready, run_here
+from ctdbpy.admin.nas.change import (
+    Changes,
+    Current,
+    Outcome,
+    change,
+    drop,
+    put,
+    read,
+    require_ready,
+    run_here,
+)
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.errors import ClientError, InvalidArgument, NotFound
 from ctdbpy.services.nas.document import Document
-from ctdbpy.services.nas.entries import SAMBA, Account, SambaSetup, Share, select
+from ctdbpy.services.nas.entries import SAMBA, Account, Export, SambaSetup, Share, select
 from ctdbpy.services.nas.kinds.account.model import USERS, Group, User
 from ctdbpy.services.nas.kinds.share import lists
 from ctdbpy.services.runtime.node_actions import run_on_node
@@ -32,6 +42,7 @@ class LocalUser(Answer):
         groups: The primary group comes first.
         can_log_in: The user has an SMB password, and is not disabled.
         is_managed: False for an SMB user whose accounts were made by hand. Only the name is known then.
+        is_disabled: By 'user disable', or with Samba's own tools.
     """
 
     user: str
@@ -40,6 +51,7 @@ class LocalUser(Answer):
     groups: tuple[str, ...]
     can_log_in: bool
     is_managed: bool
+    is_disabled: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,11 +81,16 @@ class LocalGroups(Answer):
 def list_(cluster: Cluster) -> LocalUsers:
     """Show the local users."""
     document, logins = _read_accounts(cluster)
-    rows = [
-        LocalUser(e.name, e.id, e.description, (e.group, *e.groups), logins.pop(e.identity, False), True)
-        for e in document.values(User)
-    ]
-    rows += [LocalUser(name, None, "", (), is_enabled, False) for name, is_enabled in logins.items()]
+    rows = []
+    for user in document.values(User):
+        is_enabled = logins.pop(user.identity, None)
+        is_disabled = bool(user.disabled) if is_enabled is None else not is_enabled
+        groups = (user.group, *user.groups)
+        rows.append(
+            LocalUser(user.name, user.id, user.description, groups, bool(is_enabled), True, is_disabled)
+        )
+    for name, is_enabled in logins.items():
+        rows.append(LocalUser(name, None, "", (), is_enabled, False, not is_enabled))
     return LocalUsers(tuple(sorted(rows, key=lambda each: each.user.lower())))
 
 
@@ -158,7 +175,38 @@ def set_password(cluster: Cluster, *, user: str, password: str) -> Done:
     if not document.is_on(SambaSetup()):
         change(cluster, lambda _current: {}, scripts=[SAMBA]).require_success("cannot set up Samba")
     run_here(cluster, actions.SET_PASSWORD, name=user, password=password)
+    if found.disabled:
+        return Done(f"{found} has the new password, and stays disabled")
     return Done(f"{found} has the new password")
+
+
+@command("Users", Role.ADMINISTER)
+def disable(cluster: Cluster, *, user: str) -> Done:
+    """Refuse a user's SMB logins, and end the user's SMB connections. The password and all rights stay."""
+    outcome = _set_disabled(cluster, user, is_disabled=True)
+    document, logins = _read_accounts(cluster)
+    found = _find(document, User(user))
+    if logins.get(found.identity):
+        raise ClientError(f"{found} can still log in: {outcome.warning or 'see ctdbctl status'}")
+    if found.identity not in logins:
+        outcome.warnings.append("the cluster has no SMB password of this user, so no login has changed")
+    if document.values(Export):
+        outcome.warnings.append(f"NFS clients do not log in, and can still use the id {found.id}")
+    return Done(f"{found} is disabled; the password and all rights stay", warning=outcome.warning)
+
+
+@command("Users", Role.ADMINISTER)
+def enable(cluster: Cluster, *, user: str) -> Done:
+    """Let a disabled user log in again, with the same password and rights."""
+    document, logins = _read_accounts(cluster)
+    found = _find(document, User(user))
+    if found.disabled is False and logins.get(found.identity) is False:
+        # The user was disabled by hand since. The nodes enable a user only when the entry changes.
+        _set_disabled(cluster, user, is_disabled=True)
+    outcome = _set_disabled(cluster, user, is_disabled=False)
+    if found.identity not in logins:
+        outcome.warnings.append("the user has no SMB password yet; see 'ctdbctl user password'")
+    return Done(f"{found} is enabled", warning=outcome.warning)
 
 
 @command("Users", Role.ADMINISTER, confirm="'{user}' will be disconnected, and loses all access; files stay")
@@ -206,6 +254,15 @@ def add_group(cluster: Cluster, *, group: str, gid: int = 0) -> Done:
 def remove_group(cluster: Cluster, *, group: str) -> Done:
     """Remove a group from all nodes and from the lists of shares, and end its members' SMB connections."""
     return _remove(cluster, Group(group.removeprefix("@")))
+
+
+def _set_disabled(cluster: Cluster, name: str, *, is_disabled: bool) -> Outcome:
+    def edit(current: Current) -> Changes:
+        return put(replace(_find(current.document, User(name)), disabled=is_disabled))
+
+    outcome = change(cluster, edit)
+    outcome.require_success(f"cannot change {User(name)} on all nodes, see 'ctdbctl user list'")
+    return outcome
 
 
 def _remove(cluster: Cluster, asked: User | Group) -> Done:

@@ -241,6 +241,8 @@ class UsersService(Service[C]):
     add = Method(_users.add)
     set = Method(_users.set_)
     set_password = Method(_users.set_password)
+    disable = Method(_users.disable)
+    enable = Method(_users.enable)
     remove = Method(_users.remove)
 
 

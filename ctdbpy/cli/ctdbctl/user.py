@@ -24,6 +24,7 @@ def _format_users(answer: Answer) -> str:
     rows = [
         {
             **{column: each[column] for column in ("user", "id", "groups", "description", "can_log_in")},
+            "disabled": each.get("is_disabled", False),
             "made_by": "ctdbctl" if each["is_managed"] else "hand",
         }
         for each in answer["users"]
@@ -67,6 +68,8 @@ def set_password(session: Session, name: str, password_file: BinaryIO | None) ->
     session.show_result(session.run(users.set_password, user=name, password=password))
 
 
+derive(user, users.disable)
+derive(user, users.enable)
 derive(user, users.remove)
 
 

@@ -45,5 +45,5 @@ def set_password(event: ScriptEvent, *, name: str, password: str) -> None:
             raise NotFound(f"cannot find the user {name!r}; see 'ctdbctl user list'")
         if not account_files.read().has(user):
             raise ServiceError(f"cannot set the password: this node lacks {user}; see 'ctdbctl status'")
-        passwords.store(user.name, password)
+        passwords.store(user.name, password, is_disabled=bool(user.disabled))
     trail.record(event, Change(user.key, CHANGED, (Difference("password", None, HIDDEN),)))

@@ -23,6 +23,7 @@ from ctdbpy.services.nas.document import Document
 from ctdbpy.services.nas.entries import SAMBA, WINBIND, Changes, SambaSetup, Service, Share
 from ctdbpy.services.nas.hosts import account_files
 from ctdbpy.services.nas.hosts.local import local_host
+from ctdbpy.services.nas.kinds.account import logins
 from ctdbpy.services.nas.kinds.account.kind import removed_users, write_accounts
 from ctdbpy.services.nas.kinds.account.model import User
 from ctdbpy.services.nas.kinds.share.registry import RegistryShares
@@ -60,6 +61,7 @@ def restore_samba(
     standalone.export_databases(event, read, configuration)
     with local_host(event) as host:
         _delete_passwords(Run(host, document))
+        _switch_logins(document)
         warnings = _apply_shares(document, configuration, is_registry_lost=not read(standalone.REGISTRY))
         write_marker(paths)
         setup.make_standalone()
@@ -89,6 +91,7 @@ def update_document(event: ScriptEvent) -> None:
         with store.transaction(event) as document:
             _turn_samba_off(event, document)
             _keep_removals(document)
+            _keep_enabled(document)
     marker.unlink(missing_ok=True)
 
 
@@ -111,6 +114,25 @@ def _keep_removals(document: Document) -> None:
             del document.entries[user.key]
         elif groups != user.groups:
             document.amend({user.key: replace(user, groups=groups)})
+
+
+def _keep_enabled(document: Document) -> None:
+    """Do not disable the users again whom the administrator has enabled meanwhile."""
+    with suppress(ServiceError):  # A broken smb.conf must not keep the daemon from starting.
+        for user in _to_switch(document):
+            document.amend({user.key: replace(user, disabled=None)})
+
+
+def _switch_logins(document: Document) -> None:
+    """Finish disabling and enabling users in the host's own passdb.tdb."""
+    for user in _to_switch(document):
+        passwords.set_enabled(user.name, is_enabled=not user.disabled, is_clustered=False)
+
+
+def _to_switch(document: Document) -> list[User]:
+    if all(user.disabled is None for user in document.values(User)):
+        return []
+    return logins.to_switch(document, passwords.users(is_clustered=False))
 
 
 def _delete_passwords(run: Run) -> None:

@@ -26,7 +26,13 @@ from ctdbpy.wire.constants import RunState
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.records import db_id_of
 
-_WATCHED: Final = ("ctdbpy_shares.tdb", "ctdbpy_domain.tdb", "registry.tdb", alerts_node.DATABASE)
+_WATCHED: Final = (
+    "ctdbpy_shares.tdb",
+    "ctdbpy_domain.tdb",
+    "registry.tdb",
+    "passdb.tdb",
+    alerts_node.DATABASE,
+)
 _DAEMON_TIMEOUT_S: Final = 5.0
 
 

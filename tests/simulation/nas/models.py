@@ -390,17 +390,26 @@ class Accounts(Model):
             self.userdel()  # It has waited for the lock.
 
     def with_password(self):
-        return set(self.world.passwords)
+        return {name: name not in self.world.disabled for name in self.world.passwords}
+
+    def set_enabled(self, name, *, is_enabled):
+        self.step(f"set the flags of {name}")
+        if is_enabled:
+            self.world.disabled.discard(name)
+        else:
+            self.world.disabled.add(name)
 
     def delete_password(self, name):
         self.step(f"delete the password of {name}")
         if name not in self.rows("passwd"):
             raise ServiceError(f"pdbedit cannot find the account {name!r}")
         self.world.passwords.remove(name)
+        self.world.disabled.discard(name)
 
-    def end_sessions(self, uids):
+    def end_sessions(self, uids, *, on_all_nodes=False):
         self.step("end sessions")
-        self.sessions -= set(uids)
+        for node in self.world.nodes if on_all_nodes else [self.node]:
+            node.host.accounts.sessions -= set(uids)
 
     def note_drift(self, drift, document):
         pass

@@ -31,6 +31,7 @@ class World:
         self.records = {}
         self.registry = {"global": {}}
         self.passwords = set()
+        self.disabled = set()
         self.files = {}
         self.lock_holder = None
         self.steps = 0

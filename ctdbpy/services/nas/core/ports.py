@@ -277,14 +277,17 @@ class Accounts(Protocol):
     def editing(self) -> AbstractContextManager[dict[str, str]]:
         """Like `read`, under the host's lock. The block's changes are stored, one file after the other."""
 
-    def with_password(self) -> Collection[str]:
-        """The users who have an SMB password, in lower case."""
+    def with_password(self) -> Mapping[str, bool]:
+        """The users who have an SMB password, in lower case, and whether each is enabled."""
+
+    def set_enabled(self, name: str, *, is_enabled: bool) -> None:
+        """Enable or disable a user who has an SMB password."""
 
     def delete_password(self, name: str) -> None:
         """Delete an SMB password. Samba can do this only while the host still has the account."""
 
-    def end_sessions(self, uids: Collection[int]) -> None:
-        """End the SMB connections of these users on this node."""
+    def end_sessions(self, uids: Collection[int], *, on_all_nodes: bool = False) -> None:
+        """End the SMB connections of these users on this node, or on all, whatever release they run."""
 
     def note_drift(self, drift: list[Drift], document: DesiredState) -> None:
         """Have the status name these changes for a while, or until a command changes their accounts."""

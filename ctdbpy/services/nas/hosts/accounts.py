@@ -9,16 +9,20 @@ import signal
 from collections.abc import Collection
 from contextlib import AbstractContextManager, suppress
 from dataclasses import dataclass
+from typing import Final
 
 from ctdbpy.services.clients.smbstatus import SmbStatus
 from ctdbpy.services.nas import account_notices, store
 from ctdbpy.services.nas.core.ports import Drift
 from ctdbpy.services.nas.core.state import DesiredState
 from ctdbpy.services.nas.hosts import account_files
+from ctdbpy.services.runtime import commands
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.smb import passwords, smbd
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.records import db_id_of
+
+_TIMEOUT_S: Final = 10
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,13 +37,16 @@ class HostAccounts:
     def editing(self) -> AbstractContextManager[dict[str, str]]:
         return account_files.editing()
 
-    def with_password(self) -> Collection[str]:
+    def with_password(self) -> dict[str, bool]:
         return smb_users(self.event)
+
+    def set_enabled(self, name: str, *, is_enabled: bool) -> None:
+        passwords.set_enabled(name, is_enabled=is_enabled)
 
     def delete_password(self, name: str) -> None:
         passwords.delete(name)
 
-    def end_sessions(self, uids: Collection[int]) -> None:
+    def end_sessions(self, uids: Collection[int], *, on_all_nodes: bool = False) -> None:
         """End whole connections, because Samba cannot end one session of several."""
         if not smbd.is_running(self.event):
             return
@@ -47,9 +54,14 @@ class HostAccounts:
             own = str(connection.pnn)
         for process, sessions in SmbStatus().sessions.items():
             pnn, _, pid = process.partition(":")
-            if pnn == own and any(session.uid in uids for session in sessions):
+            if not any(session.uid in uids for session in sessions):
+                continue
+            if pnn == own:
                 with suppress(ProcessLookupError):
                     os.kill(int(pid), signal.SIGTERM)
+            elif on_all_nodes:
+                # This fails if the process has just ended.
+                commands.run(["smbcontrol", process, "shutdown"], timeout_s=_TIMEOUT_S, check=False)
 
     def note_drift(self, drift: list[Drift], document: DesiredState) -> None:
         notices = [account_notices.of_drift(each, document.revision_of(each.key)) for each in drift]

@@ -19,7 +19,7 @@ from ctdbpy.services.nas.core.ports import Drift
 from ctdbpy.services.nas.core.run import Run
 from ctdbpy.services.nas.core.state import DesiredState
 from ctdbpy.services.nas.core.value import NODE, Changes, select
-from ctdbpy.services.nas.kinds.account import drift, model
+from ctdbpy.services.nas.kinds.account import drift, logins, model
 from ctdbpy.services.nas.kinds.account.model import Account, Group, NextId, User
 from ctdbpy.services.nas.kinds.account.tables import AccountTables
 
@@ -42,10 +42,15 @@ class AccountKind(Kind):
         return model.conflicts(document.values(User), document.values(Group))
 
     def render(self, run: Run) -> None:
-        """Do all the work. No server has to load an account, so there is nothing left for `apply`."""
+        """Write the host's files. No server has to load an account."""
         # This comes first, because Samba needs an account to delete its password.
         _delete_passwords(run)
         write_accounts(run)
+
+    def apply(self, run: Run) -> None:
+        """Disable and enable users. All nodes share those flags, so a node's start need not wait for this."""
+        if not run.is_starting:
+            logins.apply(run)
 
 
 def new_accounts(document: DesiredState, changes: Changes) -> dict[str, Account]:
@@ -130,7 +135,9 @@ def _losing_rights(run: Run) -> set[int]:
     uids = {user.id for user in removed_users(run)}
     for user in run.due(User):
         old = run.last_applied(user)
-        if old is not None and (old.id != user.id or old.all_groups - user.all_groups):
+        if old is None:
+            continue
+        if user.disabled or old.id != user.id or old.all_groups - user.all_groups:
             uids.add(old.id)
     return uids
 

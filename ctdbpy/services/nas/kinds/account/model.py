@@ -90,18 +90,31 @@ class Group(Account):
 
 @dataclass(frozen=True, slots=True)
 class User(Account):
-    """A local user. group: the primary one. groups: the others. Only Samba has the password."""
+    """A local user. Only Samba has the password.
+
+    Attributes:
+        group, groups: The primary group, and the others.
+        disabled: What the administrator has last asked for, if anything; see `logins`.
+    """
 
     KIND = "user"
 
     description: str = ""
     group: str = USERS
     groups: list[str] = field(default_factory=list)
+    disabled: bool | None = None
 
     @property
     def all_groups(self) -> set[str]:
         """The primary group and the others."""
         return {self.group, *self.groups}
+
+    def completed(self, old: Self | None) -> Self:
+        """A file that does not mention `disabled` enables nobody."""
+        user = Account.completed(self, old)
+        if old is not None and self.disabled is None:
+            return replace(user, disabled=old.disabled)
+        return user
 
     def normalized(self) -> User:
         return replace(self, groups=sorted(set(self.groups)))
