@@ -10,11 +10,11 @@ from ctdbpy.admin.nas import actions
 from ctdbpy.admin.nas.change import Changes, Current, Outcome, change, put, require_ready, run_here
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.errors import ClientError, InvalidArgument
+from ctdbpy.services.access.tree_permissions import NAMED_MAX, Result
 from ctdbpy.services.nas.entries import Share
 from ctdbpy.services.nas.kinds.share import lists
 from ctdbpy.services.nas.kinds.share.planning import needs_grant
 from ctdbpy.services.storage.acls import Access
-from ctdbpy.services.storage.tree_permissions import NAMED_MAX, Result
 
 
 def set_access(

@@ -15,6 +15,7 @@ from pathlib import PurePosixPath
 from typing import Final, TypedDict
 
 from ctdbpy.errors import NotFound, ServiceError
+from ctdbpy.services.access.tree_permissions import NAMED_MAX, Result, TreeChange, walk
 from ctdbpy.services.audit import trail
 from ctdbpy.services.audit.model import CHANGED, Change, Difference
 from ctdbpy.services.nas import store
@@ -28,7 +29,6 @@ from ctdbpy.services.storage import direct_directory, shared_directory
 from ctdbpy.services.storage.acls import Access, Account
 from ctdbpy.services.storage.cephfs_sessions import Sessions
 from ctdbpy.services.storage.shared_directory import MountedDirectory, OpenDirectory
-from ctdbpy.services.storage.tree_permissions import NAMED_MAX, Result, TreeChange
 
 #: After this time `pass_down` returns, and the command calls it again.
 _BATCH_S: Final = 5.0
@@ -77,13 +77,14 @@ def pass_down(
     top = PurePosixPath(own.path)
     level = Access(access) if access else None
     spared = _spared(document, own, name, is_revoked=level is None)
-    change = TreeChange(account, level, _aliases(account, name), spared, *_creation_masks(event, own))
+    change = TreeChange(account, level, _aliases(account, name), spared, _parameters(event, own))
     batch = Batch(counts={}, examples={}, kept={}, after=None)
     with _opened(own) as directory:
         if after is None:
             _record(event, own, name, access)
         deadline_s = time.monotonic() + _BATCH_S
-        for place, result, reason in change.walk(directory, None if after is None else tuple(after)):
+        for visit in walk(directory, change, writes=True, after=None if after is None else tuple(after)):
+            place, result, reason = visit.place, visit.result, visit.reason
             batch["counts"][result] = batch["counts"].get(result, 0) + 1
             if reason:
                 batch["examples"].setdefault(result, f"{str(top.joinpath(*place))!r}: {reason}")
@@ -130,13 +131,9 @@ def _record(event: ScriptEvent, share: Share, name: str, access: int | None) -> 
     trail.record(event, Change(share.key, CHANGED, (Difference(f"permissions.{name}", None, level),)))
 
 
-def _creation_masks(event: ScriptEvent, share: Share) -> tuple[int, int]:
-    """The bits that smbd allows a new file, and a new folder."""
+def _parameters(event: ScriptEvent, share: Share) -> dict[str, str]:
     sections = setup.current_configuration(event).sections
-    parameters = {**sections["global"], **sections.get(share.name, {})}
-    if parameters["inherit permissions"].lower() == "yes":
-        return 0o777, 0o777
-    return int(parameters["create mask"], 8), int(parameters["directory mask"], 8)
+    return {**sections["global"], **sections.get(share.name, {})}
 
 
 @contextmanager

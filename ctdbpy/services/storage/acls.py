@@ -23,9 +23,10 @@ DEFAULT_XATTR: Final = "system.posix_acl_default"
 WINDOWS_XATTR: Final = "security.NTACL"
 #: The permission bits of a POSIX entry.
 READ, WRITE, EXECUTE = 4, 2, 1
+#: The tags of POSIX entries.
+USER_OBJ, USER, GROUP_OBJ, GROUP, MASK, OTHER = 0x01, 0x02, 0x04, 0x08, 0x10, 0x20
 
-_USER_OBJ, _USER, _GROUP_OBJ, _GROUP, _MASK, _OTHER = 0x01, 0x02, 0x04, 0x08, 0x10, 0x20
-_SAMBA_TAGS: Final = {_USER: 1, _USER_OBJ: 2, _GROUP: 3, _GROUP_OBJ: 4, _OTHER: 5, _MASK: 6}
+_SAMBA_TAGS: Final = {USER: 1, USER_OBJ: 2, GROUP: 3, GROUP_OBJ: 4, OTHER: 5, MASK: 6}
 _CREATOR_OWNER: Final = "S-1-3-0"
 _INHERIT, _INHERIT_ONLY = 0x3, 0xB
 #: Self-relative, with a DACL that is protected from inheritance and is inherited automatically.
@@ -53,6 +54,10 @@ class Account:
     id: int
     sid: str
 
+    @property
+    def trustee(self) -> Trustee:
+        return Trustee(self.is_group, self.id)
+
 
 class Trustee(NamedTuple):
     """The user or the group that an entry of a POSIX ACL names."""
@@ -71,32 +76,32 @@ class EffectiveRights(NamedTuple):
 
 def effective_rights(entries: Sequence[PosixEntry]) -> EffectiveRights:
     by_tag = {tag: bits for tag, bits, _ in entries}
-    mask = by_tag.get(_MASK, 7)
+    mask = by_tag.get(MASK, 7)
     named = {
-        Trustee(tag == _GROUP, number): bits & mask for tag, bits, number in entries if tag in (_USER, _GROUP)
+        Trustee(tag == GROUP, number): bits & mask for tag, bits, number in entries if tag in (USER, GROUP)
     }
-    return EffectiveRights(by_tag[_GROUP_OBJ] & mask, by_tag[_OTHER], named)
+    return EffectiveRights(by_tag[GROUP_OBJ] & mask, by_tag[OTHER], named)
 
 
 def posix_entries(mode: int, grants: Iterable[tuple[Account, Access]]) -> list[PosixEntry]:
     """The permissions of a mode with these further ones, in the kernel's order."""
     named: dict[tuple[int, int], int] = {}
     for account, access in sorted(grants, key=lambda each: each[1]):
-        named[_GROUP if account.is_group else _USER, account.id] = 5 if access == Access.READ else 7
-    entries = [(_USER_OBJ, mode >> 6 & 7, -1), (_GROUP_OBJ, mode >> 3 & 7, -1), (_OTHER, mode & 7, -1)]
+        named[GROUP if account.is_group else USER, account.id] = 5 if access == Access.READ else 7
+    entries = [(USER_OBJ, mode >> 6 & 7, -1), (GROUP_OBJ, mode >> 3 & 7, -1), (OTHER, mode & 7, -1)]
     entries += [(tag, bits, number) for (tag, number), bits in named.items()]
-    entries += [(_MASK, 7, -1)] if named else []
+    entries += [(MASK, 7, -1)] if named else []
     return sorted(entries, key=lambda each: (each[0], each[2]))
 
 
 def masked_entries(mode: int) -> list[PosixEntry]:
     """The permissions of a mode, with a mask. A file system keeps an access ACL only if it has one."""
-    return sorted([*posix_entries(mode, ()), (_MASK, mode >> 3 & 7, -1)])
+    return sorted([*posix_entries(mode, ()), (MASK, mode >> 3 & 7, -1)])
 
 
 def names_accounts(value: bytes) -> bool:
     """Whether a value of ACCESS_XATTR has entries for further users or groups."""
-    return any(tag in (_USER, _GROUP) for tag, _, _ in struct.iter_unpack("<HHI", value[4:]))
+    return any(tag in (USER, GROUP) for tag, _, _ in struct.iter_unpack("<HHI", value[4:]))
 
 
 def pack_posix(entries: Iterable[PosixEntry]) -> bytes:
@@ -108,43 +113,13 @@ def pack_posix(entries: Iterable[PosixEntry]) -> bytes:
 def unpack_posix(value: bytes) -> list[PosixEntry]:
     """The reverse of `pack_posix`. Empty for an empty value."""
     found = struct.iter_unpack("<HHI", value[4:])
-    return [(tag, bits, number if tag in (_USER, _GROUP) else -1) for tag, bits, number in found]
-
-
-def with_entry(entries: Sequence[PosixEntry], account: Account, bits: int | None) -> list[PosixEntry]:
-    """An ACL in which one account has these bits, or no entry. All others keep their effective rights."""
-    table = {(tag, number): own for tag, own, number in entries}
-    key = _GROUP if account.is_group else _USER, account.id
-    if table.pop(key, None) is None and bits is None:
-        return list(entries)
-    mask = table.pop((_MASK, -1), table[_GROUP_OBJ, -1])
-    if bits is None and len(table) == 3:
-        table[_GROUP_OBJ, -1] &= mask
-    else:
-        # A wider mask must not uncover what the old one has hidden.
-        uncovered = (bits or 0) & ~mask
-        table |= {each: own & ~uncovered for each, own in table.items() if each[0] not in (_USER_OBJ, _OTHER)}
-        table |= {(_MASK, -1): mask | uncovered} | ({} if bits is None else {key: bits})
-    return [(tag, own, number) for (tag, number), own in sorted(table.items())]
-
-
-def denies(entries: Iterable[PosixEntry], account: Account) -> bool:
-    """Whether an account has an entry without rights, which keeps it from those of the others."""
-    return (_GROUP if account.is_group else _USER, 0, account.id) in entries
-
-
-def first_default(access: Iterable[PosixEntry]) -> list[PosixEntry]:
-    """A default ACL for a directory that has none. It overrides the umask, so others must not write."""
-    bits = {tag: own for tag, own, _ in access}
-    return posix_entries(
-        bits[_USER_OBJ] << 6 | (bits[_GROUP_OBJ] & bits.get(_MASK, 7)) << 3 | bits[_OTHER] & 5, ()
-    )
+    return [(tag, bits, number if tag in (USER, GROUP) else -1) for tag, bits, number in found]
 
 
 def mode_with(mode: int, entries: Iterable[PosixEntry]) -> int:
     """The mode of a file after it has got this access ACL."""
     bits = {tag: own for tag, own, _ in entries}
-    return mode & ~0o777 | bits[_USER_OBJ] << 6 | bits.get(_MASK, bits[_GROUP_OBJ]) << 3 | bits[_OTHER]
+    return mode & ~0o777 | bits[USER_OBJ] << 6 | bits.get(MASK, bits[GROUP_OBJ]) << 3 | bits[OTHER]
 
 
 def hash_posix(
@@ -163,7 +138,7 @@ def hash_posix(
         for tag, bits, number in entries:
             push("<H", _SAMBA_TAGS[tag], align=8)
             push("<H", _SAMBA_TAGS[tag], align=2)
-            if tag in (_USER, _GROUP):
+            if tag in (USER, GROUP):
                 push("<Q", number, align=8)
             push("<I", bits, align=4)
     return hashlib.sha256(data).digest()

@@ -24,7 +24,7 @@ from typing import Final
 
 from ctdbpy.errors import ServiceError
 from ctdbpy.services.facts.locations import DirectLocation
-from ctdbpy.services.storage.shared_directory import MARKER_PREFIX, Status
+from ctdbpy.services.storage.shared_directory import MARKER_PREFIX, Status, require_unused, scratch_name
 
 #: How long a command waits for Ceph's monitors.
 CONNECT_TIMEOUT_S: Final = 15
@@ -201,6 +201,25 @@ class CephDirectory:
 
     def attribute(self, name: str) -> bytes:
         return _read_attribute(self._session, "fgetxattr", self._file, name)
+
+    def attribute_names(self) -> list[str]:
+        buffer = ctypes.create_string_buffer(_ATTRIBUTE_BYTES_MAX)
+        length = self._session.call("flistxattr", self._file, buffer, c_size_t(len(buffer)))
+        return os.fsdecode(buffer.raw[:length]).split("\0")[:-1]
+
+    def is_immutable(self) -> bool:
+        return False
+
+    @contextmanager
+    def scratch(self) -> Iterator[CephDirectory]:
+        name = scratch_name()
+        self._session.call("mkdir", f"{self._path}/{name}", 0o700)
+        try:
+            with self.child(name) as directory:
+                require_unused(directory)
+                yield directory
+        finally:
+            self._session.call("rmdir", f"{self._path}/{name}")
 
     def set_attribute(self, name: str, value: bytes) -> None:
         self._session.call("fsetxattr", self._file, name, value, c_size_t(len(value)), 0)

@@ -7,10 +7,13 @@ To prove that all nodes have the same directory, one node creates a marker file,
 from __future__ import annotations
 
 import errno
+import fcntl
 import grp
 import os
 import pwd
 import re
+import stat
+import struct
 from collections import deque
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
@@ -34,6 +37,9 @@ _SYSTEM_IF_LOCAL: Final = re.compile(r"/(home|opt|run|tmp|var)(/.*)?")
 #: Has the folders below those that root has chosen to serve, one on each line.
 ALLOWED_FILE: Final = Path("/etc/ctdbpy/local-folders")
 MARKER_PREFIX: Final = ".ctdbctl-probe-"
+#: Source: linux/fs.h.
+_FS_IOC_GETFLAGS: Final = 0x80006601 | struct.calcsize("l") << 16
+_FS_IMMUTABLE_FL, _FS_APPEND_FL = 0x10, 0x20
 
 
 class Status(NamedTuple):
@@ -64,6 +70,14 @@ class OpenDirectory(Protocol):
     def attribute(self, name: str) -> bytes:
         """An extended attribute; empty if there is none."""
 
+    def attribute_names(self) -> list[str]: ...
+
+    def is_immutable(self) -> bool:
+        """Whether `chattr` keeps even root from overwriting it, or from adding a file to it."""
+
+    def scratch(self) -> AbstractContextManager[OpenDirectory]:
+        """A new directory in it, which is removed afterwards."""
+
     def set_attribute(self, name: str, value: bytes) -> None: ...
 
     def remove_attribute(self, name: str) -> None: ...
@@ -78,8 +92,10 @@ class OpenDirectory(Protocol):
 class MountedDirectory:
     """The `OpenDirectory` of a descriptor. A path will do for reading."""
 
-    def __init__(self, target: int | str) -> None:
+    def __init__(self, target: int | str, *, has_flags: bool = True) -> None:
         self._target = target
+        #: False once the file system has refused to tell the flags of `chattr`. Asking FUSE is slow.
+        self._has_flags = has_flags
 
     def status(self) -> Status:
         found = os.stat(self._target)
@@ -102,6 +118,38 @@ class MountedDirectory:
     def attribute(self, name: str) -> bytes:
         return attribute(self._target, name)
 
+    def attribute_names(self) -> list[str]:
+        try:
+            return os.listxattr(self._target)
+        except OSError as error:
+            if error.errno == errno.EOPNOTSUPP:
+                return []
+            raise
+
+    def is_immutable(self) -> bool:
+        if not (self._has_flags and isinstance(self._target, int)):
+            return False
+        try:
+            (flags,) = struct.unpack_from("I", fcntl.ioctl(self._target, _FS_IOC_GETFLAGS, bytes(8)))
+        except OSError:
+            self._has_flags = False
+            return False
+        if flags & _FS_APPEND_FL and not stat.S_ISDIR(self.status().st_mode):
+            return True
+        return bool(flags & _FS_IMMUTABLE_FL)
+
+    @contextmanager
+    def scratch(self) -> Iterator[OpenDirectory]:
+        assert isinstance(self._target, int), "a path could lead through a link"
+        name = scratch_name()
+        os.mkdir(name, 0o700, dir_fd=self._target)
+        try:
+            with self.child(name) as directory:
+                require_unused(directory)
+                yield directory
+        finally:
+            os.rmdir(name, dir_fd=self._target)
+
     def set_attribute(self, name: str, value: bytes) -> None:
         os.setxattr(self._target, name, value)
 
@@ -119,9 +167,19 @@ class MountedDirectory:
         assert isinstance(self._target, int), "a path could lead through a link"
         file = os.open(name, os.O_NOFOLLOW | os.O_NONBLOCK | os.O_NOCTTY, dir_fd=self._target)
         try:
-            yield MountedDirectory(file)
+            yield MountedDirectory(file, has_flags=self._has_flags)
         finally:
             os.close(file)
+
+
+def scratch_name() -> str:
+    return MARKER_PREFIX + os.urandom(8).hex()
+
+
+def require_unused(scratch: OpenDirectory) -> None:
+    """Raise OSError if a user has put something else in the place of a new directory."""
+    if scratch.has_files():
+        raise OSError(errno.ENOTEMPTY, os.strerror(errno.ENOTEMPTY))
 
 
 def require_servable(path: str) -> None:

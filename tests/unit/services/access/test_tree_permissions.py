@@ -4,18 +4,19 @@
 from __future__ import annotations
 
 import os
-import random
 
 import pytest
 
+from ctdbpy.services.access.model.posix_acl import PosixAcl
+from ctdbpy.services.access.model.windows_acl import WRITE_DATA, WindowsAcl
+from ctdbpy.services.access.tree_permissions import Result, TreeChange, walk
 from ctdbpy.services.storage import acls
 from ctdbpy.services.storage.acls import Access, Account
 from ctdbpy.services.storage.shared_directory import MountedDirectory, attribute
-from ctdbpy.services.storage.tree_permissions import Result, TreeChange
-from ctdbpy.services.storage.windows_acl import WindowsAcl
 
 CLARA, SALES = Account(False, 70001, "S-1-22-1-70001"), Account(True, 70000, "S-1-22-2-70000")
-GRANT, REVOKE = TreeChange(CLARA, Access.MODIFY), TreeChange(CLARA, None)
+SMB = {"inherit permissions": "Yes"}
+GRANT, REVOKE = TreeChange(CLARA, Access.MODIFY, smb=SMB), TreeChange(CLARA, None, smb=SMB)
 NINA = Account(False, 70002, "S-1-22-1-70002")
 STAFF, HR = 70010, 70011
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="needs root, to give files to other users")
@@ -31,6 +32,11 @@ def top(tmp_path):
     os.close(file)
 
 
+def run(change, top, after=None):
+    for visit in walk(top, change, writes=True, after=after):
+        yield visit.place, visit.result, visit.reason
+
+
 def with_acl(directory):
     return {each.name for each in directory.rglob("*") if attribute(str(each), acls.ACCESS_XATTR)}
 
@@ -41,15 +47,15 @@ def test_a_grant_follows_no_link_and_a_revoke_restores_the_modes(top, tmp_path):
     (tmp_path / "top/hard").hardlink_to(tmp_path / "linked")
     os.mkfifo(tmp_path / "top/fifo")
     modes = {each: each.lstat().st_mode for each in tmp_path.rglob("*")}
-    assert [place for place, result, _ in GRANT.walk(top) if result != Result.CHANGED] == [("hard",)]
+    assert [place for place, result, _ in run(GRANT, top) if result != Result.CHANGED] == [("hard",)]
     assert with_acl(tmp_path) == {"top", "a", "b", "file", "c", "a b", "z\udcff"}
-    assert Result.CHANGED not in [result for _, result, _ in GRANT.walk(top)]
-    list(REVOKE.walk(top))
+    assert Result.CHANGED not in [result for _, result, _ in run(GRANT, top)]
+    list(run(REVOKE, top))
     assert not with_acl(tmp_path) and {each: each.lstat().st_mode for each in modes} == modes
 
 
 def test_a_directory_that_becomes_a_link_meanwhile_is_not_followed(top, tmp_path):
-    for place, _, _ in GRANT.walk(top):
+    for place, _, _ in run(GRANT, top):
         if place == ("a",):
             (tmp_path / "top/a b").unlink()
             (tmp_path / "top/a b").symlink_to(tmp_path)
@@ -57,33 +63,17 @@ def test_a_directory_that_becomes_a_link_meanwhile_is_not_followed(top, tmp_path
 
 
 def test_a_walk_goes_on_after_any_file(top):
-    places = [place for place, _, _ in GRANT.walk(top)]
+    places = [place for place, _, _ in run(GRANT, top)]
     assert len(places) == 7
     for index, after in enumerate(places):
-        assert [place for place, _, _ in GRANT.walk(top, after)] == places[index + 1 :]
-
-
-def test_no_other_entry_gains_or_loses_a_right():
-    def effective(entries):
-        mask = next((bits for tag, bits, _ in entries if tag == 0x10), 7)
-        return {
-            (tag, n): bits if tag in (1, 0x20) else bits & mask for tag, bits, n in entries if tag != 0x10
-        }
-
-    chance = random.Random(1)
-    for _ in range(500):
-        shape = acls.posix_entries(0, [(SALES, Access.READ)] * chance.randrange(2))
-        old, bits = [(tag, chance.randrange(8), n) for tag, _, n in shape], chance.randrange(4, 8)
-        new = acls.with_entry(old, CLARA, bits)
-        assert effective(new) == effective(old) | {(2, CLARA.id): bits}
-        assert effective(acls.with_entry(new, CLARA, None)) == effective(old)
+        assert [place for place, _, _ in run(GRANT, top, after)] == places[index + 1 :]
 
 
 def test_a_windows_acl_keeps_its_other_bytes_and_a_cut_one_is_refused():
     value = acls.pack_windows(CLARA.sid, SALES.sid, [(SALES, Access.READ)], b"d" * 32)
     acl = WindowsAcl(value)
     acl.grant(CLARA.sid, Access.MODIFY, is_directory=True, is_top=True)
-    assert WindowsAcl(acl.pack()).lets_write(CLARA.sid) and acl.digest == b"d" * 32
+    assert WindowsAcl(acl.pack()).deciding_entry({CLARA.sid}, WRITE_DATA) and acl.digest == b"d" * 32
     acl.revoke(CLARA.sid)
     assert acl.pack() == value
     for length in range(len(value) - 12):
@@ -93,16 +83,16 @@ def test_a_windows_acl_keeps_its_other_bytes_and_a_cut_one_is_refused():
 
 def test_a_private_folder_and_a_deny_stay(top, tmp_path):
     (tmp_path / "top/a").chmod(0o700)
-    deny = acls.pack_posix(acls.with_entry(acls.posix_entries(0o664, ()), CLARA, 0))
+    deny = acls.pack_posix(PosixAcl(6, 6, 4, {CLARA.trustee: 0}, 6).entries)
     os.setxattr(tmp_path / "top/a b", acls.ACCESS_XATTR, deny)
     for _ in range(2):
-        assert [place for place, result, _ in GRANT.walk(top) if result == Result.KEPT] == [("a",), ("a b",)]
-    list(REVOKE.walk(top))
+        assert [place for place, result, _ in run(GRANT, top) if result == Result.KEPT] == [("a",), ("a b",)]
+    list(run(REVOKE, top))
     assert attribute(str(tmp_path / "top/a b"), acls.ACCESS_XATTR) == deny
 
 
 def kept(change, top, after=None):
-    return ["/".join(place) for place, result, _ in change.walk(top, after) if result == Result.KEPT]
+    return ["/".join(place) for place, result, _ in run(change, top, after) if result == Result.KEPT]
 
 
 def rights_of(account, path):
@@ -154,13 +144,13 @@ def test_a_grant_spares_what_is_narrower_than_its_parent(
 @pytest.mark.parametrize("is_revoked", [False, True])
 def test_a_grant_reaches_what_an_earlier_grantee_has_made_in_a_closed_share(top, tmp_path, is_revoked):
     top.chmod(0o770)
-    list(TreeChange(NINA, Access.MODIFY).walk(top))
+    list(run(TreeChange(NINA, Access.MODIFY), top))
     (tmp_path / "top/new").mkdir()
     for name in ("new", "new/file", "file"):
         (tmp_path / "top" / name).touch()
         os.chown(tmp_path / "top" / name, NINA.id, STAFF)
     if is_revoked:
-        list(TreeChange(NINA, None).walk(top))
+        list(run(TreeChange(NINA, None), top))
     assert not kept(GRANT, top)
 
 
@@ -173,7 +163,7 @@ def test_a_tree_that_one_user_has_alone_is_granted_whole(top, tmp_path):
 
 
 def test_in_a_closed_folder_a_grant_takes_rights_but_adds_none(top, tmp_path):
-    list(GRANT.walk(top))
+    list(run(GRANT, top))
     (tmp_path / "top/a").chmod(0o770)
     assert not kept(TreeChange(CLARA, Access.READ), top)
     assert kept(GRANT, top) == ["a"]

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Finds the files and folders that are closed to some users of their parent. This module does no I/O.
+"""Finds the files and folders that are closed to some users of their parent.
 
 Only the rights to read and to enter count, because the usual umask takes the right to write from most files.
 The verdict is the same before and after the parent has got a grant, so a grant can be resumed and repeated.
@@ -9,8 +9,10 @@ from __future__ import annotations
 
 import stat
 from collections.abc import Collection
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
+from ctdbpy.services.access.model.permissions import Permissions
+from ctdbpy.services.storage import acls
 from ctdbpy.services.storage.acls import EXECUTE, READ, EffectiveRights, Trustee
 
 
@@ -24,6 +26,17 @@ class FileRights:
     access: EffectiveRights
     default: EffectiveRights | None
     has_windows_acl: bool = False
+
+    @classmethod
+    def of(cls, file: Permissions, group_bits: int = 0) -> FileRights:
+        """group_bits: further rights of its group."""
+        access = acls.effective_rights(file.access)
+        access = access._replace(group=access.group | group_bits)
+        default = None
+        if file.default:
+            default = acls.effective_rights(file.default)
+            default = default._replace(group=default.group | group_bits)
+        return cls(file.uid, file.gid, file.mode, access, default)
 
     @property
     def is_directory(self) -> bool:
@@ -56,18 +69,40 @@ class FileRights:
         return bool(needed & ~bits)
 
 
-def is_closed(file: FileRights, parent: FileRights, grantee: Collection[Trustee], creation_mask: int) -> bool:
+def is_closed(
+    file: Permissions,
+    parent: Permissions,
+    grantee: Collection[Trustee],
+    creation_mask: int,
+    *,
+    has_windows_acl: bool,
+) -> bool:
     """Whether a file or a folder admits fewer users than its parent.
 
     grantee: the account that the parent may just have got. creation_mask: the bits that smbd gives a new one.
     """
+    # The revoke of a tree's own group must not blur which files were private.
+    own = replace(FileRights.of(file, file.revoked_group_bits), has_windows_acl=has_windows_acl)
+    above = FileRights.of(parent)
+    if parent.notes.was_for_group and not (file.gid == parent.gid and _has_grants(own, above)):
+        above = FileRights.of(parent, READ | EXECUTE)
+    return _is_narrower(own, above, grantee, creation_mask)
+
+
+def _has_grants(file: FileRights, parent: FileRights) -> bool:
+    return any(bits and file.access.named.get(each) for each, bits in parent.passed_on.named.items())
+
+
+def _is_narrower(
+    file: FileRights, parent: FileRights, grantee: Collection[Trustee], creation_mask: int
+) -> bool:
     expected = parent.passed_on
     for trustee, bits in expected.named.items():
         is_new = trustee in grantee and trustee not in file.access.named
         if not is_new and file.falls_short(file.bits_of(trustee), bits):
             return True
 
-    has_grants = any(bits and file.access.named.get(each) for each, bits in expected.named.items())
+    has_grants = _has_grants(file, parent)
     others = expected.others
     if has_grants:
         others &= creation_mask
