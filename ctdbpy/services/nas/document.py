@@ -13,11 +13,13 @@ from dataclasses import asdict
 from typing import Any, Final, Self
 
 from ctdbpy.errors import CheckError, InvalidArgument
+from ctdbpy.services.facts.nfs_servers import ManagedExport
 from ctdbpy.services.nas import entries
 from ctdbpy.services.nas.core.refusal import EntryError
 from ctdbpy.services.nas.core.state import DesiredState, Entry, Failure, Phase
 from ctdbpy.services.nas.core.steps import Step, undo_of
 from ctdbpy.services.nas.core.value import Changes, Fields, Value
+from ctdbpy.services.nas.kinds.export.model import Export, to_rows
 
 #: The document has to fit into the result of a node action.
 BYTES_MAX: Final = 3_000_000
@@ -68,6 +70,10 @@ class Document(DesiredState):
     def only(self, kind: type[Value]) -> Document:
         """A document with only the entries of one class."""
         return Document(entries={key: self.entries[key] for key in self.keys(kind)})
+
+    def export_rows(self) -> list[ManagedExport]:
+        """Its exports as 60.nfs gets them."""
+        return to_rows(self.values(Export))
 
     def blocking_revision(self, changes: Changes, basis: Collection[str]) -> int | None:
         """An earlier change that has to settle before this one, which would take it for a good value.

@@ -9,10 +9,11 @@ Source: exports(5), and support/nfs/exports.c of nfs-utils 2.8.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
-from ipaddress import IPv4Network, IPv6Network, ip_network
+from fnmatch import fnmatchcase
+from ipaddress import IPv4Network, IPv6Network, ip_address, ip_network
 from typing import Final, Self
 
 from ctdbpy.errors import InvalidArgument
@@ -93,10 +94,35 @@ class Rule:
             return 4
         return 3 if "@" in self.host else 2 if set(self.host) & set("*?") else int("/" in self.host)
 
+    def matches(self, address: str, names: Sequence[str]) -> bool | None:
+        """Whether its host stands for the client with this address and these host names.
+
+        None if that cannot be told: for a netgroup, and for a name if the client has none.
+        """
+        if self.host == "*":
+            return True
+        if network := _network(self.host):
+            client = ip_address(address)
+            return (getattr(client, "ipv4_mapped", None) or client) in network
+        if self.host.startswith("@") or not names:
+            return None
+        known = [each.lower().removesuffix(".") for each in names]
+        if self.precedence == 0:
+            # The resolver completes a short name.
+            known += [each.partition(".")[0] for each in known]
+        pattern = self.host.lower().removesuffix(".").replace("[^", "[!")
+        return any(fnmatchcase(each, pattern) for each in known)
+
     def may_overlap(self, other: Rule) -> bool:
         """Whether a client could match both. A name may stand for any address."""
         own, others = _network(self.host), _network(other.host)
         return not (own and others) or own.overlaps(others)
+
+    def completed(self, defaults: Rule) -> Self:
+        """With a server's choices for what it leaves open."""
+        names = ("privileged_port", "sec", "anonuid", "anongid")
+        left_open = [name for name in names if getattr(self, name) in (None, "")]
+        return replace(self, **{name: getattr(defaults, name) for name in left_open})
 
     def with_options(self, text: str) -> Self:
         """The last of two opposite options wins."""
@@ -120,6 +146,22 @@ class Rule:
             else:
                 raise InvalidArgument(f"a managed export cannot have the option {word!r}")
         return rule
+
+
+@dataclass(frozen=True, slots=True)
+class ServedExport:
+    """What a server does with a directory of its node.
+
+    Attributes:
+        rules: The first one that matches a client applies. They have the server's defaults filled in.
+        doubt: Why the rules may not say everything, or "".
+        manages_gids: The server looks up a user's groups, and ignores those that the client names.
+    """
+
+    path: str
+    rules: tuple[Rule, ...]
+    doubt: str = ""
+    manages_gids: bool = False
 
 
 def split(client: str) -> tuple[str, str]:
@@ -177,6 +219,15 @@ def normalize_sec(text: str) -> str:
     if unknown := [each for each in flavors if each not in FLAVORS]:
         raise InvalidArgument(f"cannot use the security flavor {unknown[0]!r}: give {', '.join(FLAVORS)}")
     return ":".join(dict.fromkeys(flavors))
+
+
+def network_for_pattern(host: str) -> str:
+    """The network that is meant by a pattern such as 192.0.2.*, or ""."""
+    found = re.fullmatch(r"((?:\d{1,3}\.){1,3})\*(?:\.\*)*", host)
+    if not found or host.count(".") > 3:
+        return ""
+    count = found[1].count(".")
+    return f"{found[1]}{'.'.join('0' * (4 - count))}/{8 * count}"
 
 
 def parse_id(text: str) -> int:

@@ -159,7 +159,7 @@ def format_for_ganesha(exports: Iterable[Export], *, default_port: bool | None =
             lines.append(f"CLIENT {{ Clients = 127.0.0.1; {rights} }}")
         parameters = "".join(f' {key} = "{value}";' for key, value in fsal.items())
         # The server tells only the options that a block CLIENT has itself.
-        for rights, rules in groupby(rules_of(each), partial(_ganesha_rights, each)):
+        for rights, rules in groupby(ganesha_rules(each), partial(_ganesha_rights, each)):
             lines.append(f"CLIENT {{ Clients = {', '.join(rule.host for rule in rules)}; {rights} }}")
         lines.append(f"FSAL {{ Name = {name};{parameters} }}")
         text += "EXPORT {\n" + "".join(f"    {line}\n" for line in lines) + "}\n"
@@ -193,9 +193,18 @@ def kernel_options(rule: Rule) -> list[str]:
     ]
 
 
+def ganesha_rules(export: Export) -> list[Rule]:
+    """Its rules with the anonymous ids that NFS-Ganesha is told."""
+    nobody = Rule(privileged_port=None, anonuid=NOBODY, anongid=NOBODY)
+    found = []
+    for rule in rules_of(export):
+        # The server's own default is -2. Files of adopted exports, and of plain clients, may belong to that.
+        keeps_default = "options" in export or rule.host in export["clients"]
+        found.append(rule if keeps_default else rule.completed(nobody))
+    return found
+
+
 def _ganesha_rights(export: Export, rule: Rule) -> str:
-    # NFS-Ganesha's own default is -2. Files of adopted exports, and of plain clients, may belong to that.
-    nobody = None if "options" in export or rule.host in export["clients"] else NOBODY
     values = {
         "Access_Type": "RO" if rule.read_only else "RW",
         "Squash": "All_Squash"
@@ -203,8 +212,8 @@ def _ganesha_rights(export: Export, rule: Rule) -> str:
         else "Root_Squash"
         if rule.root_squash
         else "No_Root_Squash",
-        "Anonymous_Uid": nobody if rule.anonuid is None else rule.anonuid,
-        "Anonymous_Gid": nobody if rule.anongid is None else rule.anongid,
+        "Anonymous_Uid": rule.anonuid,
+        "Anonymous_Gid": rule.anongid,
         "PrivilegedPort": rule.privileged_port,
         "SecType": rule.sec.replace(":", ", ") or None,
         "Protocols": ", ".join(map(str, export.get("versions", ()))) or None,

@@ -30,6 +30,18 @@ def all_within(path: str) -> list[Location]:
     return found
 
 
+def mounted_at(location: Location) -> list[str]:
+    """The directories of this host that are a location, or a part of it. Raises ServiceError."""
+    found = []
+    for mount_point in filter(kind_of, _read_mounts()):
+        top = locate(mount_point)
+        if location.is_within(top):
+            found.append(str(mount_point / PurePosixPath(location.path).relative_to(top.path)))
+        elif top.is_within(location):
+            found.append(mount_point)
+    return found
+
+
 def kind_of(path: str) -> str:
     """CEPHFS, GLUSTERFS, or "" for another file system. The path must not lead through symbolic links."""
     mount = mounts.containing_mount(path, _read_mounts())

@@ -10,12 +10,14 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Iterator, Mapping
+from contextlib import suppress
+from ipaddress import ip_network
 from itertools import combinations
 from typing import Final
 
 from ctdbpy.errors import InvalidArgument
-from ctdbpy.services.nfs.client_rules import Rule
-from ctdbpy.services.nfs.export_table import FSAL_PARAMETERS, Export, from_rules
+from ctdbpy.services.nfs.client_rules import Rule, ServedExport, network_for_pattern, parse_id
+from ctdbpy.services.nfs.export_table import FSAL_PARAMETERS, Export, from_rules, ganesha_rules
 from ctdbpy.services.nfs.servers import ganesha_syntax
 from ctdbpy.services.nfs.servers.ganesha_syntax import TRUE_WORDS, Block, parse
 
@@ -31,23 +33,16 @@ _OPTIONS: Final = {"anonymous_uid": "anonuid", "anonymous_gid": "anongid", "sect
 _RIGHTS: Final = {"access_type": "none", "squash": "root", "privilegedport": "no"} | dict.fromkeys(
     _OPTIONS, ""
 )
+_SERVER_DEFAULTS: Final = Rule(privileged_port=False, anonuid=parse_id("-2"), anongid=parse_id("-2"))
 
 
 def read_ganesha(text: str, export_id: int, path: str) -> Export:
     """text: the configuration with its includes. path: where the nodes have the export's files."""
     top = parse(text)
-    inherited = {name: value for each in top.named("export_defaults") for name, value in each.values.items()}
-    if any(each.blocks for each in top.named("export_defaults")):
-        raise InvalidArgument("EXPORT_DEFAULTS has clients of its own")
     block = next(_exports(top, [export_id]))
     if blocks := [each.name for each in block.blocks if each.name not in ("client", "fsal")]:
         raise InvalidArgument(f"it has the block {blocks[0].upper()}")
-    own = {name: inherited.get(name, default) for name, default in _RIGHTS.items()} | block.values
-    clients = [
-        (host, own | each.values)
-        for each in block.named("client")
-        for host in each.values.get("clients", "").split(",")
-    ] + [("*", own)] * (own["access_type"].lower() != "none")
+    clients = _clients(top, block)
     found = from_rules(path, rules := [_rule(*each) for each in clients])
     for one, other in combinations(rules, 2):
         if one.precedence > other.precedence and one.options != other.options and one.may_overlap(other):
@@ -64,6 +59,29 @@ def read_ganesha(text: str, export_id: int, path: str) -> Export:
         found["manage_gids"] = options.pop("manage_gids").lower() in TRUE_WORDS
     found["options"] = options
     return found
+
+
+def served_block(top: Block, block: Block, path: str) -> ServedExport:
+    """What the clients of a block EXPORT get. top: the whole configuration."""
+    try:
+        clients = _clients(top, block)
+        rules = tuple(_rule(*each).completed(_SERVER_DEFAULTS) for each in clients)
+    except InvalidArgument as error:
+        return ServedExport(path, (), str(error))
+    manages_gids = {_manages_gids(_defaults(top) | values) for _, values in clients}
+    doubt = "its clients differ in 'Manage_Gids'" if len(manages_gids) > 1 else ""
+    return ServedExport(path, rules, doubt, any(manages_gids))
+
+
+def served_managed(top: Block, export: Export) -> ServedExport:
+    """What the clients of a managed export get with the defaults of this configuration."""
+    values = _RIGHTS | _defaults(top) | {"access_type": "ro", "squash": "root"}
+    try:
+        defaults = _rule("*", values).completed(_SERVER_DEFAULTS)
+    except InvalidArgument as error:
+        return ServedExport(export["path"], (), f"EXPORT_DEFAULTS: {error}")
+    rules = tuple(each.completed(defaults) for each in ganesha_rules(export))
+    return ServedExport(export["path"], rules, "", export.get("manage_gids", _manages_gids(values)))
 
 
 def retire_ganesha(text: str, export_ids: Collection[int]) -> str:
@@ -103,6 +121,45 @@ def default_port(text: str) -> bool | None:
 
 def commented(text: str) -> str:
     return _MARK + text.replace("\n", f"\n{_MARK}")
+
+
+def _defaults(top: Block) -> dict[str, str]:
+    return {name: value for each in top.named("export_defaults") for name, value in each.values.items()}
+
+
+def _manages_gids(values: Mapping[str, str]) -> bool:
+    return values.get("manage_gids", "").lower() in TRUE_WORDS
+
+
+def _clients(top: Block, export: Block) -> list[tuple[str, dict[str, str]]]:
+    """The hosts of an export in their order, each with its own parameters and those that it inherits."""
+    if any(each.blocks for each in top.named("export_defaults")):
+        raise InvalidArgument("EXPORT_DEFAULTS has clients of its own")
+    inherited = _defaults(top)
+    own = {name: inherited.get(name, default) for name, default in _RIGHTS.items()} | export.values
+    found = []
+    for block in export.named("client"):
+        for word in block.values.get("clients", "").split(","):
+            found.append((_host(word), own | block.values))
+            if _host(word) == "*":
+                return found
+    if own["access_type"].lower() != "none":
+        found.append(("*", own))
+    return found
+
+
+def _host(word: str) -> str:
+    """A client of NFS-Ganesha in the spelling of /etc/exports."""
+    if word == "0.0.0.0":
+        return "*"
+    if word.endswith("/0") or re.fullmatch(r"\d[\d.-]*[A-Za-z][\w.-]*|.*/\d+\..*", word):
+        raise InvalidArgument(f"not each NFS-Ganesha can parse its client {word!r}; write '*' or addresses")
+    # Unlike the kernel's server, it compares a pattern with the client's address, too.
+    word = network_for_pattern(word) or word
+    if "/" in word:
+        with suppress(ValueError):
+            return str(ip_network(word, strict=False))
+    return word.replace("[!", "[^")
 
 
 def _rule(host: str, values: Mapping[str, str]) -> Rule:

@@ -19,6 +19,7 @@ from ctdbpy.errors import InvalidArgument, ServiceError
 from ctdbpy.programs import ProgramResult
 from ctdbpy.services.facts.locations import Share
 from ctdbpy.services.facts.nfs_servers import ConfiguredExport
+from ctdbpy.services.nfs.client_rules import Rule
 from ctdbpy.services.nfs.export_table import Export, format_for_kernel, from_rules
 from ctdbpy.services.nfs.servers import exports_file, read_back
 from ctdbpy.services.nfs.servers.base import (
@@ -268,9 +269,13 @@ class KernelServer(NfsServer):
     def exports_by_hand(self) -> list[ConfiguredExport]:
         return _parse(self._text_by_hand())
 
-    def read_by_hand(self, export: ConfiguredExport, path: str) -> Export:
+    def rules_by_hand(self, path: str) -> list[Rule]:
+        """Those of a directory, in the order of the files. Raises InvalidArgument."""
         lines = exports_file.lines(self._text_by_hand())
-        found = from_rules(path, [rule for each in lines if each.path == path for rule in each.rules()])
+        return [rule for each in lines if each.path == path for rule in each.rules()]
+
+    def read_by_hand(self, export: ConfiguredExport, path: str) -> Export:
+        found = from_rules(path, self.rules_by_hand(path))
         # exportfs stops at its first error, so a line may never have been in force.
         for how in self.read_back([found]).values():
             raise InvalidArgument(

@@ -18,7 +18,7 @@ from ctdbpy.services.nas.core.refusal import EntryError, blaming
 from ctdbpy.services.nas.core.run import Run
 from ctdbpy.services.nas.core.state import DesiredState
 from ctdbpy.services.nas.core.value import NFS, Changes, select
-from ctdbpy.services.nas.kinds.export.model import Export
+from ctdbpy.services.nas.kinds.export.model import Export, to_rows
 from ctdbpy.services.nas.kinds.export.planning import plan_exports
 from ctdbpy.services.nfs.export_table import IDS
 
@@ -94,8 +94,7 @@ class ExportKind(Kind):
 def hand_over(nfs: Nfs, document: DesiredState) -> None:
     """Give 60.nfs the exports. The server's files stay untouched in a cluster that has never had one."""
     if document.next_export_id > IDS.start or document.keys(Export):
-        exports = sorted(document.values(Export), key=lambda each: each.id)
-        nfs.hand_over([export.to_row() for export in exports])
+        nfs.hand_over(to_rows(document.values(Export)))
 
 
 def _observe(observation: Observation, export: Export) -> None:

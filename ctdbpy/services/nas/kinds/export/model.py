@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 from typing import Final
 
@@ -171,3 +172,8 @@ class Export(ServedDirectory):
                 raise InvalidArgument(f"cannot give {self} the option {name!r}: only an adopted one keeps it")
         if self.options:
             raise InvalidArgument(f"cannot give {self} options: only an adopted export has some")
+
+
+def to_rows(exports: Iterable[Export]) -> list[export_table.Export]:
+    """All exports of a document, as 60.nfs gets them."""
+    return [each.to_row() for each in sorted(exports, key=lambda each: each.id)]
