@@ -190,6 +190,12 @@ def _path_of(probe: str) -> str:
     return probe.split(" ", 2)[2]
 
 
+def _is_local(path: str) -> bool:
+    """Whether a path lies on the node's own disk, as those of [printers] and [print$] do."""
+    mount = mounts.mount_of(path)
+    return mount is not None and (mount.is_local or (mount.is_disk and path.startswith("/var/")))
+
+
 def _has_addresses(event: ScriptEvent) -> bool:
     with suppress(ServiceError):
         return bool(addresses.hosted(event))
@@ -272,7 +278,7 @@ def _survey(
         profiles = profiles_of(connection)
         published = [pnn for pnn in healthy if pnn not in profiles]
         # A node that serves nothing must not take the addresses of one that is unhealthy for another reason.
-        serves_nothing = _own_probes(event) <= own_failed
+        serves_nothing = all(_is_local(_path_of(each)) for each in _own_probes(event) - own_failed)
         ignored = NodeFlag.UNHEALTHY if serves_nothing else NodeFlag(0)
         rivals = [each.pnn for each in nodes if not each.flags & ~ignored and each.pnn != connection.pnn]
         peers = _ask(
