@@ -44,6 +44,7 @@ class Cluster:
 
     `limit_s` limits each wait for a change in the cluster, such as the end of a recovery.
     `requester` is the name of the API's caller, and "" for a local program.
+    `announce` shows a warning while a command runs. Without it, such a warning is a part of the answer.
     """
 
     def __init__(
@@ -53,8 +54,10 @@ class Cluster:
         limit_s: float = 120.0,
         progress: Progress = silent,
         requester: str = "",
+        announce: Progress | None = None,
     ) -> None:
         self.requester = requester
+        self.announce = announce
         self.connection = connection
         self.limit_s = limit_s
         self.progress = progress

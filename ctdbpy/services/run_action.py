@@ -24,6 +24,7 @@ from ctdbpy.wire.text import valid_utf8
 
 #: The first word of an action's name, and the module that defines such actions.
 SUBJECTS: Final = {
+    "access": "ctdbpy.services.nas.access.query",
     "accounts": "ctdbpy.services.nas.accounts",
     "adoption": "ctdbpy.services.nas.adoption",
     "alerts": "ctdbpy.services.alerts.receivers",
@@ -35,7 +36,7 @@ SUBJECTS: Final = {
     "domain": "ctdbpy.services.domain.steps",
     "export_adoption": "ctdbpy.services.nas.export_adoption",
     "exports": "ctdbpy.services.nas.exports",
-    "grants": "ctdbpy.services.nas.grants",
+    "grants": "ctdbpy.services.nas.access.grants",
     "holders": "ctdbpy.services.nfs.holders",
     "host": "ctdbpy.services.system.host",
     "nas": "ctdbpy.services.nas.commit",
@@ -44,7 +45,8 @@ SUBJECTS: Final = {
     "membership": "ctdbpy.services.nas.domain",
     "overview": "ctdbpy.services.nas.overview",
     "survey": "ctdbpy.services.nas.survey",
-    "reach": "ctdbpy.services.nas.reach",
+    "preview": "ctdbpy.services.nas.access.preview",
+    "reach": "ctdbpy.services.nas.access.reach",
     "risks": "ctdbpy.services.system.risks",
     "samba": "ctdbpy.services.smb.setup",
     "script": "ctdbpy.services.runtime.script_setup",

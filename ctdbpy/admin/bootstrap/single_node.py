@@ -28,7 +28,8 @@ from ctdbpy.daemon.files.own_address import LOOPBACK
 from ctdbpy.errors import CheckError, ClientError, ServiceError
 from ctdbpy.host.files.atomic import replace_file
 from ctdbpy.services.facts.directories import overlaps
-from ctdbpy.services.nas import adoption, give_back, reach, samba_daemons, survey
+from ctdbpy.services.nas import adoption, give_back, samba_daemons, survey
+from ctdbpy.services.nas.access import reach
 from ctdbpy.services.nas.document import Document
 from ctdbpy.services.nas.entries import SAMBA, Share
 from ctdbpy.services.nas.kinds.share.model import HOMES

@@ -26,11 +26,40 @@ class Answer:
 
 
 @dataclass(frozen=True, slots=True)
+class AccessChange(Answer):
+    """A right that a user would gain or lose.
+
+    Attributes:
+        share: A share, or the path of an export that is changed.
+        user: A name; `@GROUP` for a member of only that group; `(others)` for all other users; or `(guests)`.
+        protocol: `SMB` or `NFS`.
+        client: The hosts of a rule; `*` for all that no rule names; empty for all that are admitted.
+        right: `read` or `write`.
+        before: `yes`, `no` or `unknown`.
+        count: The number of files and folders.
+        paths: The first 20 of them, relative to the share.
+        creator: If set, the change is about the files that this user makes later in these folders, by SMB.
+    """
+
+    share: str
+    user: str
+    protocol: str
+    client: str
+    right: str
+    before: str
+    after: str
+    count: int
+    paths: tuple[str, ...]
+    creator: str = ""
+
+
+@dataclass(frozen=True, slots=True)
 class Done(Answer):
     """The result of a change. `done` describes it in a sentence; the other fields identify its target.
 
     Attributes:
         warning: Set if the change ends a service, loses the majority, or puts clients at risk.
+        changes: For a dry run: who would gain and who would lose.
     """
 
     done: str
@@ -38,16 +67,20 @@ class Done(Answer):
     name: str | None = None
     address: str | None = None
     warning: str | None = None
+    changes: tuple[AccessChange, ...] = ()
 
 
 def to_json_data(value: Any) -> Any:
-    """Convert an answer to JSON data. Adds legacy field names, and omits unknown node names."""
+    """Convert an answer to JSON data. Adds legacy field names, and omits unknown node names.
+
+    Only a dry run that has `changes` gets that field.
+    """
     match value:
         case Answer():
             record: dict[str, Any] = {}
             for field in fields(value):
                 each = getattr(value, field.name)
-                if each is None and _is_name_field(field.name):
+                if (each is None and _is_name_field(field.name)) or (each == () and isinstance(value, Done)):
                     continue
                 record[field.name] = to_json_data(each)
                 if field.name in value.OLD:

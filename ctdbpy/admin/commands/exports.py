@@ -7,6 +7,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
+from ctdbpy.admin.commands.access import dry_run_of
 from ctdbpy.admin.commands.answers import Answer, Done
 from ctdbpy.admin.commands.definition import Role, command
 from ctdbpy.admin.commands.serving import find_serving_node, stale_warnings
@@ -194,6 +195,7 @@ def set_(
     manage_gids: bool | None = None,
     quota: str | None = None,
     snapshots: str | None = None,
+    dry_run: bool = False,
 ) -> Done:
     """Change an export on all nodes, also for clients that have mounted it.
 
@@ -209,6 +211,7 @@ def set_(
         manage_gids: The nodes look up a user's groups, as for SMB. A client can name only 16.
         quota: The most that it may hold, as 500G, or 'off'. Needs CephFS or GlusterFS.
         snapshots: How many to keep, as hourly=24,daily=7, or 'off'. Needs CephFS.
+        dry_run: Change nothing, and show who would gain and who would lose.
     """
     settings = _parse(
         clients=clients or None,
@@ -230,7 +233,9 @@ def set_(
     def changed(current: Current) -> Export:
         return replace(_find_managed(cluster, current, path), **settings)
 
-    outcome = change(cluster, lambda current: put(changed(current)))
+    outcome = change(cluster, lambda current: put(changed(current)), is_dry_run=dry_run)
+    if dry_run:
+        return dry_run_of(cluster, outcome)
     outcome.require_success(f"cannot change {path!r}, it keeps its settings")
     _warn_of_own_options(outcome, changed(Current(outcome.before)), **settings)
     return Done(outcome.describe(f"the export {path!r} is changed"), warning=outcome.warning)

@@ -8,15 +8,18 @@ from dataclasses import dataclass, replace
 from pathlib import PurePosixPath
 from typing import TYPE_CHECKING, Any
 
+from ctdbpy.admin.commands.access import describe_dry_run
 from ctdbpy.admin.commands.answers import Answer, Done
 from ctdbpy.admin.commands.definition import Role, command
 from ctdbpy.admin.commands.serving import find_serving_node, stale_warnings
-from ctdbpy.admin.nas import actions, grants
+from ctdbpy.admin.nas import actions
 from ctdbpy.admin.nas.change import Changes, Current, change, drop, put, require_ready, run_here, watch
 from ctdbpy.admin.nas.change import read as read_current
+from ctdbpy.admin.nas.grants import ShareChange
 from ctdbpy.admin.nas.usage import Usage, measure, parse_quota
 from ctdbpy.client.nodes import Cluster, absent, active
 from ctdbpy.errors import ClientError, InvalidArgument, NotFound
+from ctdbpy.services.access.model.user_lists import has_name
 from ctdbpy.services.facts.directories import normalize
 from ctdbpy.services.facts.file_ids import ALGORITHMS, PARAMETER
 from ctdbpy.services.facts.locations import direct_module
@@ -30,6 +33,7 @@ from ctdbpy.services.nas.entries import (
     Service,
     Share,
 )
+from ctdbpy.services.nas.kinds.share import lists
 from ctdbpy.services.nas.kinds.share.model import HOMES, inherit_options, option_name
 from ctdbpy.services.runtime.node_actions import require_all, run_on_node, run_on_nodes
 from ctdbpy.services.storage import snapshot_schedule
@@ -59,6 +63,9 @@ class SmbShare(Answer):
         client: The VFS module with which smbd reaches it without a mount, such as `ceph`. The path is then
             one inside the file system.
         network_path: What a user of Windows types to open it.
+        is_read_only: Its settings let nobody write.
+        access: What its settings allow: `rw`, `ro`, or the exceptions. The files' permissions count, too.
+        deny: The users and @groups who may not connect, even if another list has them.
     """
 
     share: str
@@ -85,6 +92,8 @@ class SmbShare(Answer):
     network_path: str = ""
     admits_guests: bool = False
     hosts_allow: tuple[str, ...] = ()
+    access: str = ""
+    deny: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -126,28 +135,36 @@ def list_(cluster: Cluster) -> SmbShares:
         with suppress(ClientError):  # The node may run an older release.
             data = run_on_node(cluster.connection, pnn, actions.READ_DOCUMENT)
             document = Document.from_data(data)
+    permissions = {}
+    if entries and not outage:
+        with suppress(ClientError):
+            permissions = run_on_node(cluster.connection, pnn, actions.LIST_SHARE_PERMISSIONS)
     rows = []
     for each in sorted(entries, key=lambda each: each["share"].casefold()):
         usage = usages.get(_directory(each)) or _last_usage(each)
         # A share that was made by hand has only what Samba says of it.
         wanted = document.get(Share, each["share"]) or Share(each["share"], each["path"])
+        access = _describe_access(each, permissions.get(each["share"].lower()))
+        is_read_only = access == "ro"
         purposes = ("homes", "macos", "time_machine", "audit")
         rows.append(
             SmbShare(
                 share=each["share"],
                 path=wanted.path if wanted.samba_path == each["path"] else each["path"],
                 comment=each["comment"],
-                is_read_only=each["is_read_only"],
+                is_read_only=is_read_only,
+                access=access,
+                deny=tuple(each.get("invalid_users", ())),
                 is_browseable=each["is_browseable"],
                 allow=tuple(wanted.allow if wanted.valid_users == each["allow"] else each["allow"]),
                 is_continuous=each["is_continuous"],
                 is_managed=each["is_managed"],
                 size_bytes=usage.size_bytes,
                 free_bytes=usage.free_bytes,
-                is_full=usage.is_full and not each["is_read_only"],
+                is_full=usage.is_full and not is_read_only,
                 is_checked=each.get("is_checked", True),
                 modules=tuple(each.get("modules", ())),
-                problem=usage.problem(is_read_only=each["is_read_only"]) or each["problem"],
+                problem=usage.problem(is_read_only=is_read_only) or each["problem"],
                 read=tuple(wanted.read or each.get("read_list", ())),
                 write=tuple(wanted.write if wanted.grantees else each.get("write_list", ())),
                 has_acls=bool(wanted.acls),
@@ -261,7 +278,13 @@ def add(
     outcome = change(cluster, edit, scripts=[SAMBA], with_shares=True)
     outcome.require_success(f"cannot add {share!r}")
     if guest:
-        outcome.warnings += grants.set_guest_access(cluster, new, is_on=True).warnings
+        try:
+            opened = ShareChange(cluster, share).set_settings(
+                lambda now: now.managed_share(share), guest=True
+            )
+        except InvalidArgument as error:
+            raise ClientError(f"{share!r} is added, but not for guests: {error}") from None
+        outcome.warnings += opened.warnings
     return Done(
         outcome.describe(f"{new.path!r}{' of CephFS' * bool(client)} is shared as {share!r}"),
         warning=outcome.warning,
@@ -295,14 +318,15 @@ def set_(
     guest: bool | None = None,
     hosts_allow: tuple[str, ...] = (),
     path: str | None = None,
+    dry_run: bool = False,
 ) -> Done:
-    """Change a share on all nodes. A client whose access changes by its lists is disconnected.
+    """Change a share on all nodes. A client that loses a right to connect or to write is disconnected.
 
     What was changed by hand in this share becomes a part of the desired state.
 
     Args:
         comment: The description that clients see.
-        read_only: Clients cannot write.
+        read_only: Clients cannot write. This empties a 'write list'.
         browseable: Clients see it in the list of shares.
         allow: A user or @group who may connect. Replaces the list.
         allow_all: All users may connect.
@@ -323,6 +347,7 @@ def set_(
         guest: Clients without a password may read, and write unless it is read-only.
         hosts_allow: An address or a network that may connect, or ALL. Replaces the list.
         path: Another directory. Copy the files there first. All clients are disconnected.
+        dry_run: Change nothing, and show who would gain and who would lose.
     """
 
     def names(items: tuple[str, ...], is_emptied: bool, options: str) -> list[str] | None:
@@ -355,29 +380,31 @@ def set_(
     ):
         raise InvalidArgument(f"cannot change {share!r}: no setting is given")
 
-    def edit(current: Current) -> Changes:
+    def update(current: Current) -> Share:
         old = current.managed_share(share)
         if unknown := removed.difference(old.options or ()):
             raise NotFound(f"cannot find the option {min(unknown)!r} of {old}; see 'ctdbctl dump'")
         new = inherit_options(replace(old, **settings), old, sets_readers=bool(read))
+        if read_only:
+            new = lists.without_writers(new, current.defaults)
         if new.options is None:
             if added:
                 raise ClientError(
                     f"cannot set options of {old} yet: it is being taken over from an older release"
                 )
-            return put(new)
-        return put(
-            replace(new, options={n: text for n, text in new.options.items() if n not in removed} | added)
-        )
+            return new
+        return replace(new, options={n: text for n, text in new.options.items() if n not in removed} | added)
 
-    outcome = change(cluster, edit, with_shares=True, keep=[key])
+    request = ShareChange(cluster, share, dry_run)
+    outcome = request.set_settings(update, guest=guest)
+    if dry_run:
+        return describe_dry_run(outcome, request.preview)
     old = Current(outcome.before).managed_share(share)
-    outcome.require_success(f"cannot change {old.name!r}, it keeps its settings")
     if old.snapshots and settings.get("snapshots") == "":
         outcome.notes.append(f"its snapshots stay in '{old.path}/{snapshot_schedule.DIRECTORY}'")
     new = replace(old, **settings)
-    if guest is not None:
-        outcome.warnings += grants.set_guest_access(cluster, new, is_on=guest).warnings
+    if read_only and "write list" not in added and (writers := (old.options or {}).get("write list")):
+        outcome.notes.append(f"its 'write list' is removed, which had {writers}")
     if new.valid_users and (gone := [each for each in old.valid_users if each not in new.valid_users]):
         outcome.notes.append(f"no longer in its lists: {', '.join(gone)}")
     if (old.read or old.write) and not new.valid_users:
@@ -409,32 +436,60 @@ def adopt(cluster: Cluster, *, shares: tuple[str, ...] = (), all: bool = False) 
 
 
 @command("Shares", Role.ADMINISTER)
-def grant(cluster: Cluster, *, share: str, account: str, read_only: bool = False) -> Done:
+def grant(
+    cluster: Cluster,
+    *,
+    share: str,
+    account: str,
+    read_only: bool = False,
+    include_closed: bool = False,
+    include_others: bool = False,
+    dry_run: bool = False,
+) -> Done:
     """Let a user or a group write to a share and to the files that it has. All others keep their access.
 
-    After an interruption, repeat the command.
+    Folders that are closed to some users of the share stay closed. After an interruption, repeat the command.
 
     Args:
         account: A user, or a group as @GROUP.
         read_only: Only let them read.
+        include_closed: Also let them into the closed folders and files.
+        include_others: Go on even if other users would gain or lose, as when they work as this account.
+        dry_run: Change nothing, and show who would gain and who would lose.
     """
-    outcome = grants.set_access(cluster, share, account, Access.READ if read_only else Access.MODIFY)
-    outcome.notes += grants.describe_reach(cluster, share)
-    text = f"'{account}' may {'read' if read_only else 'write to'} {share!r}"
+    request = ShareChange(cluster, share, dry_run, include_closed, include_others)
+    outcome = request.set_access(account, Access.READ if read_only else Access.MODIFY)
+    if dry_run:
+        return describe_dry_run(outcome, request.preview)
+    outcome.notes.append(request.preview.audience)
+    verb = "read" if read_only else "write to"
+    text = f"'{account}' may {verb} {share!r}"
+    if request.preview.report.misses:
+        text = f"the grant for '{account}' to {verb} {share!r} is stored, but see the warning"
     return Done(outcome.describe(text), warning=outcome.warning)
 
 
 @command("Shares", Role.ADMINISTER)
-def revoke(cluster: Cluster, *, share: str, account: str) -> Done:
+def revoke(
+    cluster: Cluster, *, share: str, account: str, include_others: bool = False, dry_run: bool = False
+) -> Done:
     """Take a user or a group out of a share's lists, and out of the permissions of its files.
 
-    Clients that lose their access are disconnected. After an interruption, repeat the command.
+    Clients that lose a right are disconnected. After an interruption, repeat the command.
 
     Args:
-        account: A user, or a group as @GROUP.
+        account: A user, or a group as @GROUP. For one that was removed, give its id.
+        include_others: Go on even if other users would gain or lose, as when they work as this account.
+        dry_run: Change nothing, and show who would gain and who would lose.
     """
-    outcome = grants.set_access(cluster, share, account, None)
-    return Done(outcome.describe(f"'{account}' is taken out of {share!r}"), warning=outcome.warning)
+    request = ShareChange(cluster, share, dry_run, includes_others=include_others)
+    outcome = request.set_access(account, None)
+    if dry_run:
+        return describe_dry_run(outcome, request.preview)
+    text = f"'{account}' is taken out of {share!r}"
+    if request.preview.report.misses:
+        text = f"'{account}' has no grant on {share!r} any more, but see the warning"
+    return Done(outcome.describe(text), warning=outcome.warning)
 
 
 @command("Shares", Role.ADMINISTER, confirm="the clients of '{share}' will be disconnected; its files stay")
@@ -591,6 +646,16 @@ def undo_setup(cluster: Cluster) -> Done:
         return Done("nothing to undo: smb.conf has no lines of ctdbctl")
     text = "ctdbctl's lines are removed from smb.conf; 'ctdbctl share setup' adds them again"
     return Done(text, warning=outcome.warning)
+
+
+def _describe_access(entry: share_list.ShareEntry, has_writers: bool | None) -> str:
+    """has_writers: by the share's own permissions; None if these limit nobody."""
+    refused = entry.get("invalid_users", ())
+    writers = [each for each in entry.get("write_list", ()) if not has_name(refused, each)]
+    if has_writers is False or (entry["is_read_only"] and not writers):
+        return "ro"
+    text = f"rw only for {', '.join(writers)}" if entry["is_read_only"] else "rw"
+    return f"{text}, by share permissions" if has_writers else text
 
 
 def _directory(entry: share_list.ShareEntry) -> str:

@@ -7,6 +7,7 @@ from collections import defaultdict
 from dataclasses import dataclass, replace
 from typing import TypeVar
 
+from ctdbpy.admin.commands.access import dry_run_of
 from ctdbpy.admin.commands.answers import Answer, Done
 from ctdbpy.admin.commands.definition import Role, command
 from ctdbpy.admin.commands.serving import find_serving_node
@@ -141,6 +142,7 @@ def set_(
     add_group: tuple[str, ...] = (),
     remove_group: tuple[str, ...] = (),
     description: str | None = None,
+    dry_run: bool = False,
 ) -> Done:
     """Change a user on all nodes.
 
@@ -148,6 +150,7 @@ def set_(
         add_group: A group to join. It counts from the user's next login.
         remove_group: A group to leave. That ends the user's SMB connections.
         description: The full name, for example.
+        dry_run: Change nothing, and show who would gain and who would lose.
     """
     if not (add_group or remove_group) and description is None:
         raise InvalidArgument(f"cannot change {User(user)}: no setting is given")
@@ -160,7 +163,9 @@ def set_(
         text = old.description if description is None else description.strip()
         return put(replace(old, groups=sorted({*old.groups, *joined} - left), description=text))
 
-    outcome = change(cluster, edit)
+    outcome = change(cluster, edit, is_dry_run=dry_run)
+    if dry_run:
+        return dry_run_of(cluster, outcome)
     outcome.require_success(f"cannot change {User(user)}")
     note = "; new groups count from the next login" * bool(add_group)
     return Done(f"{User(user)} is changed{note}", warning=outcome.warning)
@@ -181,8 +186,14 @@ def set_password(cluster: Cluster, *, user: str, password: str) -> Done:
 
 
 @command("Users", Role.ADMINISTER)
-def disable(cluster: Cluster, *, user: str) -> Done:
-    """Refuse a user's SMB logins, and end the user's SMB connections. The password and all rights stay."""
+def disable(cluster: Cluster, *, user: str, dry_run: bool = False) -> Done:
+    """Refuse a user's SMB logins, and end the user's SMB connections. The password and all rights stay.
+
+    Args:
+        dry_run: Change nothing, and show who would gain and who would lose.
+    """
+    if dry_run:
+        return dry_run_of(cluster, _set_disabled(cluster, user, is_disabled=True, is_dry_run=True))
     outcome = _set_disabled(cluster, user, is_disabled=True)
     document, logins = _read_accounts(cluster)
     found = _find(document, User(user))
@@ -196,8 +207,14 @@ def disable(cluster: Cluster, *, user: str) -> Done:
 
 
 @command("Users", Role.ADMINISTER)
-def enable(cluster: Cluster, *, user: str) -> Done:
-    """Let a disabled user log in again, with the same password and rights."""
+def enable(cluster: Cluster, *, user: str, dry_run: bool = False) -> Done:
+    """Let a disabled user log in again, with the same password and rights.
+
+    Args:
+        dry_run: Change nothing, and show who would gain and who would lose.
+    """
+    if dry_run:
+        return dry_run_of(cluster, _set_disabled(cluster, user, is_disabled=False, is_dry_run=True))
     document, logins = _read_accounts(cluster)
     found = _find(document, User(user))
     if found.disabled is False and logins.get(found.identity) is False:
@@ -209,10 +226,16 @@ def enable(cluster: Cluster, *, user: str) -> Done:
     return Done(f"{found} is enabled", warning=outcome.warning)
 
 
-@command("Users", Role.ADMINISTER, confirm="'{user}' will be disconnected, and loses all access; files stay")
-def remove(cluster: Cluster, *, user: str) -> Done:
-    """Remove a user from all nodes and from the lists of shares, and end the user's SMB connections."""
-    return _remove(cluster, User(user))
+@command(
+    "Users", Role.ADMINISTER, confirm="'{user}' will be disconnected, and can no longer log in; files stay"
+)
+def remove(cluster: Cluster, *, user: str, dry_run: bool = False) -> Done:
+    """Remove a user from all nodes and from the lists of shares, and end the user's SMB connections.
+
+    Args:
+        dry_run: Change nothing, and show who would gain and who would lose.
+    """
+    return _remove(cluster, User(user), is_dry_run=dry_run)
 
 
 @command("Groups", Role.VIEW, method="List")
@@ -249,25 +272,29 @@ def add_group(cluster: Cluster, *, group: str, gid: int = 0) -> Done:
     "Groups",
     Role.ADMINISTER,
     method="Remove",
-    confirm="the members of '{group}' will be disconnected, and lose its access; files stay",
+    confirm="the members of '{group}' will be disconnected, and lose its access by SMB; files stay",
 )
-def remove_group(cluster: Cluster, *, group: str) -> Done:
-    """Remove a group from all nodes and from the lists of shares, and end its members' SMB connections."""
-    return _remove(cluster, Group(group.removeprefix("@")))
+def remove_group(cluster: Cluster, *, group: str, dry_run: bool = False) -> Done:
+    """Remove a group from all nodes and from the lists of shares, and end its members' SMB connections.
+
+    Args:
+        dry_run: Change nothing, and show who would gain and who would lose.
+    """
+    return _remove(cluster, Group(group.removeprefix("@")), is_dry_run=dry_run)
 
 
-def _set_disabled(cluster: Cluster, name: str, *, is_disabled: bool) -> Outcome:
+def _set_disabled(cluster: Cluster, name: str, *, is_disabled: bool, is_dry_run: bool = False) -> Outcome:
     def edit(current: Current) -> Changes:
         return put(replace(_find(current.document, User(name)), disabled=is_disabled))
 
-    outcome = change(cluster, edit)
+    outcome = change(cluster, edit, is_dry_run=is_dry_run)
     outcome.require_success(f"cannot change {User(name)} on all nodes, see 'ctdbctl user list'")
     return outcome
 
 
-def _remove(cluster: Cluster, asked: User | Group) -> Done:
+def _remove(cluster: Cluster, asked: User | Group, *, is_dry_run: bool) -> Done:
     def naming(document: Document) -> list[Share]:
-        return [each for each in document.values(Share) if lists.names(each, asked.list_entry)]
+        return [each for each in document.values(Share) if lists.of(each, {}).grants(asked.list_entry)]
 
     def edit(current: Current) -> Changes:
         document = current.document
@@ -276,14 +303,21 @@ def _remove(cluster: Cluster, asked: User | Group) -> Done:
         return (
             drop(old)
             | put(*(replace(each, groups=sorted({*each.groups} - {old.name})) for each in members))
-            | put(*(lists.without(each, old.list_entry) for each in naming(document)))
+            | put(*(lists.without(each, old.list_entry, current.defaults) for each in naming(document)))
         )
 
     require_ready(cluster)
     keys = [share.key for share in naming(read(cluster).document)]
-    outcome = change(cluster, edit, with_shares=bool(keys), keep=keys)
+    outcome = change(cluster, edit, with_shares=bool(keys), keep=keys, is_dry_run=is_dry_run)
+    if is_dry_run:
+        return dry_run_of(cluster, outcome)
     old = _find(outcome.before, asked)
     outcome.require_success(f"{old} is removed, but not from all lists")
+    if outcome.before.values(Export):
+        outcome.warnings.append(
+            f"NFS clients can still use the id {old.id}; "
+            f"'ctdbctl share revoke SHARE {old.SIGN}{old.id}' takes it out of a share's permissions"
+        )
     note = "; hosts that had the account before its adoption keep it" * old.adopted
     return Done(f"{old} is removed; its files keep the id {old.id}{note}", warning=outcome.warning)
 

@@ -16,13 +16,12 @@ if TYPE_CHECKING:
         accounts,
         adoption,
         commit,
-        grants,
         inspection,
         previous_versions,
-        reach,
         store,
         survey,
     )
+    from ctdbpy.services.nas.access import grants, preview, query, reach
     from ctdbpy.services.smb import setup as samba
     from ctdbpy.services.smb import share_list
 
@@ -41,6 +40,10 @@ if TYPE_CHECKING:
     CHECK_GRANTEE = grants.check
     FIND_GUEST = grants.guest
     PASS_DOWN = grants.pass_down
+    DISCONNECT = grants.disconnect
+    PREVIEW = preview.compare
+    LIST_SHARE_PERMISSIONS = query.list_share_permissions
+    QUERY_ACCESS = query.query
     DESCRIBE_REACH = reach.describe
     LIST_SHARES = share_list.list_
     ADOPT_SHARES = adoption.commit
@@ -63,6 +66,10 @@ else:
     CHECK_GRANTEE = SimpleNamespace(name="grants.check")
     FIND_GUEST = SimpleNamespace(name="grants.guest")
     PASS_DOWN = SimpleNamespace(name="grants.pass_down")
+    DISCONNECT = SimpleNamespace(name="grants.disconnect")
+    PREVIEW = SimpleNamespace(name="preview.compare")
+    LIST_SHARE_PERMISSIONS = SimpleNamespace(name="access.share_permissions")
+    QUERY_ACCESS = SimpleNamespace(name="access.query")
     DESCRIBE_REACH = SimpleNamespace(name="reach.describe")
     LIST_SHARES = SimpleNamespace(name="shares.list")
     ADOPT_SHARES = SimpleNamespace(name="adoption.commit")

@@ -20,6 +20,7 @@ from ctdbpy.client.quorum import profiles_of
 from ctdbpy.errors import ClientError, NotFound
 from ctdbpy.services.nas import entries, planner
 from ctdbpy.services.nas.core.refusal import EntryError, Refusal
+from ctdbpy.services.nas.core.steps import Step
 from ctdbpy.services.nas.document import Document
 from ctdbpy.services.nas.entries import Share, Value, decode_changes
 from ctdbpy.services.nas.kinds.account.model import USERS, Account, Group, User
@@ -52,12 +53,13 @@ class EntryRefused(ClientError):
 class Current:
     """What a command bases its change on.
 
-    The last two fields are empty unless it has asked for the shares.
+    All but the document is empty unless it has asked for the shares. defaults: [global]'s lists of users.
     """
 
     document: Document
     sections: Collection[str] = ()
     changed_by_hand: Collection[str] = ()
+    defaults: Mapping[str, str] = field(default_factory=dict)
 
     def is_made_by_hand(self, name: str) -> bool:
         """Whether Samba has a share with this name that is no entry, nor one that is being removed."""
@@ -87,6 +89,7 @@ class Outcome:
     handles: str = ""
     failures: dict[str, str] = field(default_factory=dict)
     warnings: list[str] = field(default_factory=list)
+    steps: dict[str, list[Step]] = field(default_factory=dict)
 
     @property
     def warning(self) -> str | None:
@@ -135,7 +138,8 @@ def read(
         keep_further=list(keep_further),
         is_dry_run=is_dry_run,
     )
-    return Current(Document.from_data(found["document"]), found["sections"], found["changed_by_hand"])
+    document = Document.from_data(found["document"])
+    return Current(document, found["sections"], found["changed_by_hand"], found.get("defaults", {}))
 
 
 def change(
@@ -148,11 +152,13 @@ def change(
     keep_further: Collection[str] = (),
     is_strict: bool = True,
     is_dry_run: bool = False,
+    review: Callable[[Outcome], None] | None = None,
 ) -> Outcome:
     """Make the change that `edit` returns. If another command was quicker, `edit` is called again.
 
-    scripts: the services that have to run for it. Raises ClientError only if nothing was committed, if that
-    is not known, or after Ctrl-C; the text says which.
+    scripts: the services that have to run for it. review: gets the plan before its commit, and may refuse it.
+    Raises ClientError only if nothing was committed, if that is not known, or after Ctrl-C; the text says
+    which.
     """
     deadline_s = time.monotonic() + cluster.limit_s
     basis = planner.basis_of(scripts)
@@ -174,11 +180,13 @@ def change(
                 Document.from_data(document.to_data()).propose(changes)
             outcome = Outcome(document)
             planned = _plan(cluster, outcome, changes, scripts, is_strict=is_strict)
+            if review is not None:
+                review(outcome)
             if is_dry_run or not outcome.changes:
                 return outcome
             expected = {key: document.revision_of(key) for key in (*outcome.changes, *basis)}
             with _interrupts_deferred():
-                revision = _commit(cluster, outcome.changes, expected, planned)
+                revision = _commit(cluster, outcome, expected, planned)
             if revision is None and time.monotonic() > deadline_s:
                 raise ClientError("cannot commit, nothing was changed: other commands keep changing the same")
         watch(cluster, revision, outcome)
@@ -253,20 +261,21 @@ def _plan(
     outcome.changes = decode_changes(result["changes"])
     outcome.notes, outcome.directory_notes = result["notes"], result["directory_notes"]
     outcome.handles, outcome.warnings = result["handles"], result["warnings"]
+    outcome.steps = result["steps"]
     return result
 
 
 def _commit(
-    cluster: Cluster, changes: Changes, expected: dict[str, int | None], planned: survey.Planned
+    cluster: Cluster, outcome: Outcome, expected: dict[str, int | None], planned: survey.Planned
 ) -> int | None:
     try:
         result = run_here(
             cluster,
             actions.COMMIT,
-            changes=entries.encode_changes(changes),
+            changes=entries.encode_changes(outcome.changes),
             expected=expected,
             used_ids=planned["used_ids"],
-            steps=planned["steps"],
+            steps=outcome.steps,
         )
     except ClientError as error:
         raise ClientError(

@@ -16,6 +16,8 @@ from typing import Any, ClassVar, Final, cast
 
 import grpc
 
+from ctdbpy.admin.commands.access import access
+from ctdbpy.admin.commands.answers import Done
 from ctdbpy.admin.commands.databases import Record
 from ctdbpy.admin.commands.definition import Command
 from ctdbpy.admin.commands.reasons import Event
@@ -24,7 +26,7 @@ from ctdbpy.admin.remote import channels, messages
 from ctdbpy.admin.remote.credentials import Credentials, credentials_for
 from ctdbpy.admin.remote.services import Services
 from ctdbpy.admin.remote.stubs import C
-from ctdbpy.errors import InvalidArgument
+from ctdbpy.errors import ClientError, InvalidArgument
 from ctdbpy.wire.records import RecordHeader
 
 _NO_ANSWER: Final = (grpc.StatusCode.DEADLINE_EXCEEDED, grpc.StatusCode.UNAVAILABLE)
@@ -85,6 +87,8 @@ class BaseClient(Services[C], ABC):
         index = await self._find_host()
         if not is_query and "node" in request.DESCRIPTOR.fields_by_name and kwargs.get("node") is None:
             await self._require_first_live_host(index)
+        if kwargs.get("dry_run") and answer_type is Done:
+            await self._require_dry_runs(index)
         while True:
             method = self._channel(index).unary_unary(
                 messages.PATHS[command],
@@ -102,6 +106,19 @@ class BaseClient(Services[C], ABC):
                     index = await self._find_host()
                 elif not (may_retry and await self._is_ready(index)):
                     raise channels.to_api_error(error, self._hosts[index]) from None
+
+    async def _require_dry_runs(self, index: int) -> None:
+        """An older server would ignore `dry_run`, and make the change. It also lacks `share access`."""
+        method = self._channel(index).unary_unary(messages.PATHS[access])
+        try:
+            await self._wait(method(b"", timeout=self.timeout_s, metadata=self._metadata))
+        except grpc.RpcError as error:
+            if error.code() is grpc.StatusCode.UNIMPLEMENTED:
+                raise ClientError(
+                    f"cannot make a dry run: {self._hosts[index]} runs an older release"
+                ) from None
+            if error.code() is not grpc.StatusCode.INVALID_ARGUMENT:
+                raise channels.to_api_error(error, self._hosts[index]) from None
 
     async def _events(self, after: str | None, only_new: bool) -> AsyncGenerator[Event, None]:
         position = after or ""

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 from typing import Generic
 
+from ctdbpy.admin.commands import access as _access
 from ctdbpy.admin.commands import addresses as _addresses
 from ctdbpy.admin.commands import alerts as _alerts
 from ctdbpy.admin.commands import clients as _clients
@@ -29,6 +30,28 @@ from ctdbpy.admin.commands import shares as _shares
 from ctdbpy.admin.commands import summary as _summary
 from ctdbpy.admin.commands import users as _users
 from ctdbpy.admin.remote.stubs import C, Method, Service
+
+
+class SharesService(Service[C]):
+    """SMB shares: list, add, change and remove them on all nodes."""
+
+    access = Method(_access.access)
+    list = Method(_shares.list_)
+    add = Method(_shares.add)
+    set = Method(_shares.set_)
+    adopt = Method(_shares.adopt)
+    grant = Method(_shares.grant)
+    revoke = Method(_shares.revoke)
+    remove = Method(_shares.remove)
+    snapshot = Method(_shares.snapshot)
+    directories = Method(_shares.directories)
+    groups = Method(_shares.groups)
+    continuous = Method(_shares.continuous)
+    local_open_ids = Method(_shares.local_open_ids)
+    file_ids = Method(_shares.file_ids)
+    setup = Method(_shares.setup)
+    undo_setup = Method(_shares.undo_setup)
+    overview = Method(_summary.overview)
 
 
 class AddressesService(Service[C]):
@@ -213,27 +236,6 @@ class ScriptsService(Service[C]):
     run = Method(_scripts.run)
 
 
-class SharesService(Service[C]):
-    """SMB shares: list, add, change and remove them on all nodes."""
-
-    list = Method(_shares.list_)
-    add = Method(_shares.add)
-    set = Method(_shares.set_)
-    adopt = Method(_shares.adopt)
-    grant = Method(_shares.grant)
-    revoke = Method(_shares.revoke)
-    remove = Method(_shares.remove)
-    snapshot = Method(_shares.snapshot)
-    directories = Method(_shares.directories)
-    groups = Method(_shares.groups)
-    continuous = Method(_shares.continuous)
-    local_open_ids = Method(_shares.local_open_ids)
-    file_ids = Method(_shares.file_ids)
-    setup = Method(_shares.setup)
-    undo_setup = Method(_shares.undo_setup)
-    overview = Method(_summary.overview)
-
-
 class UsersService(Service[C]):
     """Local users and groups: list, add, change and remove them on all nodes."""
 
@@ -258,6 +260,7 @@ class Services(Generic[C]):
     """All services, as attributes of a client."""
 
     def __init__(self, client: C) -> None:
+        self.shares: SharesService[C] = SharesService(client)
         self.addresses: AddressesService[C] = AddressesService(client)
         self.alerts: AlertsService[C] = AlertsService(client)
         self.clients: ClientsService[C] = ClientsService(client)
@@ -272,6 +275,5 @@ class Services(Generic[C]):
         self.nas: NasService[C] = NasService(client)
         self.risks: RisksService[C] = RisksService(client)
         self.scripts: ScriptsService[C] = ScriptsService(client)
-        self.shares: SharesService[C] = SharesService(client)
         self.users: UsersService[C] = UsersService(client)
         self.groups: GroupsService[C] = GroupsService(client)

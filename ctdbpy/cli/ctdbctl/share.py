@@ -9,7 +9,8 @@ from typing import TYPE_CHECKING, BinaryIO
 
 import click
 
-from ctdbpy.admin.commands import shares
+from ctdbpy.admin.commands import access, shares
+from ctdbpy.cli.ctdbctl.framework.access_changes import format_route
 from ctdbpy.cli.ctdbctl.framework.commands import Answer, group, yes_option
 from ctdbpy.cli.ctdbctl.framework.derived import derive
 from ctdbpy.cli.ctdbctl.framework.remote import supports_api
@@ -17,6 +18,7 @@ from ctdbpy.cli.ctdbctl.framework.secrets import password_option, read_password
 from ctdbpy.cli.ctdbctl.framework.session import Session, print_note, terminal_width
 from ctdbpy.cli.ctdbctl.framework.tables import format_size, format_table
 from ctdbpy.errors import ClientError
+from ctdbpy.services.access.model.user_lists import has_name
 from ctdbpy.wire.text import printable
 
 if TYPE_CHECKING:
@@ -26,7 +28,9 @@ share = group("SMB shares.", plumbing=("setup", "undo-setup", "directories", "gr
 
 
 def show_list(
-    format_list: Callable[[Answer], str], session: Session, result: shares.SmbShares | exports.NfsExports
+    format_list: Callable[[Answer], str],
+    session: Session,
+    result: shares.SmbShares | exports.NfsExports | access.EffectiveAccess,
 ) -> None:
     """Print shares or exports, and the warnings about the list."""
     session.show(result, format_list, verbatim=True)
@@ -40,10 +44,15 @@ def format_rows(entries: list[Answer], *columns: str) -> str:
     def has_rules(entry: Answer) -> bool:
         return any("(" in client for client in entry.get("clients", ()))
 
+    def describe_access(entry: Answer) -> str:
+        if entry["is_read_only"]:
+            return "ro"
+        return entry.get("access") or ("by client" if has_rules(entry) else "rw")
+
     rows = [
         {
             **{column: each[column] for column in columns},
-            "access": ("ro" if each["is_read_only"] else "by client" if has_rules(each) else "rw")
+            "access": describe_access(each)
             + (", guests" if each.get("admits_guests") else "")
             + (", continuous" if each.get("is_continuous") else "")
             + "".join(f", {name}" for name in each.get("purposes", ()))
@@ -71,12 +80,35 @@ def format_rows(entries: list[Answer], *columns: str) -> str:
 
 
 def _format_list(answer: Answer) -> str:
-    def names(row: Answer) -> list[str]:
-        writers = [name for name in dict.fromkeys(row["allow"] + row["write"]) if name not in row["read"]]
-        return [*writers, *(name if name in row["write"] else f"{name} (reads)" for name in row["read"])]
-
-    rows = [each | {"allow": names(each)} for each in answer["shares"]]
+    rows = [each | {"allow": _listed_names(each)} for each in answer["shares"]]
     return format_rows(rows, "share", "path", "allow") or "no shares; see 'ctdbctl share add'\n"
+
+
+def _listed_names(row: Answer) -> list[str]:
+    names = []
+    for name in dict.fromkeys(row["allow"] + row["write"] + row["read"] + row["deny"]):
+        if has_name(row["deny"], name):
+            name += " (refused)"
+        elif name in row["read"] and name not in row["write"]:
+            name += " (reads)"
+        names.append(name)
+    return names
+
+
+def _format_access(answer: Answer) -> str:
+    """A table with one cause for each row: that of the first right that is missing."""
+    rows = [
+        {
+            "path": each["path"],
+            "user": each["user"],
+            "by": format_route(each),
+            "read": each["read"],
+            "write": each["write"],
+            "because": each["write_cause"] if each["read"] == "yes" else each["read_cause"],
+        }
+        for each in answer["rows"]
+    ]
+    return format_table(rows)
 
 
 def _show_choices(session: Session, result: shares.Choices) -> None:
@@ -89,6 +121,7 @@ derive(share, shares.list_, show=partial(show_list, _format_list))
 derive(share, shares.add)
 derive(share, shares.set_)
 derive(share, shares.adopt, positional=["shares"])
+derive(share, access.access, positional=["user", "path"], show=partial(show_list, _format_access))
 derive(share, shares.grant)
 derive(share, shares.revoke)
 derive(share, shares.remove)

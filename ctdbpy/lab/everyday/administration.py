@@ -5,9 +5,11 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Sequence
+from contextlib import closing
 from typing import Final
 
 from ctdbpy.lab.bed import CLIENT_NETWORK
+from ctdbpy.lab.clients import smb
 from ctdbpy.lab.everyday.scene import SUSPECTED_S, Scene, require
 from ctdbpy.lab.namespaces.state_dirs import DATABASE_DIR
 from ctdbpy.lab.services import PASSWORD
@@ -37,6 +39,17 @@ def share_allow(scene: Scene) -> None:
     scene.undo_by(f"{change} --allow-all")
     scene.run(f"{allow}; {allow} --allow backup")
     scene.run(f"net conf getparm {scene.bed.share} 'valid users' | grep backup", scene.peer)
+
+
+def forced_share_allow(scene: Scene) -> None:
+    """A share with `force user` admits one more user, and then no longer. Its client keeps an open file."""
+    scene.add_share(f"/cluster/{scene.name}")
+    allow = f"ctdbctl share set {scene.name} --allow {shlex.quote(scene.bed.user)}"
+    scene.run(f"{allow} --option 'force user=root'")
+    with closing(scene.connect(scene.bed.addresses[0], share=scene.name)) as client:
+        handle = client.call(smb.create("file", smb.READ_AND_WRITE, smb.OPEN_IF)).handle
+        scene.run(f"{allow} --allow backup; {allow}")
+        client.call(smb.write(handle, 0, b"x"))
 
 
 def export_added(scene: Scene) -> None:

@@ -103,6 +103,7 @@ _ROWS: Final = (
     Event("share-add", administration.share_add, Need.MOUNT, _ALWAYS),
     Event("share-set", administration.share_set, Need.CTDBPY, _ALWAYS),
     Event("share-allow", administration.share_allow, Need.CTDBPY),
+    Event("forced-share-allow", administration.forced_share_allow, Need.CTDBPY),
     Event("export-added", administration.export_added, Need.NFS),
     Event("apply-again", administration.apply_again, Need.CTDBPY),
     Event("user-add", administration.user_add, Need.CTDBPY | Need.LOCAL_USERS),

@@ -23,7 +23,6 @@ from ctdbpy.services.access.model.permissions import Permissions
 from ctdbpy.services.storage.shared_directory import MARKER_PREFIX, OpenDirectory, Status
 
 __all__ = [
-    "NAMED_MAX",
     "NO_ROOM",
     "Place",
     "Result",
@@ -34,8 +33,6 @@ __all__ = [
     "walk",
 ]
 
-#: A grant names so many files for each reason to leave one alone.
-NAMED_MAX: Final = 20
 NO_ROOM: Final = "the file system has no room for a longer ACL; grant to a group instead of single users"
 #: Each level keeps a descriptor open.
 _DEPTH_MAX: Final = 256
@@ -67,6 +64,10 @@ class Visit:
     after: tuple[Permissions, ...]
     result: Result
     reason: str
+
+    @property
+    def is_readable(self) -> bool:
+        return len(self.before) > len(self.place)
 
 
 def read_permissions(file: OpenDirectory) -> Permissions:

@@ -12,10 +12,11 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, nullcontext
 from itertools import islice
 from pathlib import Path
-from typing import Any, Final, TypedDict
+from typing import Any, Final, NotRequired, TypedDict
 
 from ctdbpy.config.schema import mounts
 from ctdbpy.errors import CtdbpyError, InvalidArgument, ServiceError
+from ctdbpy.services.access.model import user_lists
 from ctdbpy.services.facts.file_ids import ALGORITHMS
 from ctdbpy.services.facts.locations import DirectLocation
 from ctdbpy.services.iscsi import events as iscsi
@@ -60,6 +61,8 @@ class SambaShares(TypedDict):
     document: dict[str, Any]
     sections: list[str]
     changed_by_hand: list[str]
+    #: The lists of users that [global] has.
+    defaults: NotRequired[dict[str, str]]
 
 
 class ListedLun(TypedDict):
@@ -83,7 +86,7 @@ def read_shares(
 
     Args:
         keep, keep_further: The keys of shares whose drift is taken over, too. See `writing.take_over`.
-        is_dry_run: `keep_further` shows in the result, but is not stored.
+        is_dry_run: That drift shows in the result, but is not stored.
     """
     document = store.read(event)
     with local_host(event) as host:
@@ -93,14 +96,19 @@ def read_shares(
         changed = {}
         if document.keys(Share):
             changed = _registry_beside(document, host, configuration).drift()
-        further = set() if is_dry_run else set(keep_further)
-        if changed.keys() & {*keep, *further} or writing.has_older_shares(configuration, document):
-            writing.take_over(host, configuration, set(keep), further)
+        whole, further = (set(), set()) if is_dry_run else (set(keep), set(keep_further))
+        if changed.keys() & (whole | further) or writing.has_older_shares(configuration, document):
+            writing.take_over(host, configuration, whole, further)
             document = store.read(event)
         if is_dry_run and changed.keys() & set(keep_further):
             document.amend(_registry_beside(document, host, configuration).with_options(set(keep_further)))
+        if is_dry_run and changed.keys() & set(keep):
+            document.amend(_registry_beside(document, host, configuration).with_drift(set(keep)))
     return SambaShares(
-        document=document.to_data(), sections=list(configuration.sections), changed_by_hand=sorted(changed)
+        document=document.to_data(),
+        sections=list(configuration.sections),
+        changed_by_hand=sorted(changed),
+        defaults={name: configuration.text("global", name) for name in user_lists.PARAMETERS},
     )
 
 

@@ -38,11 +38,21 @@ def is_known(entry: str) -> bool:
         return True
     # Samba also knows names in another case, its own groups, and netgroups.
     lookups = [["net", "sam", "show", "--", name], ["wbinfo", f"--name-to-sid={name}"]]
-    lookups += [] if name == entry else [["getent", "netgroup", "--", name]]
-    return any(
+    return (name != entry and is_netgroup(name)) or any(
         shutil.which(argv[0]) and not commands.run(argv, timeout_s=_TIMEOUT_S, check=False).status
         for argv in lookups
     )
+
+
+@cache
+def is_netgroup(name: str) -> bool:
+    return not commands.run(["getent", "netgroup", "--", name], timeout_s=_TIMEOUT_S, check=False).status
+
+
+@cache
+def name_of_sid(sid: str) -> str:
+    """The name that winbindd has for a SID, or ""."""
+    return _look_up(f"--sid-to-name={sid}").rpartition(" ")[0].removeprefix("\\")
 
 
 @cache

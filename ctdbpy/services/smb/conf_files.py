@@ -16,6 +16,7 @@ Source: smb.conf(5), and Samba's lib/util/tini.c.
 
 from __future__ import annotations
 
+import glob
 import os
 import re
 import shutil
@@ -244,6 +245,22 @@ class SectionFiles:
             if each.section not in together and (each.file, each.span) in own:
                 return f"[{each.section}] includes '{each.file}', too; adopt both together"
         return ""
+
+    def client_includes(self) -> dict[str, str]:
+        """For each section that some clients get with other parameters, the name that brings these in."""
+        found = {}
+        for line in self._lines:
+            if line.name not in ("include", "configfile") or "%" not in line.value:
+                continue
+            pattern = re.sub(r"%\$\(\w*\)|%.", "*", glob.escape(line.value))
+            for file in filter(os.path.isfile, glob.glob(pattern)):
+                section = line.section
+                for text in map(str.strip, Path(file).read_text("utf-8-sig", "replace").splitlines()):
+                    if text.startswith("["):
+                        section = _folded(text[1:].partition("]")[0])
+                    elif text[:1] not in "#;":
+                        found["global" if line.name == "configfile" else section] = line.value
+        return found
 
     def comment_out(self, sections: Collection[str], reason: str = "adopted") -> None:
         """Turn these sections into comments. An include stays if it has further sections."""

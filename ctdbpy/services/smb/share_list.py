@@ -45,6 +45,7 @@ class ShareEntry(TypedDict):
     hosts_allow: NotRequired[list[str]]
     read_list: NotRequired[list[str]]
     write_list: NotRequired[list[str]]
+    invalid_users: NotRequired[list[str]]
     #: The name or address by which clients know the cluster.
     server: NotRequired[str]
 
@@ -58,13 +59,19 @@ def list_(event: ScriptEvent, *, cached: bool = False) -> list[ShareEntry]:
     configuration = known or current_configuration(event)
     problem = "" if smbd.is_running(event) else "smbd does not run"
     findings = direct_shares.last_findings(event)
-    member = member_name(event)
-    server = member or next((e for e in addresses.public(event) if ":" not in e), socket.gethostname())
+    server = server_name(event)
     return [
         {**_describe(configuration, name, problem, findings.get(name)), "server": server}
         for name in configuration.sections
         if name not in ("global", "print$") and configuration.value(name, "printable") != "yes"
     ]
+
+
+def server_name(event: ScriptEvent) -> str:
+    """The name or address by which clients know the cluster."""
+    return member_name(event) or next(
+        (e for e in addresses.public(event) if ":" not in e), socket.gethostname()
+    )
 
 
 @action("shares.reload", script=SCRIPT, needs_trust=False)
@@ -94,6 +101,7 @@ def _describe(
         hosts_allow=split_list(configuration.text(name, "hosts allow")),
         read_list=split_list(configuration.text(name, "read list")),
         write_list=split_list(configuration.text(name, "write list")),
+        invalid_users=split_list(configuration.text(name, "invalid users")),
         is_read_only=configuration.value(name, "read only") == "yes",
         is_browseable=configuration.value(name, "browseable") == "yes",
         is_continuous=configuration.value(name, "continuous availability") == "yes",

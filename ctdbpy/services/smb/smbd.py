@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import socket
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -119,17 +119,10 @@ def reconfigure(
             run(replace(event, name="startup" if restarts else "reload"))
 
 
-def reload_shares(event: ScriptEvent, *, removed: list[str], restricted: Sequence[str] = ()) -> None:
-    """Have smbd read its shares, and disconnect the clients of removed ones. Raises ServiceError.
-
-    restricted: from these shares, smbd disconnects only the clients whose access has changed.
-    """
+def reload_shares(event: ScriptEvent, *, removed: list[str]) -> None:
+    """Have smbd read its shares, and disconnect the clients of removed ones. Raises ServiceError."""
     if is_running(event):
-        for message in (
-            ["reload-config"],
-            *(["close-share", name] for name in removed),
-            *(["close-denied-share", name] for name in restricted),
-        ):
+        for message in (["reload-config"], *(["close-share", name] for name in removed)):
             commands.run(["smbcontrol", "--", "smbd", *message], timeout_s=_CONTROL_TIMEOUT_S)
 
 

@@ -93,7 +93,7 @@ def derive(
 
 def confirm(session: Session, function: Command, /, **arguments: object) -> None:
     """Ask for the command's confirmation, if it has one."""
-    if not DEFINITIONS[function].confirmation or session.assume_yes:
+    if not DEFINITIONS[function].confirmation or session.assume_yes or arguments.get("dry_run"):
         return
     # Imported here because most commands ask nothing.
     from ctdbpy.admin.commands.confirmation import build_question, ok_to_stop

@@ -14,8 +14,9 @@ from typing import TYPE_CHECKING, Any, Concatenate, Final, ParamSpec, TextIO, Ty
 
 import click
 
-from ctdbpy.admin.commands.answers import Answer, names_in, to_json_data
+from ctdbpy.admin.commands.answers import Answer, Done, names_in, to_json_data
 from ctdbpy.cli.ctdbctl.framework import fields, tables
+from ctdbpy.cli.ctdbctl.framework.access_changes import format_changes
 from ctdbpy.cli.ctdbctl.framework.remote import local_only_error
 from ctdbpy.client.authors import Author, local_user
 from ctdbpy.client.connection import Connection
@@ -101,7 +102,8 @@ class Session:
         """The cluster, through a connection to this node's daemon. Shows progress."""
         with self.connect() as connection:
             try:
-                yield Cluster(connection, limit_s=CHANGE_TIMEOUT_S, progress=self.progress)
+                announce = None if self.as_json else self._warn
+                yield Cluster(connection, limit_s=CHANGE_TIMEOUT_S, progress=self.progress, announce=announce)
             finally:
                 self.clear_progress()
 
@@ -180,9 +182,18 @@ class Session:
     def show_result(self, result: Answer) -> None:
         """Print the result of a command that changed something."""
         extra = {name: value for name, value in to_json_data(result).items() if value is not None}
-        self.done(extra.pop("done"), **extra)
+        if isinstance(result, Done) and result.changes:
+            self.show(
+                extra, lambda answer: f"{format_changes(answer['changes'])}{answer['done']}\n", verbatim=True
+            )
+        else:
+            self.done(extra.pop("done"), **extra)
         if extra.get("warning") and not self.as_json:
-            print_note(f"WARNING: {with_node_names(extra['warning'], self.names)}")
+            self._warn(extra["warning"])
+
+    def _warn(self, text: str) -> None:
+        self.clear_progress()
+        print_note(f"WARNING: {with_node_names(text, self.names)}")
 
     def confirm(self, consequence: str) -> None:
         """Ask the user whether to continue, unless --yes is given.

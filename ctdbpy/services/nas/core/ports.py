@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from typing import NotRequired, Protocol, TypedDict
 
 from ctdbpy.errors import CheckError, ServiceError
+from ctdbpy.services.access.model.smb import SmbShare
 from ctdbpy.services.facts.locations import DirectLocation
 from ctdbpy.services.nas.core.needs import Needs
 from ctdbpy.services.nas.core.state import DesiredState
@@ -167,10 +168,13 @@ class Samba(Protocol):
     def last_loaded(self) -> SambaConfiguration | None:
         """The last result of `load` since the daemon's start."""
 
-    def reload(self, stamp: str, *, closed: Sequence[str], restricted: Sequence[str]) -> None:
+    def reload(
+        self, stamp: str, *, closed: Sequence[str], restricted: Sequence[tuple[SmbShare, SmbShare]]
+    ) -> None:
         """Have smbd read its shares, and remember the stamp.
 
-        All clients of the closed shares are disconnected, and of the restricted ones those who lose access.
+        All clients of the closed shares are disconnected, and of the restricted ones those who lose a right.
+        restricted: each share with its old and its new settings.
         """
 
     def reloaded_stamp(self) -> str:

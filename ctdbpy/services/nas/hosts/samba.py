@@ -14,6 +14,8 @@ from functools import partial
 from typing import Final
 
 from ctdbpy.errors import CheckError
+from ctdbpy.services.access import connections
+from ctdbpy.services.access.model.smb import SmbShare
 from ctdbpy.services.domain import winbind
 from ctdbpy.services.nas import continuous, samba_daemons, store
 from ctdbpy.services.nas.core.ports import Sections, Unloadable, Unstorable
@@ -102,10 +104,15 @@ class Smbd:
     def last_loaded(self) -> SambaConfiguration | None:
         return configuration_cache.load(self.event)
 
-    def reload(self, stamp: str, *, closed: Sequence[str], restricted: Sequence[str]) -> None:
+    def reload(
+        self, stamp: str, *, closed: Sequence[str], restricted: Sequence[tuple[SmbShare, SmbShare]]
+    ) -> None:
         """Tell smbd with smbcontrol. The stamp is stored last, so that a run that dies repeats the reload."""
         with self.options.loaded() as event:
-            smbd.reload_shares(event, removed=list(closed), restricted=restricted)
+            smbd.reload_shares(event, removed=list(closed))
+            if restricted and smbd.is_running(event):
+                with store.connect(event) as connection:
+                    connections.disconnect_losers(connection, restricted)
         _RELOADED.write(self.event, stamp)
 
     def reloaded_stamp(self) -> str:

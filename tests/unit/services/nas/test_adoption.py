@@ -80,7 +80,7 @@ def test_a_section_that_others_depend_on_stays(tmp_path, text, reason):
         (
             {"valid users": "anna Eve", "write list": "EVE"},
             False,
-            {"valid users": "anna eve", "read list": "eve"},
+            {"valid users": "anna Eve", "read list": "eve"},
         ),
         (
             {"read only": "No", "valid users": "@all", "read list": "@audit"},
@@ -92,10 +92,10 @@ def test_a_section_that_others_depend_on_stays(tmp_path, text, reason):
 def test_a_grant_keeps_the_lists_of_an_adopted_share(section, may_write, lists):
     registry = RegistryShares(Document(), {}, {})
     share = registry.from_section("docs", {"path": "/srv", **section})
-    found = registry.render(share_lists.with_grant(share, "eve", may_write=may_write))
+    found = registry.render(share_lists.with_grant(share, "eve", {}, may_write=may_write))
     assert {p: v.replace('"', "") for p, v in found.items() if v and p.endswith((" users", " list"))} == lists
 
 
 def test_a_revoke_makes_no_reader_a_writer():
     share = entries.Share("docs", "/srv", allow=["@staff", "eve"], options={"read list": "eve"})
-    assert share_lists.without(share, "eve").options == share.options
+    assert share_lists.without(share, "eve", {}).options == share.options

@@ -5,7 +5,8 @@ observing  the questions and facts for a change
 planning   decides, with `file_ids`, `direct_shares` and `served`
 registry   turns a share into parameters, and finds drift
 writing    stores those, and rolls back what Samba rejects
-lists      who may connect, and whom a change disconnects
+lists      stores who may connect and write
+effective  gives the model of access a share with all its parameters
 handles    continuous shares, and local open ids
 """
 
@@ -25,7 +26,7 @@ from ctdbpy.services.nas.core.state import DesiredState
 from ctdbpy.services.nas.core.value import SAMBA, Changes, select
 from ctdbpy.services.nas.kinds import samba_setup
 from ctdbpy.services.nas.kinds.account.model import Account
-from ctdbpy.services.nas.kinds.share import handles, lists, observing, planning, writing
+from ctdbpy.services.nas.kinds.share import effective, handles, observing, planning, writing
 from ctdbpy.services.nas.kinds.share.handles import Continuous, LocalOpenIds
 from ctdbpy.services.nas.kinds.share.model import Share, canonical
 from ctdbpy.services.nas.kinds.share.registry import DERIVED
@@ -133,15 +134,18 @@ def _reload(run: Run, configuration: SambaConfiguration, due: list[Share], gone:
         return
 
     # smb.conf may have a section with the name of a removed share.
-    served = set(map(canonical, configuration.sections))
+    served = effective.served_shares(configuration)
     closed = [share.name for share in gone if share.identity not in served]
     restricted = []
     for share in due:
-        old = run.last_applied(share)
-        if old is not None and lists.needs_new_connections(old, share):
-            closed.append(share.name)
-        elif old is not None and lists.may_take_access(old, share):
-            restricted.append(share.name)
+        old, now = run.last_applied(share), served.get(share.identity)
+        if old is None or now is None:
+            continue
+        before = effective.changed(now, run.document, share, old)
+        if old.path != share.path:
+            closed.append(share.name)  # A connection keeps its directory.
+        elif now.may_narrow(before):
+            restricted.append((before, now))
     samba.reload(stamp, closed=closed, restricted=restricted)
 
 

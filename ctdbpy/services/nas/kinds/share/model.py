@@ -399,6 +399,8 @@ def inherit_options(new: Share, old: Share, *, sets_readers: bool = False) -> Sh
     overridden = set(dict(old.purpose_parameters.items() ^ new.purpose_parameters.items()))
     if sets_readers:
         overridden.add("read list")
+    if new.read_only and not old.read_only:
+        overridden.add("write list")
     if new.valid_users:
         overridden.add("valid users")
     return replace(new, options={name: text for name, text in old.options.items() if name not in overridden})

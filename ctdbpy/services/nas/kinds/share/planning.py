@@ -15,6 +15,7 @@ from collections.abc import Collection
 from dataclasses import replace
 
 from ctdbpy.errors import InvalidArgument, ServiceError
+from ctdbpy.services.access.model.user_lists import has_name
 from ctdbpy.services.nas.core import directories
 from ctdbpy.services.nas.core.facts import DirectoryFacts
 from ctdbpy.services.nas.core.plan import Plan
@@ -143,9 +144,13 @@ def _require_modules(plan: Plan, share: Share, old: Share | None) -> None:
 
 def _require_lists(plan: Plan, share: Share, old: Share | None) -> None:
     """Raise unless its readers and writers get just these rights, on all nodes."""
-    option = old and lists.overriding_option(share, old)
-    if option:
-        raise InvalidArgument(f"cannot add readers to {share}: its option {option!r} would let them write")
+    listed = lists.of(share, {})
+    for name in share.added("read", old).difference(share.write) if old else ():
+        if has_name(listed.writers, name) or not has_name(listed.readers, name):
+            option = "write list" if has_name(listed.writers, name) else "read list"
+            raise InvalidArgument(
+                f"cannot add readers to {share}: its option {option!r} would let them write"
+            )
     for name in sorted(share.grantees):
         ids = {check["ids"].get(name) for check in plan.facts.nodes.values() if check["samba"]}
         if len(ids) > 1:

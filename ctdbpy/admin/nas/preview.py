@@ -1,0 +1,146 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Asks the model of effective access what a planned change would do, and puts the answer into words."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Final
+
+from ctdbpy.admin.nas import actions
+from ctdbpy.admin.nas.change import Outcome, run_here
+from ctdbpy.client.nodes import Cluster
+from ctdbpy.services.access.model.decisions import Right, Verdict
+from ctdbpy.services.access.model.effects import Effect, Goal, Miss, Paths, Report
+from ctdbpy.services.nas import entries
+from ctdbpy.services.nas.access.messages import Cursor, Grant, PreviewBatch, Proposal
+from ctdbpy.services.runtime import typed_json
+
+#: A sentence names so many users, and a warning has so many sentences.
+_NAMED_MAX: Final = 3
+_CAN: Final = {Verdict.YES: "can still", Verdict.NO: "cannot", Verdict.UNKNOWN: "may or may not be able to"}
+
+
+@dataclass(slots=True)
+class Preview:
+    """All batches together; see `PreviewBatch`."""
+
+    report: Report = field(default_factory=Report)
+    files: int = 0
+    kept: dict[str, Paths] = field(default_factory=dict)
+    obstacles: list[str] = field(default_factory=list)
+    doubts: list[str] = field(default_factory=list)
+    uids: dict[str, int] = field(default_factory=dict)
+    audience: str = ""
+
+    @property
+    def side_effects(self) -> dict[Effect, Paths]:
+        """What changes for users whom the command does not name."""
+        return {effect: paths for effect, paths in self.report.effects.items() if effect.is_side_effect}
+
+    @property
+    def losers(self) -> dict[str, list[int]]:
+        """By share, the uids that lose a right by SMB on a file that exists."""
+        found = defaultdict(set)
+        for effect in self.report.effects:
+            is_loss = not (effect.is_gain or effect.creator or effect.client)
+            if is_loss and effect.protocol == "SMB" and effect.user in self.uids:
+                found[effect.share].add(self.uids[effect.user])
+        return {share: sorted(uids) for share, uids in found.items()}
+
+    @property
+    def warnings(self) -> list[str]:
+        """Where the command does not reach its goals, and what it leaves alone."""
+        texts = [describe_misses(self.report.misses), _describe_kept(self.kept), *self.doubts]
+        return list(filter(None, texts))
+
+    def add(self, batch: PreviewBatch) -> None:
+        for effect, paths in batch.effects:
+            self.report.paths_of(effect).extend(paths.count, paths.first)
+        for miss, paths in batch.misses:
+            self.report.paths_of(miss).extend(paths.count, paths.first)
+        for reason, paths in batch.kept.items():
+            self.kept.setdefault(reason, Paths()).extend(paths.count, paths.first)
+        self.files += batch.files
+        self.obstacles += batch.obstacles
+        self.doubts += batch.doubts
+        self.uids |= batch.uids
+        self.audience = self.audience or batch.audience
+
+
+def preview(
+    cluster: Cluster,
+    planned: Outcome,
+    *,
+    grant: Grant | None = None,
+    goals: Iterable[Goal] = (),
+    is_deep: bool = True,
+) -> Preview:
+    """The effects of a change that is not committed yet. Raises ClientError."""
+    proposal = Proposal(entries.encode_changes(planned.changes), planned.steps, grant, tuple(goals), is_deep)
+    result = Preview()
+    cursor: Cursor | None = Cursor()
+    while cursor is not None and not result.obstacles:
+        cluster.progress(f"all files are checked ({result.files:,} so far)")
+        data = run_here(
+            cluster, actions.PREVIEW, proposal=typed_json.encode(proposal), cursor=typed_json.encode(cursor)
+        )
+        batch = typed_json.decoder(PreviewBatch)(data)
+        result.add(batch)
+        cursor = batch.cursor
+    return result
+
+
+def describe_effects(effects: Mapping[Effect, Paths]) -> str:
+    """The first of these effects as a text."""
+    users = defaultdict(list)
+    for effect, paths in effects.items():
+        verb = f"{'would' if effect.is_certain else 'might'} {'gain' if effect.is_gain else 'lose'}"
+        what = f"files made later in {_format_paths(paths)}" if effect.creator else _format_paths(paths)
+        users[f"{verb} the right to {effect.right} {what} of {effect.share!r} by {effect.protocol}"].append(
+            effect.user
+        )
+    return _join_sentences(users)
+
+
+def describe_misses(misses: Mapping[Miss, Paths]) -> str:
+    """The first of these misses as a text. Of two about the same user and protocol, one is enough."""
+    chosen: dict[tuple[str, str, Verdict], Miss] = {}
+    for miss in misses:
+        key = (miss.user, miss.protocol, miss.verdict)
+        if key not in chosen or (miss.right is Right.WRITE and miss.verdict is Verdict.YES):
+            chosen[key] = miss
+    users = defaultdict(list)
+    for miss in chosen.values():
+        text = f"{_CAN[miss.verdict]} {miss.right} {_format_paths(misses[miss])} by {miss.protocol}"
+        users[f"{text}, because {miss.cause}"].append(miss.user)
+    return _join_sentences(users)
+
+
+def _describe_kept(kept: Mapping[str, Paths]) -> str:
+    parts = []
+    for reason, paths in kept.items():
+        text = f"left alone, because {reason}: {', '.join(map(repr, paths.first))}"
+        if paths.count > len(paths.first):
+            text += f" and {paths.count - len(paths.first):,} more"
+        parts.append(text)
+    return "; ".join(parts)
+
+
+def _join_sentences(users: Mapping[str, list[str]]) -> str:
+    """users: for the rest of each sentence, its subjects."""
+    sentences = [f"{_format_names(list(dict.fromkeys(names)))} {rest}" for rest, names in users.items()]
+    if len(sentences) > _NAMED_MAX:
+        sentences[_NAMED_MAX:] = ["for the rest, see --dry-run and 'ctdbctl share access'"]
+    return "; ".join(sentences)
+
+
+def _format_names(names: Sequence[str]) -> str:
+    text = ", ".join(f"'{each}'" for each in names[:_NAMED_MAX])
+    return text if len(names) <= _NAMED_MAX else f"{text} and {len(names) - _NAMED_MAX} more"
+
+
+def _format_paths(paths: Paths) -> str:
+    first = "the top folder" if paths.first[0] == "." else repr(paths.first[0])
+    return first if paths.count == 1 else f"{first} and {paths.count - 1:,} more"

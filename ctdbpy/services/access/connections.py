@@ -1,0 +1,113 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Disconnects those SMB clients of this node that have lost a right on a share, and no others.
+
+smbd checks a share's settings when a client connects, and a file's permissions when it is opened. Its own
+`close-denied-share` will not do: it overlooks `read only` and the lists of hosts, and with `force user` it
+judges the forced user. Source: Samba's source3/smbd/conn_msg.c.
+"""
+
+from __future__ import annotations
+
+import socket
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from functools import partial
+from typing import Final
+
+from ctdbpy.client.connection import Connection
+from ctdbpy.errors import CtdbpyError
+from ctdbpy.services.access.model.clients import Client
+from ctdbpy.services.access.model.people import Person
+from ctdbpy.services.access.model.smb import SmbShare
+from ctdbpy.services.access.node_accounts import NodeAccounts
+from ctdbpy.services.access.samba_databases import SambaAccounts, read_share_permissions
+from ctdbpy.services.clients.smbstatus import SmbSession, SmbStatus
+from ctdbpy.services.runtime import commands
+
+_TIMEOUT_S: Final = 10
+_HOMES: Final = "homes"
+#: smbstatus has this uid for a session without a Unix account.
+_NO_UID: Final = 2**32 - 1
+
+
+def disconnect_losers(connection: Connection, changes: Sequence[tuple[SmbShare, SmbShare]]) -> None:
+    """Disconnect the clients from whom the new settings of these shares take a right. Raises ServiceError."""
+    try:
+        sessions = _local_sessions(connection)
+        if not sessions:
+            return
+        accounts = NodeAccounts(SambaAccounts.read(connection), changes[0][1].defaults)
+        descriptors = read_share_permissions(connection)
+        for pair in changes:
+            share = pair[1].name.lower()
+            # Each user is connected to [homes] under their own name.
+            for name in {each.user for each in sessions} if share == _HOMES else [share]:
+                old, new = (replace(each, name=name, descriptor=descriptors.get(share, b"")) for each in pair)
+                _disconnect(sessions, name, partial(_loses, accounts, old, new))
+    except CtdbpyError:
+        # It is not known who loses a right, and nobody may keep one.
+        for _, new in changes:
+            _close_share("smbd", new.name)
+
+
+def disconnect_users(connection: Connection, uids: Mapping[str, list[int]]) -> None:
+    """Disconnect from each share the users with these uids. Raises ServiceError."""
+    sessions = _local_sessions(connection)
+    for share, losers in uids.items():
+        _disconnect(sessions, share, {each for each in sessions if each.uid in losers}.__contains__)
+
+
+def connected_users() -> set[str]:
+    """The users who have a session on any node. Raises ServiceError."""
+    return {each.user for sessions in SmbStatus().sessions.values() for each in sessions}
+
+
+def client_at(address: str, *, needs_name: bool) -> Client:
+    """The client with an address. Its name is looked up only if needed, because DNS may be slow."""
+    names: tuple[str, ...] = ()
+    if needs_name:
+        with suppress(OSError):
+            names = (socket.gethostbyaddr(address)[0],)
+    return Client(address, address, names)
+
+
+def _local_sessions(connection: Connection) -> list[SmbSession]:
+    found = []
+    for process, sessions in SmbStatus().sessions.items():
+        if process.startswith(f"{connection.pnn}:"):
+            found += sessions
+    return found
+
+
+def _loses(accounts: NodeAccounts, old: SmbShare, new: SmbShare, session: SmbSession) -> bool:
+    person = _person_of(session, accounts)
+    if person is None or not session.endpoints:
+        return True
+    needs_name = new.parameters.get("hostname lookups", "").lower() == "yes"
+    client = client_at(session.endpoints[0][0], needs_name=needs_name)
+    return new.takes_from(person, client, accounts, old)
+
+
+def _person_of(session: SmbSession, accounts: NodeAccounts) -> Person | None:
+    guest = accounts.guest()
+    if session.uid in (guest.credentials.uid, _NO_UID):
+        return guest
+    return accounts.user(session.user)
+
+
+def _disconnect(sessions: list[SmbSession], share: str, has_lost: Callable[[SmbSession], bool]) -> None:
+    """Samba can close a share only for a whole connection, even if that has sessions of several users."""
+    connected = [each for each in sessions if share.lower() in map(str.lower, each.shares)]
+    losers = {each.process for each in connected if has_lost(each)}
+    if losers and losers == {each.process for each in connected}:
+        _close_share("smbd", share)
+        return
+    for process in sorted(losers):
+        _close_share(process, share)
+
+
+def _close_share(process: str, share: str) -> None:
+    # The process of a single client may have ended meanwhile.
+    argv = ["smbcontrol", "--", process, "close-share", share]
+    commands.run(argv, timeout_s=_TIMEOUT_S, check=process == "smbd")

@@ -1,0 +1,244 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Compares everybody's access before and after a change, file by file.
+
+Most files of a tree have the same permissions as many others. So each kind of file is evaluated once.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass, field, replace
+from itertools import islice, product
+from typing import Final, Generic, NamedTuple, Protocol, TypeVar
+
+from ctdbpy.services.access.model import new_files
+from ctdbpy.services.access.model.clients import Client, samples
+from ctdbpy.services.access.model.decisions import Decision, Right, Verdict, all_of
+from ctdbpy.services.access.model.effects import Effect, Goal, Miss, Report
+from ctdbpy.services.access.model.nfs import NfsExport
+from ctdbpy.services.access.model.people import GUESTS, Accounts, Login, Person
+from ctdbpy.services.access.model.permissions import Permissions
+from ctdbpy.services.access.model.sessions import Location, Parts, Session, format_path, is_within
+from ctdbpy.services.access.model.smb import SmbShare
+from ctdbpy.services.storage.acls import Account
+
+#: In each folder, the files that so many users could make are compared.
+_CREATORS_MAX: Final = 10
+
+_T = TypeVar("_T")
+Server = SmbShare | NfsExport
+
+
+class Pair(NamedTuple, Generic[_T]):
+    before: _T
+    after: _T
+
+
+class Population(Protocol):
+    """The users whose access is compared."""
+
+    @property
+    def accounts(self) -> Pair[Accounts]: ...
+
+    def names(self, files: Iterable[Permissions]) -> list[str]:
+        """The users and stand-ins who matter for these files. Real users come first."""
+
+    def find(self, name: str) -> Pair[Person]: ...
+
+    def known_accounts(self) -> frozenset[Account]:
+        """The ids and SIDs of all persons who were found so far, and of their groups."""
+
+    def is_meant(self, name: str, subject: str) -> bool:
+        """Whether a person is this user, or is in this @group."""
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class Route:
+    """One way to files: a share or an export, from one kind of client.
+
+    share, base: the name under which its results appear, and the directory to which their paths are relative.
+    """
+
+    servers: Pair[Server]
+    client: Client | None
+    share: str
+    base: Parts
+
+    @property
+    def top(self) -> Parts:
+        return self.servers.before.top
+
+    @property
+    def protocol(self) -> str:
+        return self.servers.before.PROTOCOL
+
+    @property
+    def client_label(self) -> str:
+        label = self.client.label if self.client else ""
+        if isinstance(self.servers.before, NfsExport) and self.servers.before.is_nested:
+            return f"{label} via {format_path(self.top)}"
+        return label
+
+    def is_for(self, name: str) -> bool:
+        """NFS has no guests."""
+        return name != GUESTS or self.protocol == SmbShare.PROTOCOL
+
+    def relative(self, parts: Parts) -> str:
+        return "/".join(parts[len(self.base) :]) or "."
+
+
+def smb_routes(before: SmbShare, after: SmbShare, client: Client | None = None) -> list[Route]:
+    """The routes of a share. Its clients are told apart only if the change concerns them."""
+    clients: Sequence[Client | None] = [client]
+    if before.host_lists != after.host_lists:
+        clients = samples(entry for listed in before.host_lists + after.host_lists for entry in listed)
+    return [Route(Pair(before, after), each, before.name, before.top) for each in clients]
+
+
+def nfs_routes(
+    exports: Pair[NfsExport], share: str, base: Parts, client: Client | None = None
+) -> list[Route]:
+    """The routes of an export: for one client, or else for the hosts of each rule."""
+    hosts = [rule.host for export in exports for rule in export.rules]
+    clients = [client] if client else [each for each in samples(hosts) if each.label in hosts or not hosts]
+    return [Route(Pair(*exports), each, share, base) for each in clients]
+
+
+def routes_to(parts: Parts, routes: Iterable[Route]) -> list[Route]:
+    """The routes that lead to a file. An NFS client keeps the rights of its mount inside a nested export."""
+    return [each for each in routes if is_within(parts, each.top)]
+
+
+def decide(
+    server: Server, session: Session, location: Location, right: Right, accounts: Accounts
+) -> Decision:
+    """The effective access of a session."""
+    return all_of(server.check_names(location.parts), session.decide(location, right, accounts.name_of))
+
+
+@dataclass(slots=True)
+class Comparison:
+    """Adds the differences of the files below one directory to a report.
+
+    Attributes:
+        share: The share or export that the goals are about.
+        subject: The user or @group that the command names, or "".
+    """
+
+    report: Report
+    routes: Sequence[Route]
+    population: Population
+    share: str
+    subject: str = ""
+    goals: Sequence[Goal] = ()
+    _sessions: dict[tuple[Route, str], Pair[Session]] = field(default_factory=dict)
+    _known: dict[object, list[tuple[Route, Effect | Miss]]] = field(default_factory=dict)
+
+    def add(self, file: Pair[Location], *, is_left_alone: bool = False) -> None:
+        """Compare one file. is_left_alone: the command does not mean to open it."""
+        parts = file.before.parts
+        routes = routes_to(parts, self.routes)
+        offered = tuple(server.check_names(parts).verdict for route in routes for server in route.servers)
+        kind = (file.before.chain, file.after.chain, tuple(routes), offered, is_left_alone)
+        findings = self._known.get(kind)
+        if findings is None:
+            findings = self._known[kind] = list(self._evaluate(file, routes, is_left_alone=is_left_alone))
+        for route, finding in findings:
+            self.report.add(finding, route.relative(parts))
+
+    def find_obstacle(self, top: Location, goal: Goal) -> str:
+        """Why none of a goal's users would get its result at the top of the share, or ""."""
+        causes = []
+        for name in self.population.names(top.chain):
+            if self.population.is_meant(name, goal.subject):
+                decision = self.foresee(name, top, goal.right)
+                if decision.verdict in (goal.wanted, Verdict.UNKNOWN):
+                    return ""
+                causes.append(decision.cause)
+        return causes[0] if causes else ""
+
+    def foresee(self, name: str, top: Location, right: Right) -> Decision:
+        """The access by SMB after the change, once the user has a password and the share is available."""
+        share = self.routes[0].servers.after
+        assert isinstance(share, SmbShare), "a share's own route comes first"
+        share = replace(share, parameters={**share.parameters, "available": "Yes"})
+        person = self.population.find(name).after
+        if person.login is not Login.GUEST:
+            person = replace(person, login=Login.ENABLED)
+        accounts = self.population.accounts.after
+        return decide(share, share.connect(person, None, accounts), top, right, accounts)
+
+    def _evaluate(
+        self, file: Pair[Location], routes: list[Route], *, is_left_alone: bool
+    ) -> Iterator[tuple[Route, Effect | Miss]]:
+        names = self.population.names(file.before.chain + file.after.chain)
+        yield from self._compare(file, routes, names)
+        for goal in self.goals:
+            if not (is_left_alone and goal.wanted is Verdict.YES):
+                yield from self._check_goal(file, routes, names, goal)
+        if file.before.chain and file.before.chain[-1].is_directory:
+            for creator, new_file in islice(self._new_files(file, routes, names), _CREATORS_MAX):
+                yield from self._compare(new_file, routes, names, creator)
+
+    def _compare(
+        self, file: Pair[Location], routes: list[Route], names: list[str], creator: str = ""
+    ) -> Iterator[tuple[Route, Effect]]:
+        for route, name, right in product(routes, names, Right):
+            if not route.is_for(name):
+                continue
+            before, after = (each.verdict for each in self._decide(route, name, file, right))
+            if before is not after:
+                is_other = bool(self.subject) and not self.population.is_meant(name, self.subject)
+                where = (route.share, name, route.protocol, route.client_label)
+                yield route, Effect(*where, right, before, after, creator, is_other)
+
+    def _check_goal(
+        self, file: Pair[Location], routes: list[Route], names: list[str], goal: Goal
+    ) -> Iterator[tuple[Route, Miss]]:
+        """A right has to come by SMB, but it has to go by both protocols."""
+        meant = [name for name in names if not goal.subject or self.population.is_meant(name, goal.subject)]
+        for route, name in product(routes, meant):
+            if route.share != self.share or not route.is_for(name):
+                continue
+            if goal.wanted is Verdict.YES and route.client is not None:
+                continue
+            decision = self._decide(route, name, file, goal.right).after
+            if decision.verdict is not goal.wanted:
+                yield (
+                    route,
+                    Miss(route.share, name, route.protocol, goal.right, decision.verdict, decision.cause),
+                )
+
+    def _new_files(
+        self, folder: Pair[Location], routes: list[Route], names: list[str]
+    ) -> Iterator[tuple[str, Pair[Location]]]:
+        """For each user who can create a file in a folder before and after: that file."""
+        own = [each for each in routes if each.share == self.share and each.protocol == SmbShare.PROTOCOL]
+        for name in names:
+            for route in own:
+                if all(
+                    each.verdict is Verdict.YES for each in self._decide(route, name, folder, Right.WRITE)
+                ):
+                    yield name, Pair(*map(self._new_file, folder, self._connect(route, name)))
+                    break
+
+    def _new_file(self, folder: Location, creator: Session) -> Location:
+        who = replace(creator.credentials, accounts=self.population.known_accounts())
+        created = new_files.create(folder.chain[-1], who, creator.smb, is_directory=False)
+        return Location((*folder.parts, "new"), (*folder.chain, created) if created else ())
+
+    def _decide(self, route: Route, name: str, file: Pair[Location], right: Right) -> Pair[Decision]:
+        sessions, accounts = self._connect(route, name), self.population.accounts
+        return Pair(
+            decide(route.servers.before, sessions.before, file.before, right, accounts.before),
+            decide(route.servers.after, sessions.after, file.after, right, accounts.after),
+        )
+
+    def _connect(self, route: Route, name: str) -> Pair[Session]:
+        if (route, name) not in self._sessions:
+            person, accounts = self.population.find(name), self.population.accounts
+            self._sessions[route, name] = Pair(
+                route.servers.before.connect(person.before, route.client, accounts.before),
+                route.servers.after.connect(person.after, route.client, accounts.after),
+            )
+        return self._sessions[route, name]

@@ -1,0 +1,246 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""How smbd admits a user to a share, and as whom the user then works.
+
+Source: smb.conf(5), and Samba's source3/smbd/smb2_service.c and uid.c.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, replace
+from functools import cached_property
+from typing import ClassVar, Final
+
+from ctdbpy.services.access.model import share_acl
+from ctdbpy.services.access.model.clients import Client, check_hosts
+from ctdbpy.services.access.model.decisions import Decision, Right, Verdict, all_of, allowed, refused, unknown
+from ctdbpy.services.access.model.people import Accounts, Login, Person
+from ctdbpy.services.access.model.permissions import Credentials
+from ctdbpy.services.access.model.sessions import Parts, Session
+from ctdbpy.services.access.model.user_lists import ListCheck, UserLists
+from ctdbpy.services.smb.smb_conf import MODULES, split_list
+
+_HOST_LISTS: Final = ("hosts allow", "hosts deny")
+#: Beside the lists of users, these decide whether a client that is connected may go on.
+_ADMITTING: Final = (*_HOST_LISTS, "available", "guest ok", "guest only", "printable")
+#: These modules refuse nothing and change no permissions, or `files` knows how they do.
+_KNOWN_MODULES: Final = frozenset(
+    (
+        *("acl_xattr", "aio_fork", "aio_pthread", "audit", "btrfs", "catia", "ceph", "ceph_new"),
+        *("ceph_snapshots", "commit", "crossrename", "default_quota", "dirsort", "extd_audit", "fileid"),
+        *("fruit", "full_audit", "glusterfs", "glusterfs_fuse", "io_uring", "offline", "preopen"),
+        *("readahead", "recycle", "shadow_copy2", "snapper", "streams_depot", "streams_xattr", "syncops"),
+        *("time_audit", "widelinks"),
+    )
+)
+_LOGIN_REFUSALS: Final = {
+    Login.DISABLED: "the account is disabled",
+    Login.NO_PASSWORD: "the user has no SMB password",
+    Login.RENAMED: "'username map' gives the user's name to another account",
+}
+_NO_OBJECTION: Final = allowed("")
+
+
+@dataclass(frozen=True)
+class SmbShare:
+    """A share as smbd serves it.
+
+    Attributes:
+        top: Its directory.
+        parameters: All that count for it, with those of [global] and the defaults.
+        defaults: Those of [global].
+        descriptor: Its own permissions; see `share_acl`.
+        yields_to_home: The user with its name gets the home instead.
+        doubt: Why a client may get other parameters than these.
+    """
+
+    PROTOCOL: ClassVar = "SMB"
+
+    name: str
+    top: Parts
+    parameters: Mapping[str, str]
+    defaults: Mapping[str, str]
+    descriptor: bytes = b""
+    yields_to_home: bool = False
+    doubt: str = ""
+
+    @cached_property
+    def lists(self) -> UserLists:
+        return UserLists.from_parameters(self.parameters)
+
+    @property
+    def is_for_files(self) -> bool:
+        """False for printers and their drivers."""
+        return self.name.lower() != "print$" and not self._is_set("printable")
+
+    @property
+    def host_lists(self) -> list[list[str]]:
+        return [split_list(self._text(name)) for name in _HOST_LISTS]
+
+    def connect(self, person: Person, client: Client | None, accounts: Accounts) -> Session:
+        """The session that a user gets. client: None for any that the share admits."""
+        if person.login is Login.NO_PASSWORD and self._text("map to guest").lower() != "never":
+            return self._connect_as_guest(client, accounts)
+        listed = ListCheck(self.lists, self.name, person, accounts)
+        identity, credentials = self._identity(person, listed, accounts)
+        token = person.credentials.sids
+        session = Session(
+            admission=all_of(*self._objections(person, client), listed.may_connect()),
+            reading=share_acl.check(self.descriptor, token, Right.READ),
+            writing=all_of(share_acl.check(self.descriptor, token, Right.WRITE), listed.may_write()),
+            identity=identity,
+            credentials=credentials,
+            depth=len(self.top),
+            smb=self.parameters,
+        )
+        if self.doubt:
+            doubt = unknown(self.doubt)
+            return replace(session, admission=doubt, reading=doubt, writing=doubt, identity=doubt)
+        return session
+
+    def check_names(self, parts: Parts) -> Decision:
+        """Whether the share offers a file at all, by the names in its path."""
+        if self._vetoes is not None:
+            for name in parts[len(self.top) :]:
+                if self._vetoes.fullmatch(name):
+                    return refused(f"'veto files' has '{name}'")
+        if self._shown_empty and "/".join(parts[len(self.top) :]).lower() in self._shown_empty:
+            return unknown("'dont descend' shows the folder as empty")
+        return _NO_OBJECTION
+
+    def may_narrow(self, old: SmbShare) -> bool:
+        """Whether `takes_from` can be true for anybody."""
+        has_changed = any(self._text(name).lower() != old._text(name).lower() for name in _ADMITTING)
+        return has_changed or self.lists.may_narrow(old.lists)
+
+    def takes_from(self, person: Person, client: Client, accounts: Accounts, old: SmbShare) -> bool:
+        """Whether a client that has connected to `old` may lose a right by these settings."""
+        before = old._connection_rights(person, client, accounts)
+        after = self._connection_rights(person, client, accounts)
+        pairs = zip(before, after, strict=True)
+        return any(had.verdict is not Verdict.NO and has.verdict is not Verdict.YES for had, has in pairs)
+
+    # -- admission -------------------------------------------------------------------------------
+
+    def _connection_rights(self, person: Person, client: Client, accounts: Accounts) -> list[Decision]:
+        """What smbd decides when a client connects, and never again."""
+        listed = ListCheck(self.lists, self.name, person, accounts)
+        admission = all_of(*self._refusals(person, client), listed.may_connect())
+        writing = share_acl.check(self.descriptor, person.credentials.sids, Right.WRITE)
+        return [admission, all_of(writing, listed.may_write()), listed.is_admin()]
+
+    def _connect_as_guest(self, client: Client | None, accounts: Accounts) -> Session:
+        session = self.connect(accounts.guest(), client, accounts)
+        cause = _LOGIN_REFUSALS[Login.NO_PASSWORD]
+        if session.admission.verdict is not Verdict.NO:
+            cause += ", so 'map to guest' makes the user a guest"
+        return replace(session, admission=Decision(session.admission.verdict, cause))
+
+    def _objections(self, person: Person, client: Client | None) -> Iterator[Decision]:
+        if person.login in _LOGIN_REFUSALS:
+            yield refused(_LOGIN_REFUSALS[person.login])
+        if self.yields_to_home and person.name.casefold() == self.name.casefold():
+            yield refused("[homes] gives the user the home under the share's name")
+        yield from self._refusals(person, client)
+        if self._text("username map script"):
+            yield unknown("'username map script' decides which account a login gets")
+        if person.login is Login.GUEST and self._text("restrict anonymous") == "2":
+            yield unknown("'restrict anonymous' keeps some guests out")
+        for name in ("root preexec", "preexec"):
+            if self._text(name) and self._is_set(f"{name} close"):
+                yield unknown(f"the program of '{name}' can refuse a user")
+
+    def _refusals(self, person: Person, client: Client | None) -> Iterator[Decision]:
+        if not self._is_set("available"):
+            yield refused("the share has 'available = no'")
+        if self._is_set("printable"):
+            yield refused("the share is a printer")
+        if client is not None:
+            yield from self._check_client(client)
+        if person.login is Login.GUEST:
+            if not (self._is_set("guest ok") or self._is_set("guest only")):
+                yield refused("the share has 'guest ok = no'")
+            if self._text("server smb encrypt").lower() in ("required", "mandatory"):
+                yield refused("the share requires encryption, and guests have no key")
+
+    def _check_client(self, client: Client) -> Iterator[Decision]:
+        """The lists of [global] count for the connection, even if the share has its own."""
+        if not self._is_set("hostname lookups"):
+            client = replace(client, names=())
+        if not client.is_sample:
+            yield check_hosts(client, *(split_list(self.defaults.get(name, "")) for name in _HOST_LISTS))
+        yield check_hosts(client, *self.host_lists)
+
+    # -- identity --------------------------------------------------------------------------------
+
+    def _identity(
+        self, person: Person, listed: ListCheck, accounts: Accounts
+    ) -> tuple[Decision, Credentials]:
+        """As whom smbd works on files, and why."""
+        as_user, credentials = self._forced_user(person, accounts)
+        as_group, credentials = self._forced_group(credentials, accounts)
+        reasons = [as_user, as_group]
+        admin = listed.is_admin()
+        if admin.verdict is not Verdict.NO:
+            credentials = replace(credentials, uid=0)
+            reasons.append(admin)
+        for module in split_list(self._text(MODULES)):
+            if module.partition(":")[0] not in _KNOWN_MODULES:
+                reasons.append(unknown(f"the module '{module}' may have rules of its own"))
+        summary = allowed(", ".join(each.cause for each in reasons if each.cause))
+        return all_of(*reasons, summary), credentials
+
+    def _forced_user(self, person: Person, accounts: Accounts) -> tuple[Decision, Credentials]:
+        name = self._text("force user").replace("%S", self.name)
+        if name and name != "%U":
+            user = accounts.user(name)
+            if user is None:
+                return _missing("force user", name, name, accounts), person.credentials
+            return allowed(f"'force user' is '{name}'"), user.credentials
+        if self._is_set("guest only"):
+            return allowed("'guest only' makes each user a guest"), accounts.guest().credentials
+        return _NO_OBJECTION, person.credentials
+
+    def _forced_group(self, credentials: Credentials, accounts: Accounts) -> tuple[Decision, Credentials]:
+        text = self._text("force group").replace("%S", self.name)
+        if not text:
+            return _NO_OBJECTION, credentials
+        name = text.removeprefix("+")
+        group = accounts.group(name)
+        if group is None:
+            return _missing("force group", name, f"+{name}", accounts), credentials
+        if text != name and group.id not in credentials.gids:
+            if self._text("force user") or self._is_set("guest only"):
+                return refused(f"the forced user is not in '{name}' of 'force group'"), credentials
+            return _NO_OBJECTION, credentials
+        gids = credentials.gids | {group.id}
+        forced = replace(credentials, gid=group.id, gids=gids, sids=credentials.sids | {group.sid})
+        return allowed(f"'force group' is '{name}'"), forced
+
+    # -- parameters ------------------------------------------------------------------------------
+
+    @cached_property
+    def _vetoes(self) -> re.Pattern[str] | None:
+        patterns = "|".join(map(re.escape, filter(None, self._text("veto files").split("/"))))
+        if not patterns:
+            return None
+        flags = re.DOTALL if self._is_set("case sensitive") else re.DOTALL | re.IGNORECASE
+        return re.compile(patterns.replace(r"\*", ".*").replace(r"\?", "."), flags)
+
+    @cached_property
+    def _shown_empty(self) -> list[str]:
+        return split_list(self._text("dont descend").lower())
+
+    def _text(self, name: str) -> str:
+        return self.parameters.get(name, "")
+
+    def _is_set(self, name: str) -> bool:
+        return self._text(name).lower() == "yes"
+
+
+def _missing(parameter: str, name: str, entry: str, accounts: Accounts) -> Decision:
+    """The result for a forced user or group that is no Unix account."""
+    if "%" in name or accounts.is_opaque(entry):
+        return unknown(f"'{parameter}' is '{name}', whose id is not known")
+    return refused(f"'{parameter}' is '{name}', which does not exist")

@@ -1,0 +1,148 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The users and groups of this node, for the model of access. Lookups raise ServiceError."""
+
+from __future__ import annotations
+
+import grp
+import os
+import pwd
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
+from functools import cache
+from pathlib import Path
+from typing import TypeVar
+
+from ctdbpy.services.access.model.people import GUESTS, Login, Person, credentials_of, stand_in
+from ctdbpy.services.access.model.username_map import UsernameMap
+from ctdbpy.services.access.samba_databases import SambaAccounts
+from ctdbpy.services.smb import accounts
+from ctdbpy.services.storage.acls import Account, Trustee
+
+_T = TypeVar("_T")
+
+
+@dataclass(frozen=True, slots=True)
+class PendingChanges:
+    """What a command is about to change, by uid: logins, and the gids that a user joins and leaves."""
+
+    logins: dict[int, Login] = field(default_factory=dict)
+    joined: dict[int, set[int]] = field(default_factory=dict)
+    left: dict[int, set[int]] = field(default_factory=dict)
+
+
+class NodeAccounts:
+    """The `people.Accounts` of this node. defaults: the parameters of [global]."""
+
+    def __init__(
+        self, samba: SambaAccounts, defaults: Mapping[str, str], pending: PendingChanges | None = None
+    ) -> None:
+        self.samba = samba
+        self._defaults = defaults
+        self._pending = pending or PendingChanges()
+        self._people: dict[str, Person | None] = {}
+        #: The accounts that have been looked up, with each of their SIDs.
+        self.seen: set[Account] = set()
+        text = ""
+        with suppress(OSError):
+            text = Path(defaults.get("username map", "")).read_text("utf-8", "replace")
+        self.username_map = UsernameMap.parse(text, _is_member)
+
+    def with_changes(self, pending: PendingChanges) -> NodeAccounts:
+        return NodeAccounts(self.samba, self._defaults, pending)
+
+    def user(self, name: str) -> Person | None:
+        if name not in self._people:
+            known = self.samba.users.get(self._local_name(name).lower())
+            entry = _look_up(pwd.getpwnam, known.name if known else self._local_name(name))
+            self._people[name] = entry and self._to_person(entry)
+        return self._people[name]
+
+    def by_uid(self, uid: int) -> Person:
+        """The user with a uid. One without an account has its number as a name, and no groups."""
+        name = self.name_of(Trustee(is_group=False, id=uid))
+        credentials = credentials_of(uid, stand_in(name).credentials.gid, (), ())
+        return self.user(name) or Person(name, credentials, Login.NO_PASSWORD)
+
+    def group(self, name: str) -> Account | None:
+        entry = _look_up(grp.getgrnam, self._local_name(name))
+        return entry and self.by_gid(entry.gr_gid)
+
+    def by_gid(self, gid: int) -> Account:
+        sid = self.samba.group_sids.get(gid) or accounts.by_id(gid, is_group=True).sid
+        group = Account(is_group=True, id=gid, sid=sid)
+        self.seen.add(group)
+        return group
+
+    def guest(self) -> Person:
+        own = (self.user(self._defaults.get("guest account", "nobody")) or stand_in(GUESTS)).credentials
+        return Person(GUESTS, credentials_of(own.uid, own.gid, own.gids, (), is_guest=True), Login.GUEST)
+
+    def is_opaque(self, entry: str) -> bool:
+        if entry.startswith("&") and not entry.startswith("&+"):
+            return accounts.is_netgroup(entry[1:])
+        if entry == entry.lstrip("@+&") and self.group(entry):
+            return False  # smbd ignores a group without its sign.
+        return accounts.is_known(entry)
+
+    def name_of(self, trustee: Trustee | str) -> str:
+        if isinstance(trustee, Trustee):
+            return _name_of(trustee)
+        kind, _, number = trustee.rpartition("-")
+        if kind in ("S-1-22-1", "S-1-22-2"):
+            return _name_of(Trustee(kind == "S-1-22-2", int(number)))
+        for user in self.samba.users.values():
+            if user.sids[:1] == (trustee,):
+                return user.name
+        return accounts.name_of_sid(trustee) or trustee
+
+    def _local_name(self, name: str) -> str:
+        """A name without a domain that stands for this server."""
+        domain, separator, rest = name.partition(self._defaults.get("winbind separator", "\\"))
+        own = ("unix user", "unix group", self._defaults.get("netbios name", "").lower())
+        return rest if separator and domain.lower() in own else name
+
+    def _to_person(self, entry: pwd.struct_passwd) -> Person:
+        uid = entry.pw_uid
+        gids = set(os.getgrouplist(entry.pw_name, entry.pw_gid))
+        gids = (gids - self._pending.left.get(uid, set())) | self._pending.joined.get(uid, set())
+        own_sid = accounts.by_id(uid, is_group=False).sid
+        self.seen.add(Account(is_group=False, id=uid, sid=own_sid))
+        sids = {own_sid, *(self.by_gid(gid).sid for gid in gids)}
+
+        local = self.samba.users.get(entry.pw_name.lower())
+        if local is not None:
+            sids.update(local.sids)
+            self.seen.add(Account(is_group=False, id=uid, sid=local.sids[0]))
+            login = Login.ENABLED if local.is_enabled else Login.DISABLED
+            login = self._pending.logins.get(uid, login)
+        else:
+            # Only a user of a domain has a SID without a password in this Samba.
+            login = Login.NO_PASSWORD if own_sid.startswith("S-1-22-") else Login.ENABLED
+        if login is Login.ENABLED and not self.username_map.reaches(entry.pw_name):
+            login = Login.RENAMED
+
+        credentials = credentials_of(uid, entry.pw_gid, gids, sids)
+        token = frozenset(self.samba.with_aliases(credentials.sids))
+        return Person(entry.pw_name, replace(credentials, sids=token), login)
+
+
+def _look_up(find: Callable[[str], _T], name: str) -> _T | None:
+    """Look an account up in the spellings that smbd tries."""
+    for spelling in dict.fromkeys([name, name.lower(), name.upper()]):
+        with suppress(KeyError, ValueError):
+            return find(spelling)
+    return None
+
+
+def _is_member(user: str, group: str) -> bool:
+    entry, wanted = _look_up(pwd.getpwnam, user), _look_up(grp.getgrnam, group)
+    return bool(entry and wanted and wanted.gr_gid in os.getgrouplist(entry.pw_name, entry.pw_gid))
+
+
+@cache
+def _name_of(trustee: Trustee) -> str:
+    name = str(trustee.id)
+    with suppress(KeyError, OverflowError):
+        name = grp.getgrgid(trustee.id).gr_name if trustee.is_group else pwd.getpwuid(trustee.id).pw_name
+    return f"@{name}" if trustee.is_group else name

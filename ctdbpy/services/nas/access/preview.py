@@ -1,0 +1,230 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The node action that says who would gain and who would lose by a change. It changes nothing.
+
+Like a grant, it goes through large trees in batches.
+"""
+
+from __future__ import annotations
+
+from contextlib import ExitStack, suppress
+from dataclasses import dataclass, field
+from typing import Any
+
+from ctdbpy.errors import CtdbpyError, ServiceError
+from ctdbpy.services.access import connections, tree_permissions
+from ctdbpy.services.access.model.comparison import Comparison, Pair, Route, nfs_routes, smb_routes
+from ctdbpy.services.access.model.effects import Paths, Report
+from ctdbpy.services.access.model.nfs import NfsExport
+from ctdbpy.services.access.model.permissions import Permissions
+from ctdbpy.services.access.model.sessions import Location, Parts, format_path, is_within, split_path
+from ctdbpy.services.access.model.smb import SmbShare
+from ctdbpy.services.access.population import LOCAL_USERS_MAX, NodePopulation
+from ctdbpy.services.access.tree_permissions import Result, Visit
+from ctdbpy.services.nas.access import directories, grants, reach
+from ctdbpy.services.nas.access.messages import Cursor, PreviewBatch, Proposal
+from ctdbpy.services.nas.access.snapshot import Snapshot, overlap
+from ctdbpy.services.nas.entries import SAMBA, Account, Export, Share, decode_changes
+from ctdbpy.services.runtime import typed_json
+from ctdbpy.services.runtime.actions import action
+from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.services.smb import accounts
+from ctdbpy.services.storage.acls import Access
+from ctdbpy.services.storage.shared_directory import OpenDirectory
+
+
+@action("preview.compare", script=SAMBA)
+def compare(event: ScriptEvent, *, proposal: Any, cursor: Any) -> Any:
+    """The next `PreviewBatch` of a `Proposal`, from a `Cursor` on."""
+    asked = typed_json.decoder(Proposal)(proposal)
+    timer = grants.BatchTimer()
+    before = Snapshot.read(event)
+    preview = _Preview(event, asked, before, before.after(event, decode_changes(asked.changes)), timer)
+    return typed_json.encode(preview.run(typed_json.decoder(Cursor)(cursor)))
+
+
+@dataclass(frozen=True, slots=True)
+class _Tree:
+    """The files of a share, or of an export, whose name is its path."""
+
+    name: str
+    top: Parts
+    is_share: bool = True
+
+
+@dataclass(slots=True)
+class _Preview:
+    event: ScriptEvent
+    proposal: Proposal
+    before: Snapshot
+    after: Snapshot
+    timer: grants.BatchTimer
+    batch: PreviewBatch = field(default_factory=PreviewBatch)
+    #: The last file or folder that a grant leaves alone.
+    _kept: Parts | None = None
+
+    def run(self, start: Cursor) -> PreviewBatch:
+        after = start.after
+        for index, tree in list(enumerate(self._trees()))[start.index :]:
+            comparison = self._prepare(tree)
+            after = self._compare(tree, comparison, after)
+            self._collect(comparison)
+            if after is not None or self.timer.is_over():
+                self.batch.cursor = Cursor(index + 1) if after is None else Cursor(index, after)
+                break
+        return self.batch
+
+    # -- what to compare -------------------------------------------------------------------------
+
+    def _trees(self) -> list[_Tree]:
+        """The shares and exports that the change concerns. A change of an account concerns all shares."""
+        if self.proposal.grant is not None:
+            share = self.before.share(self.proposal.grant.share)
+            return [_Tree(share.name, share.top)]
+        has_accounts = bool(self._changed_accounts())
+        trees = []
+        for share in self.before.shares.values():
+            is_changed = Share.key_for(share.name) in self.proposal.changes
+            if is_changed or (has_accounts and share.is_for_files):
+                trees.append(_Tree(share.name, share.top))
+        for key in self.proposal.changes:
+            if export := self.before.document.at(Export, key):
+                trees.append(_Tree(export.path, split_path(export.path), is_share=False))
+        return trees
+
+    def _changed_accounts(self) -> list[str]:
+        found = (self.before.document.at(Account, key) for key in self.proposal.changes)
+        return [each.list_entry for each in found if each is not None]
+
+    def _prepare(self, tree: _Tree) -> Comparison:
+        routes = self._routes(tree)
+        subject = self.proposal.grant.name if self.proposal.grant else ""
+        named = [subject, *self._changed_accounts(), *(goal.subject for goal in self.proposal.goals)]
+        for route in routes:
+            for server in route.servers:
+                if isinstance(server, SmbShare):
+                    named += server.lists.entries
+        population = NodePopulation(
+            self.before.accounts, self.after.accounts, named + self._connected_members()
+        )
+        return Comparison(Report(), routes, population, tree.name, subject, self.proposal.goals)
+
+    def _routes(self, tree: _Tree) -> list[Route]:
+        """A share's own routes come first. Other shares with its files count if the permissions change."""
+        names = [tree.name] if tree.is_share else []
+        if self.proposal.grant or self.proposal.steps:
+            for other in self.before.shares.values():
+                if (
+                    other.name != tree.name
+                    and other.is_for_files
+                    and other.top
+                    and overlap(other.top, tree.top)
+                ):
+                    names.append(other.name)
+        routes = []
+        for name in names:
+            routes += smb_routes(self.before.share(name), self.after.share(name))
+        for top in self.before.exports_near(tree.top) if tree.top else ():
+            exports = Pair(self.before.exports[top], self.after.exports.get(top, NfsExport(top, ())))
+            routes += nfs_routes(exports, tree.name, tree.top)
+        return routes
+
+    def _connected_members(self) -> list[str]:
+        """The users of a group that loses a right who may have to be disconnected, and have no row yet."""
+        grant, known = self.proposal.grant, self.before.accounts
+        if grant is None or grant.access == Access.MODIFY or not grant.name.startswith("@"):
+            return []
+        group = known.group(grant.name[1:])
+        if group is None or (len(known.samba.users) <= LOCAL_USERS_MAX and not accounts.has_winbind()):
+            return []
+        with suppress(ServiceError):
+            connected = filter(None, map(known.user, connections.connected_users()))
+            return [user.name for user in connected if user.is_in(group)]
+        return []
+
+    # -- comparing -------------------------------------------------------------------------------
+
+    def _compare(self, tree: _Tree, comparison: Comparison, after: Parts | None) -> Parts | None:
+        """Compare the files of a tree. Returns where the time has ended, or None."""
+        location = self.before.configuration.location_of(tree.name) if tree.is_share else None
+        with ExitStack() as stack:
+            try:
+                directory = stack.enter_context(directories.opened(tree.top, location))
+            except CtdbpyError as error:
+                self.batch.doubts.append(f"the files of {tree.name!r} were not compared: {error}")
+                unknown = Location(tree.top, ())
+                comparison.add(Pair(unknown, unknown))
+                self._check_top(comparison, unknown)
+                return None
+            return self._walk(
+                tree, comparison, directory, directories.read_parents(tree.top, location), after
+            )
+
+    def _walk(
+        self,
+        tree: _Tree,
+        comparison: Comparison,
+        directory: OpenDirectory,
+        parents: tuple[Permissions, ...],
+        after: Parts | None,
+    ) -> Parts | None:
+        grant, change = self.proposal.grant, None
+        if grant is not None:
+            change = grants.tree_change(self.after.document, self.after.share(tree.name), grant)
+        present_top = tree_permissions.read_permissions(directory)
+        largest: Visit | None = None
+        stopped_at = None
+        for visit in tree_permissions.walk(
+            self._rehearsed(tree, directory), change, writes=False, after=after
+        ):
+            parts = tree.top + visit.place
+            self._note(visit, parts)
+            if visit.is_readable:
+                new = Location(parts, parents + visit.after)
+                old = Location(parts, (*parents, present_top, *visit.before[1:]))
+                is_kept = self._kept is not None and is_within(parts, self._kept)
+                comparison.add(Pair(old, new), is_left_alone=is_kept)
+                if not visit.place:
+                    self._check_top(comparison, new)
+            if visit.result is Result.CHANGED:
+                largest = max(largest or visit, visit, key=lambda each: each.after[-1].size_bytes)
+            if not self.proposal.is_deep or self.batch.obstacles:
+                break
+            if self.timer.is_over():
+                stopped_at = visit.place
+                break
+        if grant and grant.access and largest and not tree_permissions.fits(directory, largest.after[-1]):
+            self.batch.obstacles.append(
+                f"the file system cannot store the ACL for {format_path(tree.top + largest.place)!r}; "
+                "it has no POSIX ACLs, or no room for more entries: grant to a group in place of single users"
+            )
+        return stopped_at
+
+    def _rehearsed(self, tree: _Tree, directory: OpenDirectory) -> OpenDirectory:
+        share = self.after.document.get(Share, tree.name)
+        if share is None or share.key not in self.proposal.steps:
+            return directory
+        return directories.rehearse(directory, share, self.proposal.steps[share.key])
+
+    def _note(self, visit: Visit, parts: Parts) -> None:
+        self.batch.files += 1
+        if visit.result in (Result.KEPT, Result.FAILED):
+            self._kept = parts
+            self.batch.kept.setdefault(visit.reason, Paths()).extend(1, [format_path(parts)])
+
+    def _check_top(self, comparison: Comparison, top: Location) -> None:
+        """A grant that does not even work at the top of its share is refused."""
+        grant = self.proposal.grant
+        if grant is None or not grant.access:
+            return
+        for goal in self.proposal.goals:
+            if goal.subject == grant.name and (obstacle := comparison.find_obstacle(top, goal)):
+                self.batch.obstacles.append(obstacle)
+        self.batch.audience = reach.describe_audience(self.event, comparison, top)
+
+    def _collect(self, comparison: Comparison) -> None:
+        self.batch.effects += comparison.report.effects.items()
+        self.batch.misses += comparison.report.misses.items()
+        for effect in comparison.report.effects:
+            person = comparison.population.find(effect.user).before
+            if not person.is_stand_in:
+                self.batch.uids[effect.user] = person.credentials.uid

@@ -1,0 +1,154 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The shares, exports and accounts of this node as the model needs them: now, or after a change."""
+
+from __future__ import annotations
+
+import shutil
+from collections import Counter
+from collections.abc import Callable
+from dataclasses import dataclass, replace
+from typing import Final, Self
+
+from ctdbpy.config.schema.storage import CEPHFS, GLUSTERFS
+from ctdbpy.errors import NotFound
+from ctdbpy.services.access.model.nfs import NfsExport
+from ctdbpy.services.access.model.people import Login
+from ctdbpy.services.access.model.permissions import NfsChecks
+from ctdbpy.services.access.model.sessions import Parts, is_within, split_path
+from ctdbpy.services.access.model.smb import SmbShare
+from ctdbpy.services.access.node_accounts import NodeAccounts, PendingChanges
+from ctdbpy.services.access.samba_databases import SambaAccounts, read_share_permissions
+from ctdbpy.services.facts.nfs_servers import AclFault
+from ctdbpy.services.nas import store
+from ctdbpy.services.nas.document import Document
+from ctdbpy.services.nas.entries import Changes, Share, User, select
+from ctdbpy.services.nas.kinds.share import effective
+from ctdbpy.services.nas.kinds.share.model import canonical
+from ctdbpy.services.nfs.served_rules import served_rules
+from ctdbpy.services.nfs.servers import ganesha_acls
+from ctdbpy.services.nfs.servers.ganesha import Ganesha
+from ctdbpy.services.nfs.servers.selection import configured_server
+from ctdbpy.services.runtime.actions import script_options
+from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.services.smb import setup
+from ctdbpy.services.smb.conf_files import SectionFiles
+from ctdbpy.services.smb.installation import main_file
+from ctdbpy.services.smb.smb_conf import SambaConfiguration
+from ctdbpy.services.storage import locations
+
+_FSALS: Final = {CEPHFS: "CEPH", GLUSTERFS: "GLUSTER"}
+
+
+@dataclass(frozen=True, slots=True)
+class Snapshot:
+    """All that decides about access, apart from the files. shares: by their canonical names."""
+
+    document: Document
+    configuration: SambaConfiguration
+    shares: dict[str, SmbShare]
+    exports: dict[Parts, NfsExport]
+    accounts: NodeAccounts
+
+    @classmethod
+    def read(cls, event: ScriptEvent) -> Self:
+        """Raises CtdbpyError."""
+        document = store.read(event)
+        configuration = SambaConfiguration.parse("")
+        if shutil.which("smbd"):
+            configuration = setup.current_configuration(event)
+        with store.connect(event) as connection:
+            accounts = NodeAccounts(SambaAccounts.read(connection), configuration.sections["global"])
+            descriptors = read_share_permissions(connection)
+
+        shares = effective.served_shares(configuration)
+        doubts = _find_doubts(configuration) if shares else {}
+        for identity, share in shares.items():
+            doubt = doubts.get(identity) or doubts.get("global", "")
+            shares[identity] = replace(
+                share, descriptor=descriptors.get(share.name.lower(), b""), doubt=doubt
+            )
+        return cls(document, configuration, shares, _read_exports(event, document), accounts)
+
+    def share(self, name: str) -> SmbShare:
+        """Raises NotFound."""
+        if canonical(name) not in self.shares:
+            raise NotFound(f"cannot find the share {name!r}; see 'ctdbctl share list'")
+        return self.shares[canonical(name)]
+
+    def after(self, event: ScriptEvent, changes: Changes) -> Snapshot:
+        """The snapshot once a change is applied. It has no new shares."""
+        document = Document.from_data(self.document.to_data())
+        document.propose(changes)
+        shares = dict(self.shares)
+        for new in select(Share, changes).values():
+            old = self.document.find(new)
+            if old is not None and new.identity in shares:
+                shares[new.identity] = effective.changed(shares[new.identity], document, old, new)
+        accounts = self.accounts.with_changes(self._pending(changes))
+        return Snapshot(document, self.configuration, shares, _read_exports(event, document), accounts)
+
+    def exports_near(self, top: Parts) -> list[Parts]:
+        """The exports that have files of a directory."""
+        return [each for each in self.exports if overlap(each, top)]
+
+    def _pending(self, changes: Changes) -> PendingChanges:
+        pending = PendingChanges()
+        for key, new in changes.items():
+            old = self.document.at(User, key)
+            if old is None:
+                continue
+            if not isinstance(new, User):
+                pending.logins[old.id] = Login.NO_PASSWORD
+                continue
+            pending.joined[old.id] = self._gids(new.all_groups - old.all_groups)
+            pending.left[old.id] = self._gids(old.all_groups - new.all_groups)
+            if new.disabled is not None and (new.disabled != old.disabled or new == old):
+                pending.logins[old.id] = Login.DISABLED if new.disabled else Login.ENABLED
+        return pending
+
+    def _gids(self, names: set[str]) -> set[int]:
+        return {group.id for group in filter(None, map(self.accounts.group, names))}
+
+
+def overlap(one: Parts, other: Parts) -> bool:
+    return is_within(one, other) or is_within(other, one)
+
+
+def _read_exports(event: ScriptEvent, document: Document) -> dict[Parts, NfsExport]:
+    served = served_rules(event, document)
+    if not served:
+        return {}
+    checks = _find_nfs_checks(event)
+    tops = Counter(split_path(each.path) for each in served)
+    found = {}
+    for each in served:
+        top = split_path(each.path)
+        doubt = "several exports have this path" if tops[top] > 1 else each.doubt
+        is_nested = any(top[:depth] in tops for depth in range(len(top)))
+        found[top] = NfsExport(top, each.rules, each.manages_gids, doubt, checks(each.path), is_nested)
+    return found
+
+
+def _find_nfs_checks(event: ScriptEvent) -> Callable[[str], NfsChecks]:
+    """How this node's NFS server checks permissions, by an export's path."""
+    with script_options("60.nfs", event.name) as nfs_event:
+        server = configured_server(nfs_event)
+    if not isinstance(server, Ganesha):
+        return lambda _path: NfsChecks.KERNEL
+    faults = ganesha_acls.faults(server)
+
+    def of_ganesha(path: str) -> NfsChecks:
+        fsal = _FSALS.get(locations.kind_of(path), "VFS")
+        return NfsChecks.MODE if faults.get(fsal) == AclFault.IGNORES_ACLS else NfsChecks.CONVERTED_ACL
+
+    return of_ganesha
+
+
+def _find_doubts(configuration: SambaConfiguration) -> dict[str, str]:
+    """By section, why testparm may not show what a client gets. That of [global] counts for all."""
+    if configuration.value("global", "clustering") != "yes":
+        return {"global": "this Samba is not clustered; see 'ctdbctl share setup'"}
+    includes = SectionFiles(main_file()).client_includes()
+    return {
+        section: f"smb.conf reads {file!r}, which depends on the client" for section, file in includes.items()
+    }
