@@ -122,9 +122,10 @@ class NodeAccounts:
         if login is Login.ENABLED and not self.username_map.reaches(entry.pw_name):
             login = Login.RENAMED
 
+        group_sid = local.sids[1] if local and len(local.sids) > 1 else self.by_gid(entry.pw_gid).sid
         credentials = credentials_of(uid, entry.pw_gid, gids, sids)
         token = frozenset(self.samba.with_aliases(credentials.sids))
-        return Person(entry.pw_name, replace(credentials, sids=token), login)
+        return Person(entry.pw_name, replace(credentials, sids=token, group_sid=group_sid), login)
 
 
 def _look_up(find: Callable[[str], _T], name: str) -> _T | None:

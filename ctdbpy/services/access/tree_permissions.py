@@ -64,6 +64,8 @@ class Visit:
     after: tuple[Permissions, ...]
     result: Result
     reason: str
+    #: A grant does not mean to open it, or a folder above it.
+    is_left_alone: bool = True
 
     @property
     def is_readable(self) -> bool:
@@ -137,7 +139,8 @@ class _Walk:
         here = _Above(
             (*above.before, before), (*above.after, outcome.after), outcome.why_closed, outcome.is_spared
         )
-        yield Visit(place, here.before, here.after, outcome.result, outcome.reason)
+        is_left_alone = self._change is not None and (outcome.is_spared or bool(outcome.why_closed))
+        yield Visit(place, here.before, here.after, outcome.result, outcome.reason, is_left_alone)
         if not before.is_directory or len(place) > _DEPTH_MAX or not self._descends(outcome):
             return
 

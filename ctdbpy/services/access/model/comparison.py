@@ -139,10 +139,14 @@ class Comparison:
         parts = file.before.parts
         routes = routes_to(parts, self.routes)
         offered = tuple(server.check_names(parts).verdict for route in routes for server in route.servers)
-        kind = (file.before.chain, file.after.chain, tuple(routes), offered, is_left_alone)
-        findings = self._known.get(kind)
+        circumstances = (tuple(routes), offered, is_left_alone)
+        exact = (file.before.chain, file.after.chain, circumstances)
+        findings = self._known.get(exact)
         if findings is None:
-            findings = self._known[kind] = list(self._evaluate(file, routes, is_left_alone=is_left_alone))
+            kind = (self._kind_of(file, routes), circumstances)
+            if kind not in self._known:
+                self._known[kind] = list(self._evaluate(file, routes, is_left_alone=is_left_alone))
+            findings = self._known[exact] = self._known[kind]
         for route, finding in findings:
             self.report.add(finding, route.relative(parts))
 
@@ -167,6 +171,17 @@ class Comparison:
             person = replace(person, login=Login.ENABLED)
         accounts = self.population.accounts.after
         return decide(share, share.connect(person, None, accounts), top, right, accounts)
+
+    def _kind_of(self, file: Pair[Location], routes: list[Route]) -> object:
+        """Files are of one kind if they have the same permissions, and the same users get as far as to them."""
+        names = self.population.names(file.before.chain + file.after.chain)
+        name_of = self.population.accounts.before.name_of
+        passages = []
+        for route, name in product(routes, names):
+            for session, location in zip(self._connect(route, name), file, strict=True):
+                passages.append(session.may_pass(location.chain[:-1], name_of))
+        tops = tuple(route.top == file.before.parts for route in routes)
+        return file.before.chain[-1:], file.after.chain[-1:], tuple(names), tuple(passages), tops
 
     def _evaluate(
         self, file: Pair[Location], routes: list[Route], *, is_left_alone: bool

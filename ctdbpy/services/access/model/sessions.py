@@ -40,7 +40,7 @@ class Session:
     credentials: Credentials
     depth: int
     smb: Mapping[str, str] | None = None
-    _checked: dict[tuple[Permissions, Right | None], Decision] = field(
+    _checked: dict[tuple[Permissions, Right | None, bool], Decision] = field(
         default_factory=dict, init=False, compare=False
     )
 
@@ -64,19 +64,28 @@ class Session:
             return allowed(f"{listed}, and {result.cause}")
         return result
 
-    def _check_path(self, location: Location, right: Right, name_of: Namer) -> Decision:
-        """Check each folder on the way, and then the file."""
-        *folders, file = location.chain
-        checks: dict[int, Decision] = {}
+    def may_pass(self, folders: Sequence[Permissions], name_of: Namer) -> Verdict:
+        """Whether the permissions of these folders, from the root on, let the user through."""
+        return all_of(allowed(""), *self._check_folders(folders, name_of).values()).verdict
+
+    def _check_folders(self, folders: Sequence[Permissions], name_of: Namer) -> dict[int, Decision]:
+        """The check of each folder that counts, by its depth."""
+        checks = {}
         for depth, folder in enumerate(folders):
             if depth >= self.depth:
                 checks[depth] = self._check(folder, None, name_of)
             elif self.smb is not None:
                 # smbd enters the share by its path, as the user. An NFS client gets a handle for the export.
-                checks[depth] = files.check_traverse(folder, self.credentials, None, name_of)
+                checks[depth] = self._check(folder, None, name_of, by_kernel=True)
+        return checks
+
+    def _check_path(self, location: Location, right: Right, name_of: Namer) -> Decision:
+        """Check each folder on the way, and then the file."""
+        *folders, file = location.chain
+        checks = self._check_folders(folders, name_of)
         checks[len(folders)] = self._check(file, right, name_of)
         if self.smb is not None and len(folders) == self.depth:
-            entering = files.check_traverse(file, self.credentials, None, name_of)
+            entering = self._check(file, None, name_of, by_kernel=True)
             checks[self.depth] = all_of(entering, checks[self.depth])
 
         result = all_of(*checks.values())
@@ -84,15 +93,18 @@ class Session:
         depth = depths[-1] if result.verdict is Verdict.YES else depths[0]
         return Decision(result.verdict, f"on '{format_path(location.parts[:depth])}', {result.cause}")
 
-    def _check(self, file: Permissions, right: Right | None, name_of: Namer) -> Decision:
-        """The check of one file. right: None to pass through it."""
-        found = self._checked.get((file, right))
+    def _check(
+        self, file: Permissions, right: Right | None, name_of: Namer, *, by_kernel: bool = False
+    ) -> Decision:
+        """The check of one file. right: None to pass through it. by_kernel: without smbd's own check."""
+        found = self._checked.get((file, right, by_kernel))
         if found is None:
+            smb = None if by_kernel else self.smb
             if right is None:
-                found = files.check_traverse(file, self.credentials, self.smb, name_of)
+                found = files.check_traverse(file, self.credentials, smb, name_of)
             else:
-                found = files.check(file, self.credentials, right, self.smb, name_of)
-            self._checked[file, right] = found
+                found = files.check(file, self.credentials, right, smb, name_of)
+            self._checked[file, right, by_kernel] = found
         return found
 
 

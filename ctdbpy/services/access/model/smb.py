@@ -215,7 +215,9 @@ class SmbShare:
                 return refused(f"the forced user is not in '{name}' of 'force group'"), credentials
             return _NO_OBJECTION, credentials
         gids = credentials.gids | {group.id}
-        forced = replace(credentials, gid=group.id, gids=gids, sids=credentials.sids | {group.sid})
+        forced = replace(
+            credentials, gid=group.id, gids=gids, sids=credentials.sids | {group.sid}, group_sid=group.sid
+        )
         return allowed(f"'force group' is '{name}'"), forced
 
     # -- parameters ------------------------------------------------------------------------------

@@ -16,7 +16,7 @@ from ctdbpy.services.access.model.comparison import Comparison, Pair, Route, nfs
 from ctdbpy.services.access.model.effects import Paths, Report
 from ctdbpy.services.access.model.nfs import NfsExport
 from ctdbpy.services.access.model.permissions import Permissions
-from ctdbpy.services.access.model.sessions import Location, Parts, format_path, is_within, split_path
+from ctdbpy.services.access.model.sessions import Location, Parts, format_path, split_path
 from ctdbpy.services.access.model.smb import SmbShare
 from ctdbpy.services.access.population import LOCAL_USERS_MAX, NodePopulation
 from ctdbpy.services.access.tree_permissions import Result, Visit
@@ -59,8 +59,6 @@ class _Preview:
     after: Snapshot
     timer: grants.BatchTimer
     batch: PreviewBatch = field(default_factory=PreviewBatch)
-    #: The last file or folder that a grant leaves alone.
-    _kept: Parts | None = None
 
     def run(self, start: Cursor) -> PreviewBatch:
         after = start.after
@@ -181,8 +179,7 @@ class _Preview:
             if visit.is_readable:
                 new = Location(parts, parents + visit.after)
                 old = Location(parts, (*parents, present_top, *visit.before[1:]))
-                is_kept = self._kept is not None and is_within(parts, self._kept)
-                comparison.add(Pair(old, new), is_left_alone=is_kept)
+                comparison.add(Pair(old, new), is_left_alone=visit.is_left_alone)
                 if not visit.place:
                     self._check_top(comparison, new)
             if visit.result is Result.CHANGED:
@@ -208,7 +205,6 @@ class _Preview:
     def _note(self, visit: Visit, parts: Parts) -> None:
         self.batch.files += 1
         if visit.result in (Result.KEPT, Result.FAILED):
-            self._kept = parts
             self.batch.kept.setdefault(visit.reason, Paths()).extend(1, [format_path(parts)])
 
     def _check_top(self, comparison: Comparison, top: Location) -> None:
