@@ -8,12 +8,14 @@ from collections.abc import Iterator
 from dataclasses import dataclass, replace
 
 from ctdbpy.admin.commands import domain as domain_commands
+from ctdbpy.admin.commands.access import list_changes
 from ctdbpy.admin.commands.alerts import require_usable
-from ctdbpy.admin.commands.answers import Answer
+from ctdbpy.admin.commands.answers import AccessChange, Answer
 from ctdbpy.admin.commands.definition import Role, command
 from ctdbpy.admin.nas import change
 from ctdbpy.admin.nas.change import Current, EntryRefused, Outcome
 from ctdbpy.admin.nas.file import Domain, NasFile, format_file, format_value, parse
+from ctdbpy.admin.nas.preview import preview
 from ctdbpy.client.nodes import Cluster, active
 from ctdbpy.errors import ClientError, InvalidArgument
 from ctdbpy.services.alerts import receivers
@@ -55,6 +57,7 @@ class NasApplied(Answer):
         diff: The same, field by field.
         failed: The entries that a server has refused. They have their earlier values again.
         warning: What the change puts at risk, or that not all nodes have applied it yet.
+        access: For a dry run: who would gain and lose at the top of the shares and exports that exist.
     """
 
     done: str
@@ -63,6 +66,7 @@ class NasApplied(Answer):
     diff: str = ""
     failed: tuple[str, ...] = ()
     warning: str | None = None
+    access: tuple[AccessChange, ...] = ()
 
 
 @command("Nas", Role.ADMINISTER, read_only=True)
@@ -161,7 +165,20 @@ def apply(
         done = "only the domain was joined" if joined else "nothing was changed"
         raise kind(f"cannot apply '{file.place(error.key)}', {done}: {error}") from None
     further = joined + _store_urls(cluster, file, outcome, is_dry_run=dry_run)
-    return _report(file, outcome, further, is_dry_run=dry_run)
+    access = _preview_access(cluster, outcome) if dry_run and not joined else ()
+    return replace(_report(file, outcome, further, is_dry_run=dry_run), access=access)
+
+
+def _preview_access(cluster: Cluster, planned: Outcome) -> tuple[AccessChange, ...]:
+    """A file can change thousands of shares, so only their top folders are compared."""
+    changed = map(planned.before.value, planned.changes)
+    if not any(isinstance(each, entries.Share | entries.Export | entries.Account) for each in changed):
+        return ()
+    try:
+        return list_changes(preview(cluster, planned, is_deep=False))
+    except ClientError as error:
+        planned.warnings.append(f"its effect on access was not checked: {error}")
+        return ()
 
 
 def _store_urls(cluster: Cluster, file: NasFile, outcome: Outcome, *, is_dry_run: bool) -> list[str]:

@@ -10,6 +10,7 @@ import click
 from ctdbpy.admin.commands import nas
 from ctdbpy.admin.nas.file import require_small
 from ctdbpy.cli.ctdbctl.domain import user_option
+from ctdbpy.cli.ctdbctl.framework.access_changes import format_changes
 from ctdbpy.cli.ctdbctl.framework.commands import Answer, CtlCommand
 from ctdbpy.cli.ctdbctl.framework.remote import supports_api
 from ctdbpy.cli.ctdbctl.framework.secrets import password_option, read_password
@@ -65,7 +66,8 @@ def apply(
     def format_result(answer: Answer) -> str:
         lines = answer["changes"][:_LISTED_MAX]
         lines += [f"and {more} more"] if (more := len(answer["changes"]) - len(lines)) else []
-        return (result.diff if diff else "".join(f"{each}\n" for each in lines)) + f"{answer['done']}\n"
+        entries = result.diff if diff else "".join(f"{each}\n" for each in lines)
+        return f"{entries}{format_changes(answer['access'])}{answer['done']}\n"
 
     session.show(result, format_result, verbatim=True)
     for text in result.failed[:_LISTED_MAX]:

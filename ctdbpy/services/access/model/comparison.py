@@ -173,7 +173,7 @@ class Comparison:
         return decide(share, share.connect(person, None, accounts), top, right, accounts)
 
     def _kind_of(self, file: Pair[Location], routes: list[Route]) -> object:
-        """Files are of one kind if they have the same permissions, and the same users get as far as to them."""
+        """Files are of one kind if they have the same permissions, and the same users can get to them."""
         names = self.population.names(file.before.chain + file.after.chain)
         name_of = self.population.accounts.before.name_of
         passages = []

@@ -21,7 +21,7 @@ from ctdbpy.services.access.samba_databases import SambaAccounts, read_share_per
 from ctdbpy.services.facts.nfs_servers import AclFault
 from ctdbpy.services.nas import store
 from ctdbpy.services.nas.document import Document
-from ctdbpy.services.nas.entries import Changes, Share, User, select
+from ctdbpy.services.nas.entries import Changes, Share, User
 from ctdbpy.services.nas.kinds.share import effective
 from ctdbpy.services.nas.kinds.share.model import canonical
 from ctdbpy.services.nfs.served_rules import served_rules
@@ -76,14 +76,15 @@ class Snapshot:
         return self.shares[canonical(name)]
 
     def after(self, event: ScriptEvent, changes: Changes) -> Snapshot:
-        """The snapshot once a change is applied. It has no new shares."""
+        """The snapshot once a change is applied. It has no new shares, and removed ones are unavailable."""
         document = Document.from_data(self.document.to_data())
         document.propose(changes)
         shares = dict(self.shares)
-        for new in select(Share, changes).values():
-            old = self.document.find(new)
-            if old is not None and new.identity in shares:
-                shares[new.identity] = effective.changed(shares[new.identity], document, old, new)
+        for key in changes:
+            old = self.document.at(Share, key)
+            if old is not None and old.identity in shares:
+                new = document.at(Share, key) or replace(old, options={"available": "no"})
+                shares[old.identity] = effective.changed(shares[old.identity], document, old, new)
         accounts = self.accounts.with_changes(self._pending(changes))
         return Snapshot(document, self.configuration, shares, _read_exports(event, document), accounts)
 
