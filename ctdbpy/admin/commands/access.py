@@ -106,6 +106,8 @@ def dry_run_of(cluster: Cluster, planned: Outcome) -> Done:
 def describe_dry_run(planned: Outcome, found: Preview) -> Done:
     changes = list_changes(found)
     result = "access would change as listed" if changes else "nobody would gain or lose a right"
+    if found.unknown:
+        result += f", as far as is known: {valid_utf8(found.unknown)}"
     return Done(f"nothing was changed; {result}", warning=planned.warning, changes=changes)
 
 

@@ -385,6 +385,7 @@ def set_(
         if unknown := removed.difference(old.options or ()):
             raise NotFound(f"cannot find the option {min(unknown)!r} of {old}; see 'ctdbctl dump'")
         new = inherit_options(replace(old, **settings), old, sets_readers=bool(read))
+        new = lists.with_new_writers(new, old, current.defaults)
         if read_only:
             new = lists.without_writers(new, current.defaults)
         if new.options is None:

@@ -303,7 +303,12 @@ def _remove(cluster: Cluster, asked: User | Group, *, is_dry_run: bool) -> Done:
         return (
             drop(old)
             | put(*(replace(each, groups=sorted({*each.groups} - {old.name})) for each in members))
-            | put(*(lists.without(each, old.list_entry, current.defaults) for each in naming(document)))
+            | put(
+                *(
+                    lists.without(each, old.list_entry, current.defaults, is_removed=True)
+                    for each in naming(document)
+                )
+            )
         )
 
     require_ready(cluster)

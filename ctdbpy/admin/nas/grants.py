@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 
 from ctdbpy.admin.nas import actions
@@ -13,13 +13,13 @@ from ctdbpy.admin.nas.preview import Preview, describe_effects, preview
 from ctdbpy.client.nodes import Cluster, active
 from ctdbpy.errors import ClientError, InvalidArgument
 from ctdbpy.services.access.model.decisions import Right, Verdict
-from ctdbpy.services.access.model.effects import Goal
-from ctdbpy.services.access.model.people import GUESTS
+from ctdbpy.services.access.model.effects import Effect, Goal, Paths
 from ctdbpy.services.access.tree_permissions import Result
 from ctdbpy.services.nas.access.messages import Grant
 from ctdbpy.services.nas.entries import Share
 from ctdbpy.services.nas.kinds.share import lists
 from ctdbpy.services.nas.kinds.share.planning import needs_grant
+from ctdbpy.services.runtime import typed_json
 from ctdbpy.services.runtime.node_actions import run_on_nodes
 from ctdbpy.services.storage.acls import Access
 
@@ -41,6 +41,7 @@ class ShareChange:
     includes_others: bool = False
     preview: Preview = field(default_factory=Preview)
     _grant: Grant | None = None
+    _unchecked: str = ""
     _goals: list[Goal] = field(default_factory=list)
 
     def set_access(self, account: str, access: Access | None) -> Outcome:
@@ -63,7 +64,10 @@ class ShareChange:
             self._review(planned)
             self._check_side_effects(planned)
 
-        return self._run(edit, review)
+        outcome = self._run(edit, review)
+        if why_unknown:
+            outcome.warnings.append(f"the permissions of the files stay as they are: {why_unknown}")
+        return outcome
 
     def set_settings(self, update: Callable[[Current], Share], *, guest: bool | None = None) -> Outcome:
         """Give the share the value that `update` returns. guest: admit guests, or shut them out."""
@@ -80,16 +84,20 @@ class ShareChange:
             new = self._with_access(new, current, account, access if guest else None)
             return put(replace(new, options=(new.options or {}) | {"guest ok": "yes" if guest else "no"}))
 
-        outcome = self._run(edit, self._review)
+        def review(planned: Outcome) -> None:
+            self._review(planned)
+            # Whoever works as the guests' account in an export or in another share has its rights.
+            effects = self.preview.side_effects.items()
+            own = Share.key_for(self.name), "SMB"
+            self._announce(
+                planned, {e: paths for e, paths in effects if (Share.key_for(e.share), e.protocol) != own}
+            )
+
+        outcome = self._run(edit, review)
         if guest and not is_mapped:
             outcome.warnings.append(
                 "Windows sends a name even as a guest, so set 'map to guest = bad user' in [global]"
             )
-        anonymous = {
-            each: paths for each, paths in self.preview.side_effects.items() if each.protocol == "NFS"
-        }
-        if anonymous:
-            outcome.warnings.append(f"with the change for {GUESTS}, {describe_effects(anonymous)}")
         return outcome
 
     def _with_access(self, share: Share, current: Current, account: str, access: Access | None) -> Share:
@@ -108,6 +116,10 @@ class ShareChange:
         )
         old = Current(outcome.before).managed_share(self.name)
         outcome.require_success(f"cannot change {old.name!r}, it keeps its settings")
+        if self._unchecked:
+            raise ClientError(
+                f"the lists of {old} are changed, but not its files; repeat this command: {self._unchecked}"
+            )
         outcome.warnings += self.preview.warnings
         if self._grant is not None:
             outcome.warnings = [
@@ -128,7 +140,13 @@ class ShareChange:
             return
         if grant is not None:
             goals = [*goals, *_goals_of_grant(grant.name, grant.access)]
-        self.preview = preview(self.cluster, planned, grant=grant, goals=goals)
+        try:
+            self.preview = preview(self.cluster, planned, grant=grant, goals=goals)
+        except ClientError as error:
+            # A name has to leave the lists even while the storage hangs.
+            if self.is_dry_run or grant is None or grant.access:
+                raise
+            self._unchecked = str(error)
         if grant is not None and self.preview.obstacles:
             verb = "only read" if grant.access == Access.READ else "write to"
             causes = "; ".join(dict.fromkeys(self.preview.obstacles))
@@ -157,6 +175,9 @@ class ShareChange:
                 "cannot change the access of this account alone, nothing was changed: "
                 f"{describe_effects(grave)}; if you want that, add --include-others"
             )
+        self._announce(planned, effects)
+
+    def _announce(self, planned: Outcome, effects: Mapping[Effect, Paths]) -> None:
         if effects:
             text = f"other users' rights do not stay exactly the same: {describe_effects(effects)}"
             if self.is_dry_run or self.cluster.announce is None:
@@ -166,10 +187,10 @@ class ShareChange:
 
     def _disconnect_losers(self, outcome: Outcome) -> None:
         """A file that is open keeps the rights that it was opened with."""
-        losers = self.preview.losers
+        losers = typed_json.encode(list(self.preview.losers))
         if losers:
             nodes = active(self.cluster.nodes())
-            _, errors = run_on_nodes(self.cluster.connection, nodes, actions.DISCONNECT, uids=losers)
+            _, errors = run_on_nodes(self.cluster.connection, nodes, actions.DISCONNECT, losers=losers)
             for pnn, error in errors.items():
                 outcome.warnings.append(
                     f"clients of node {pnn} may keep the files that they have open: {error}"

@@ -14,7 +14,7 @@ from ctdbpy.client.nodes import Cluster
 from ctdbpy.services.access.model.decisions import Right, Verdict
 from ctdbpy.services.access.model.effects import Effect, Goal, Miss, Paths, Report
 from ctdbpy.services.nas import entries
-from ctdbpy.services.nas.access.messages import Cursor, Grant, PreviewBatch, Proposal
+from ctdbpy.services.nas.access.messages import Cursor, Grant, Loser, PreviewBatch, Proposal
 from ctdbpy.services.runtime import typed_json
 
 #: A sentence names so many users, and a warning has so many sentences.
@@ -31,23 +31,14 @@ class Preview:
     kept: dict[str, Paths] = field(default_factory=dict)
     obstacles: list[str] = field(default_factory=list)
     doubts: list[str] = field(default_factory=list)
-    uids: dict[str, int] = field(default_factory=dict)
+    losers: set[Loser] = field(default_factory=set)
+    unknown: str = ""
     audience: str = ""
 
     @property
     def side_effects(self) -> dict[Effect, Paths]:
         """What changes for users whom the command does not name."""
         return {effect: paths for effect, paths in self.report.effects.items() if effect.is_side_effect}
-
-    @property
-    def losers(self) -> dict[str, list[int]]:
-        """By share, the uids that lose a right by SMB on a file that exists."""
-        found = defaultdict(set)
-        for effect in self.report.effects:
-            is_loss = not (effect.is_gain or effect.creator or effect.client)
-            if is_loss and effect.protocol == "SMB" and effect.user in self.uids:
-                found[effect.share].add(self.uids[effect.user])
-        return {share: sorted(uids) for share, uids in found.items()}
 
     @property
     def warnings(self) -> list[str]:
@@ -65,7 +56,8 @@ class Preview:
         self.files += batch.files
         self.obstacles += batch.obstacles
         self.doubts += batch.doubts
-        self.uids |= batch.uids
+        self.losers.update(batch.losers)
+        self.unknown = self.unknown or batch.unknown
         self.audience = self.audience or batch.audience
 
 

@@ -9,7 +9,7 @@ judges the forced user. Source: Samba's source3/smbd/conn_msg.c.
 from __future__ import annotations
 
 import socket
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
@@ -33,34 +33,23 @@ _NO_UID: Final = 2**32 - 1
 
 def disconnect_losers(connection: Connection, changes: Sequence[tuple[SmbShare, SmbShare]]) -> None:
     """Disconnect the clients from whom the new settings of these shares take a right. Raises ServiceError."""
+    sessions: list[SmbSession] = []
     try:
-        sessions = _local_sessions(connection)
+        sessions = local_sessions(connection)
         if not sessions:
             return
         accounts = NodeAccounts(SambaAccounts.read(connection), changes[0][1].defaults)
         descriptors = read_share_permissions(connection)
         for pair in changes:
-            share = pair[1].name.lower()
-            # Each user is connected to [homes] under their own name.
-            for name in {each.user for each in sessions} if share == _HOMES else [share]:
-                old, new = (replace(each, name=name, descriptor=descriptors.get(share, b"")) for each in pair)
-                _disconnect(sessions, name, partial(_loses, accounts, old, new))
+            descriptor = descriptors.get(pair[1].name.lower(), b"")
+            for name in _service_names(pair[1], sessions):
+                old, new = (replace(each, name=name, descriptor=descriptor) for each in pair)
+                disconnect(sessions, name, partial(_loses, accounts, old, new))
     except CtdbpyError:
         # It is not known who loses a right, and nobody may keep one.
         for _, new in changes:
-            _close_share("smbd", new.name)
-
-
-def disconnect_users(connection: Connection, uids: Mapping[str, list[int]]) -> None:
-    """Disconnect from each share the users with these uids. Raises ServiceError."""
-    sessions = _local_sessions(connection)
-    for share, losers in uids.items():
-        _disconnect(sessions, share, {each for each in sessions if each.uid in losers}.__contains__)
-
-
-def connected_users() -> set[str]:
-    """The users who have a session on any node. Raises ServiceError."""
-    return {each.user for sessions in SmbStatus().sessions.values() for each in sessions}
+            for name in _service_names(new, sessions):
+                _close_share("smbd", name)
 
 
 def client_at(address: str, *, needs_name: bool) -> Client:
@@ -72,7 +61,7 @@ def client_at(address: str, *, needs_name: bool) -> Client:
     return Client(address, address, names)
 
 
-def _local_sessions(connection: Connection) -> list[SmbSession]:
+def local_sessions(connection: Connection) -> list[SmbSession]:
     found = []
     for process, sessions in SmbStatus().sessions.items():
         if process.startswith(f"{connection.pnn}:"):
@@ -80,8 +69,16 @@ def _local_sessions(connection: Connection) -> list[SmbSession]:
     return found
 
 
+def _service_names(share: SmbShare, sessions: list[SmbSession]) -> set[str]:
+    """The names under which clients are connected to a share. For [homes], that is each user's own."""
+    if share.name.lower() != _HOMES:
+        return {share.name}
+    separator = share.defaults.get("winbind separator", "\\")
+    return {each.user.rpartition(separator)[2] for each in sessions}
+
+
 def _loses(accounts: NodeAccounts, old: SmbShare, new: SmbShare, session: SmbSession) -> bool:
-    person = _person_of(session, accounts)
+    person = person_of(session, accounts)
     if person is None or not session.endpoints:
         return True
     needs_name = new.parameters.get("hostname lookups", "").lower() == "yes"
@@ -89,14 +86,14 @@ def _loses(accounts: NodeAccounts, old: SmbShare, new: SmbShare, session: SmbSes
     return new.takes_from(person, client, accounts, old)
 
 
-def _person_of(session: SmbSession, accounts: NodeAccounts) -> Person | None:
+def person_of(session: SmbSession, accounts: NodeAccounts) -> Person | None:
     guest = accounts.guest()
     if session.uid in (guest.credentials.uid, _NO_UID):
         return guest
     return accounts.user(session.user)
 
 
-def _disconnect(sessions: list[SmbSession], share: str, has_lost: Callable[[SmbSession], bool]) -> None:
+def disconnect(sessions: list[SmbSession], share: str, has_lost: Callable[[SmbSession], bool]) -> None:
     """Samba can close a share only for a whole connection, even if that has sessions of several users."""
     connected = [each for each in sessions if share.lower() in map(str.lower, each.shares)]
     losers = {each.process for each in connected if has_lost(each)}

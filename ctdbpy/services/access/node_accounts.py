@@ -9,9 +9,10 @@ import pwd
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
-from functools import cache
+from functools import cache, cached_property
+from itertools import islice
 from pathlib import Path
-from typing import TypeVar
+from typing import Final, TypeVar
 
 from ctdbpy.services.access.model.people import GUESTS, Login, Person, credentials_of, stand_in
 from ctdbpy.services.access.model.username_map import UsernameMap
@@ -19,6 +20,8 @@ from ctdbpy.services.access.samba_databases import SambaAccounts
 from ctdbpy.services.smb import accounts
 from ctdbpy.services.storage.acls import Account, Trustee
 
+#: So many local users are asked for the group that all have.
+_SAMPLE_MAX: Final = 100
 _T = TypeVar("_T")
 
 
@@ -38,6 +41,7 @@ class NodeAccounts:
         self, samba: SambaAccounts, defaults: Mapping[str, str], pending: PendingChanges | None = None
     ) -> None:
         self.samba = samba
+        self.is_in_domain = defaults.get("security", "").lower() in ("ads", "domain")
         self._defaults = defaults
         self._pending = pending or PendingChanges()
         self._people: dict[str, Person | None] = {}
@@ -74,6 +78,12 @@ class NodeAccounts:
         self.seen.add(group)
         return group
 
+    def stand_in(self, name: str, *groups: Account) -> Person:
+        """A user who is in these groups, and in those that all users are in."""
+        person = stand_in(name, [*groups, *self._common_groups])
+        token = frozenset(self.samba.with_aliases(person.credentials.sids))
+        return replace(person, credentials=replace(person.credentials, sids=token))
+
     def guest(self) -> Person:
         own = (self.user(self._defaults.get("guest account", "nobody")) or stand_in(GUESTS)).credentials
         return Person(GUESTS, credentials_of(own.uid, own.gid, own.gids, (), is_guest=True), Login.GUEST)
@@ -95,6 +105,19 @@ class NodeAccounts:
             if user.sids[:1] == (trustee,):
                 return user.name
         return accounts.name_of_sid(trustee) or trustee
+
+    @cached_property
+    def _common_groups(self) -> list[Account]:
+        if self.is_in_domain:
+            group = accounts.domain_users()
+            return [self.by_gid(group.id)] if group else []
+        group = self.group("users")
+        entries = [
+            _look_up(pwd.getpwnam, each.name) for each in islice(self.samba.users.values(), _SAMPLE_MAX)
+        ]
+        if group and entries and all(each and each.pw_gid == group.id for each in entries):
+            return [group]
+        return []
 
     def _local_name(self, name: str) -> str:
         """A name without a domain that stands for this server."""

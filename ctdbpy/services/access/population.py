@@ -13,9 +13,10 @@ from typing import Final
 
 from ctdbpy.errors import NotFound
 from ctdbpy.services.access.model.comparison import Pair
-from ctdbpy.services.access.model.people import GUESTS, OTHERS, Accounts, Person, stand_in
+from ctdbpy.services.access.model.people import GUESTS, OTHERS, Accounts, Person
 from ctdbpy.services.access.model.permissions import Permissions
 from ctdbpy.services.access.node_accounts import NodeAccounts
+from ctdbpy.services.smb.accounts import real_trustee
 from ctdbpy.services.storage import acls
 from ctdbpy.services.storage.acls import Account, Trustee
 
@@ -30,6 +31,7 @@ class NodePopulation:
         self._before, self._after = before, after
         self.accounts: Pair[Accounts] = Pair(before, after)
         self._people: dict[str, Pair[Person] | None] = {}
+        self._groups: dict[str, Account | None] = {}
         local = [user.name for user in before.samba.users.values()]
         if len(local) > LOCAL_USERS_MAX:
             local = []
@@ -41,7 +43,9 @@ class NodePopulation:
             trustees |= {Trustee(is_group=False, id=file.uid), Trustee(is_group=True, id=file.gid)}
             for entries in filter(None, (file.access, file.default)):
                 trustees.update(acls.effective_rights(entries).named)
-        found = self._named | self._resolve(self._before.name_of(each) for each in trustees if each.id)
+        found = self._named | self._resolve(
+            self._before.name_of(real_trustee(each)) for each in trustees if each.id
+        )
         users = sorted(name for name in found if not name.startswith("@"))
         return [*users, GUESTS, *sorted(found.difference(users)), OTHERS]
 
@@ -56,13 +60,13 @@ class NodePopulation:
         return frozenset(self._before.seen | self._after.seen)
 
     def is_meant(self, name: str, subject: str) -> bool:
-        own, found = self.find(name).before.credentials, self._find(subject)
-        if found is None:
-            return False
-        meant = found.before.credentials
-        if found.before.is_stand_in:
-            return not own.gids.isdisjoint(meant.gids - {meant.gid})
-        return own.uid == meant.uid
+        person = self.find(name).before
+        if subject.startswith(tuple("@+&")):
+            group = self._groups.get(subject) or _find_group(self._before, subject)
+            self._groups[subject] = group
+            return group is not None and person.is_in(group)
+        found = self._find(subject)
+        return found is not None and found.before.credentials.uid == person.credentials.uid
 
     def _resolve(self, entries: Iterable[str]) -> set[str]:
         """The names of those accounts that exist. The guests' account and root count only with a login."""
@@ -80,16 +84,26 @@ class NodePopulation:
         return self._people[name]
 
 
+def knows_all_users(accounts: NodeAccounts) -> bool:
+    """Whether each user who can log in appears by name."""
+    return not accounts.is_in_domain and len(accounts.samba.users) <= LOCAL_USERS_MAX
+
+
 def _find_person(accounts: NodeAccounts, entry: str) -> Person | None:
     """The person for a name, or for an id whose account is gone."""
     if entry == GUESTS:
         return accounts.guest()
     if entry == OTHERS:
-        return stand_in(OTHERS)
+        return accounts.stand_in(OTHERS)
     name = entry.lstrip("@+&")
     if name == entry:
         return accounts.user(name) or (accounts.by_uid(int(name)) if name.isdecimal() else None)
-    group = accounts.group(name) or (accounts.by_gid(int(name)) if name.isdecimal() else None)
+    group = _find_group(accounts, entry)
     if group is None:
         return None
-    return stand_in(accounts.name_of(Trustee(is_group=True, id=group.id)), [group])
+    return accounts.stand_in(accounts.name_of(group.trustee), group)
+
+
+def _find_group(accounts: NodeAccounts, entry: str) -> Account | None:
+    name = entry.lstrip("@+&")
+    return accounts.group(name) or (accounts.by_gid(int(name)) if name.isdecimal() else None)

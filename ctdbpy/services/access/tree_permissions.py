@@ -36,6 +36,7 @@ __all__ = [
 NO_ROOM: Final = "the file system has no room for a longer ACL; grant to a group instead of single users"
 #: Each level keeps a descriptor open.
 _DEPTH_MAX: Final = 256
+_OTHER_FILE_SYSTEM: Final = "it is another file system"
 _REMEMBERED_MAX: Final = 4096
 #: Why the file system refuses an ACL, by the error's number.
 _REFUSALS: Final = {
@@ -155,7 +156,7 @@ class _Walk:
 
     def _descends(self, outcome: _Outcome) -> bool:
         if self._change is None or not self._writes:
-            return True
+            return outcome.reason != _OTHER_FILE_SYSTEM
         if outcome.why_closed:
             return self._change.reaches_closed_files
         return not outcome.is_spared
@@ -177,7 +178,7 @@ class _Walk:
             return _Outcome(before, Result.UNCHANGED)
         # On overlayfs, a plain file has the device of its layer, and only directories have that of the mount.
         if status.st_dev != self._device and (before.is_directory or file.mount_id() != self._mount_id):
-            return _Outcome(before, Result.KEPT, "it is another file system")
+            return _Outcome(before, Result.KEPT, _OTHER_FILE_SYSTEM)
         if place in self._change.spared:
             return _Outcome(before, Result.KEPT, "it belongs to another share")
         if len(place) > _DEPTH_MAX:

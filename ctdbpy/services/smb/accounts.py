@@ -19,11 +19,12 @@ from ctdbpy.errors import ServiceError
 from ctdbpy.services.facts.published import NO_ACCOUNT
 from ctdbpy.services.runtime import commands
 from ctdbpy.services.smb.smb_conf import SambaConfiguration
-from ctdbpy.services.storage.acls import Account
+from ctdbpy.services.storage.acls import Account, Trustee
 
 _TIMEOUT_S, _CHECK_TIMEOUT_S = 20, 3
 #: The names of these groups depend on the domain's language, but their numbers do not.
 _DOMAIN_ADMINS_RID, _DOMAIN_USERS_RID = 512, 513
+_SID_NAME_USER: Final = "1"
 #: Lower ids belong to the system.
 _FIRST_PERSONAL_ID: Final = 1000
 
@@ -53,6 +54,22 @@ def is_netgroup(name: str) -> bool:
 def name_of_sid(sid: str) -> str:
     """The name that winbindd has for a SID, or ""."""
     return _look_up(f"--sid-to-name={sid}").rpartition(" ")[0].removeprefix("\\")
+
+
+@cache
+def real_trustee(trustee: Trustee) -> Trustee:
+    """With some idmap backends, an id is both a uid and a gid. This says which of them its SID is."""
+    sid = by_id(trustee.id, is_group=trustee.is_group).sid
+    if sid.startswith("S-1-22-") or sid != by_id(trustee.id, is_group=not trustee.is_group).sid:
+        return trustee
+    kind = _look_up(f"--sid-to-name={sid}").rpartition(" ")[2]
+    return Trustee(kind != _SID_NAME_USER, trustee.id) if kind else trustee
+
+
+@cache
+def domain_users() -> Account | None:
+    """The group Domain Users, if winbindd knows it."""
+    return _domain_group(_DOMAIN_USERS_RID, _TIMEOUT_S)
 
 
 @cache

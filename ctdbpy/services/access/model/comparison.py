@@ -123,6 +123,7 @@ class Comparison:
     Attributes:
         share: The share or export that the goals are about.
         subject: The user or @group that the command names, or "".
+        unknown: Why some access is unknown both before and after, or "".
     """
 
     report: Report
@@ -131,6 +132,7 @@ class Comparison:
     share: str
     subject: str = ""
     goals: Sequence[Goal] = ()
+    unknown: str = ""
     _sessions: dict[tuple[Route, str], Pair[Session]] = field(default_factory=dict)
     _known: dict[object, list[tuple[Route, Effect | Miss]]] = field(default_factory=dict)
 
@@ -172,6 +174,13 @@ class Comparison:
         accounts = self.population.accounts.after
         return decide(share, share.connect(person, None, accounts), top, right, accounts)
 
+    def keeps_setting(self, share: str, name: str, right: Right) -> bool:
+        """Whether the new settings of a share may still give a user a right."""
+        routes = [each for each in self.routes if (each.share, each.protocol) == (share, SmbShare.PROTOCOL)]
+        return any(
+            self._connect(each, name).after.setting(right).verdict is not Verdict.NO for each in routes
+        )
+
     def _kind_of(self, file: Pair[Location], routes: list[Route]) -> object:
         """Files are of one kind if they have the same permissions, and the same users can get to them."""
         names = self.population.names(file.before.chain + file.after.chain)
@@ -201,7 +210,10 @@ class Comparison:
         for route, name, right in product(routes, names, Right):
             if not route.is_for(name):
                 continue
-            before, after = (each.verdict for each in self._decide(route, name, file, right))
+            decisions = self._decide(route, name, file, right)
+            before, after = (each.verdict for each in decisions)
+            if before is after is Verdict.UNKNOWN and not creator:
+                self.unknown = self.unknown or decisions.after.cause
             if before is not after:
                 is_other = bool(self.subject) and not self.population.is_meant(name, self.subject)
                 where = (route.share, name, route.protocol, route.client_label)

@@ -19,11 +19,13 @@ from ctdbpy.services.access.model.people import Accounts, Login, Person
 from ctdbpy.services.access.model.permissions import Credentials
 from ctdbpy.services.access.model.sessions import Parts, Session
 from ctdbpy.services.access.model.user_lists import ListCheck, UserLists
+from ctdbpy.services.facts.locations import CEPH
 from ctdbpy.services.smb.smb_conf import MODULES, split_list
 
 _HOST_LISTS: Final = ("hosts allow", "hosts deny")
 #: Beside the lists of users, these decide whether a client that is connected may go on.
-_ADMITTING: Final = (*_HOST_LISTS, "available", "guest ok", "guest only", "printable")
+_ADMITTING: Final = (*_HOST_LISTS, "available", "guest ok", "guest only", "printable", "server smb encrypt")
+_FORCING: Final = ("force user", "force group", "guest only")
 #: These modules refuse nothing and change no permissions, or `files` knows how they do.
 _KNOWN_MODULES: Final = frozenset(
     (
@@ -109,26 +111,45 @@ class SmbShare:
             return unknown("'dont descend' shows the folder as empty")
         return _NO_OBJECTION
 
+    # -- clients that are connected --------------------------------------------------------------
+
     def may_narrow(self, old: SmbShare) -> bool:
         """Whether `takes_from` can be true for anybody."""
-        has_changed = any(self._text(name).lower() != old._text(name).lower() for name in _ADMITTING)
-        return has_changed or self.lists.may_narrow(old.lists)
+        return (
+            self._may_admit_fewer(old)
+            or self.lists.may_have_fewer_writers(old.lists)
+            or self._may_demote(old)
+        )
 
     def takes_from(self, person: Person, client: Client, accounts: Accounts, old: SmbShare) -> bool:
-        """Whether a client that has connected to `old` may lose a right by these settings."""
-        before = old._connection_rights(person, client, accounts)
-        after = self._connection_rights(person, client, accounts)
-        pairs = zip(before, after, strict=True)
-        return any(had.verdict is not Verdict.NO and has.verdict is not Verdict.YES for had, has in pairs)
+        """Whether a client that is connected to `old` may lose a right by these settings."""
+        before, after = (ListCheck(each.lists, each.name, person, accounts) for each in (old, self))
+        # The client was admitted, even if only through a group that its user has left since.
+        admission = all_of(*self._refusals(person, client), after.may_connect())
+        if self._may_admit_fewer(old) and admission.verdict is not Verdict.YES:
+            return True
+
+        could_write = all_of(
+            share_acl.check(self.descriptor, person.credentials.sids, Right.WRITE), before.may_write()
+        )
+        loses_writing = could_write.verdict is not Verdict.NO and after.may_write().verdict is not Verdict.YES
+        if self.lists.may_have_fewer_writers(old.lists) and loses_writing:
+            return True
+
+        # A connection goes on working as the account that it has begun with.
+        had, has = old._identity(person, before, accounts)[1], self._identity(person, after, accounts)[1]
+        return self._may_demote(old) and has.uid != 0 and not (had.uid == has.uid and had.gids <= has.gids)
+
+    def _may_admit_fewer(self, old: SmbShare) -> bool:
+        return self._differs(old, _ADMITTING) or self.lists.may_admit_fewer(old.lists)
+
+    def _may_demote(self, old: SmbShare) -> bool:
+        return self._differs(old, _FORCING) or self.lists.may_have_fewer_admins(old.lists)
+
+    def _differs(self, old: SmbShare, names: tuple[str, ...]) -> bool:
+        return any(self._text(name).lower() != old._text(name).lower() for name in names)
 
     # -- admission -------------------------------------------------------------------------------
-
-    def _connection_rights(self, person: Person, client: Client, accounts: Accounts) -> list[Decision]:
-        """What smbd decides when a client connects, and never again."""
-        listed = ListCheck(self.lists, self.name, person, accounts)
-        admission = all_of(*self._refusals(person, client), listed.may_connect())
-        writing = share_acl.check(self.descriptor, person.credentials.sids, Right.WRITE)
-        return [admission, all_of(writing, listed.may_write()), listed.is_admin()]
 
     def _connect_as_guest(self, client: Client | None, accounts: Accounts) -> Session:
         session = self.connect(accounts.guest(), client, accounts)
@@ -185,6 +206,9 @@ class SmbShare:
         if admin.verdict is not Verdict.NO:
             credentials = replace(credentials, uid=0)
             reasons.append(admin)
+        if CEPH in split_list(self._text(MODULES)):
+            credentials = replace(credentials, gids=frozenset({credentials.gid}))
+            reasons.append(allowed("vfs_ceph knows only the primary group"))
         for module in split_list(self._text(MODULES)):
             if module.partition(":")[0] not in _KNOWN_MODULES:
                 reasons.append(unknown(f"the module '{module}' may have rules of its own"))

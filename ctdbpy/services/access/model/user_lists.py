@@ -86,16 +86,17 @@ class UserLists:
             return replace(new, readers=without_name(self.readers, name))
         return new
 
-    def may_narrow(self, old: UserLists) -> bool:
-        """Whether some user could have lost a right since `old`."""
-        return (
-            (self.is_read_only and not old.is_read_only)
-            or (bool(self.valid) and not (old.valid and set(old.valid) <= set(self.valid)))
-            or not set(self.invalid) <= set(old.invalid)
-            or not set(self.readers) <= set(old.readers)
-            or not set(old.writers) <= set(self.writers)
-            or not set(old.admins) <= set(self.admins)
-        )
+    def may_admit_fewer(self, old: UserLists) -> bool:
+        keeps_valid = not self.valid or (bool(old.valid) and set(old.valid) <= set(self.valid))
+        return not (keeps_valid and set(self.invalid) <= set(old.invalid))
+
+    def may_have_fewer_writers(self, old: UserLists) -> bool:
+        if self.is_read_only and not old.is_read_only:
+            return True
+        return not (set(self.readers) <= set(old.readers) and set(old.writers) <= set(self.writers))
+
+    def may_have_fewer_admins(self, old: UserLists) -> bool:
+        return not set(old.admins) <= set(self.admins)
 
     def _admitting(self, name: str) -> UserLists:
         # A first name would shut out all other users.

@@ -9,22 +9,27 @@ from __future__ import annotations
 
 import time
 from dataclasses import replace
-from typing import Final, TypedDict
+from functools import partial
+from typing import Any, Final, TypedDict
 
 from ctdbpy.errors import NotFound, ServiceError
 from ctdbpy.services.access import connections, tree_permissions
-from ctdbpy.services.access.model.sessions import Parts, format_path, is_within, split_path
+from ctdbpy.services.access.model.decisions import Verdict
+from ctdbpy.services.access.model.sessions import Location, Parts, format_path, is_within, split_path
 from ctdbpy.services.access.model.smb import SmbShare
 from ctdbpy.services.access.tree_permissions import TreeChange
 from ctdbpy.services.audit import trail
 from ctdbpy.services.audit.model import CHANGED, Change, Difference
+from ctdbpy.services.clients.smbstatus import SmbSession
 from ctdbpy.services.nas import store
 from ctdbpy.services.nas.access import directories
-from ctdbpy.services.nas.access.messages import Grant
+from ctdbpy.services.nas.access.messages import Grant, Loser
+from ctdbpy.services.nas.access.snapshot import Snapshot
 from ctdbpy.services.nas.document import Document
 from ctdbpy.services.nas.entries import SAMBA, Share
 from ctdbpy.services.nas.kinds.share import effective, lists
 from ctdbpy.services.nas.kinds.share.model import canonical
+from ctdbpy.services.runtime import typed_json
 from ctdbpy.services.runtime.actions import action
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.smb import accounts, setup, smbd
@@ -118,11 +123,34 @@ def pass_down(
 
 
 @action("grants.disconnect", script=SAMBA)
-def disconnect(event: ScriptEvent, *, uids: dict[str, list[int]]) -> None:
-    """Disconnect this node's clients with these uids from each share."""
-    if smbd.is_running(event):
-        with store.connect(event) as connection:
-            connections.disconnect_users(connection, uids)
+def disconnect(event: ScriptEvent, *, losers: Any) -> None:
+    """Disconnect this node's clients who are among these `Loser`s, after the files have changed."""
+    if not smbd.is_running(event):
+        return
+    with store.connect(event) as connection:
+        sessions = connections.local_sessions(connection)
+    if sessions:
+        snapshot, listed = Snapshot.read(event), typed_json.decoder(list[Loser])(losers)
+        for name in {each.share for each in listed}:
+            own = [each for each in listed if each.share == name]
+            has_lost = partial(_has_lost, snapshot, snapshot.read_top(name), own)
+            connections.disconnect(sessions, name, has_lost)
+
+
+def _has_lost(snapshot: Snapshot, top: Location, losers: list[Loser], session: SmbSession) -> bool:
+    """A member of a group has lost its right unless another group still gives that at the share's top."""
+    person = connections.person_of(session, snapshot.accounts)
+    if person is None:
+        return False
+    for loser in losers:
+        if loser.name == person.name:
+            return True
+        group = snapshot.accounts.group(loser.name[1:]) if loser.name.startswith("@") else None
+        if group is not None and person.is_in(group):
+            now = snapshot.share(loser.share).connect(person, None, snapshot.accounts)
+            if now.decide(top, loser.right, snapshot.accounts.name_of).verdict is not Verdict.YES:
+                return True
+    return False
 
 
 def tree_change(document: Document, share: SmbShare, grant: Grant) -> TreeChange:

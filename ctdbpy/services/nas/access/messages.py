@@ -6,7 +6,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import Any
 
-from ctdbpy.services.access.model.decisions import Decision
+from ctdbpy.services.access.model.decisions import Decision, Right
 from ctdbpy.services.access.model.effects import Effect, Goal, Miss, Paths
 
 
@@ -45,6 +45,15 @@ class Cursor:
     after: tuple[str, ...] | None = None
 
 
+@dataclass(frozen=True, slots=True)
+class Loser:
+    """A user, or a @group whose members were not compared one by one."""
+
+    share: str
+    name: str
+    right: Right
+
+
 @dataclass(slots=True)
 class PreviewBatch:
     """The effects of a proposal on some files.
@@ -53,7 +62,8 @@ class PreviewBatch:
         kept: By reason, the files that a grant leaves alone.
         obstacles: Why a grant cannot have its effect.
         doubts: Why some files were not compared.
-        uids: By name, the users who have an effect.
+        losers: Those who lose a right on a file by SMB, although the settings still give it.
+        unknown: Why some access is unknown both before and after, or "".
         audience: A sentence that says who can reach the share of a grant afterwards.
         cursor: None at the end.
     """
@@ -64,7 +74,8 @@ class PreviewBatch:
     kept: dict[str, Paths] = field(default_factory=dict)
     obstacles: list[str] = field(default_factory=list)
     doubts: list[str] = field(default_factory=list)
-    uids: dict[str, int] = field(default_factory=dict)
+    losers: list[Loser] = field(default_factory=list)
+    unknown: str = ""
     audience: str = ""
     cursor: Cursor | None = None
 

@@ -6,29 +6,29 @@ Like a grant, it goes through large trees in batches.
 
 from __future__ import annotations
 
-from contextlib import ExitStack, suppress
+from collections.abc import Iterator
+from contextlib import ExitStack
 from dataclasses import dataclass, field
 from typing import Any
 
-from ctdbpy.errors import CtdbpyError, ServiceError
-from ctdbpy.services.access import connections, tree_permissions
+from ctdbpy.errors import CtdbpyError
+from ctdbpy.services.access import tree_permissions
 from ctdbpy.services.access.model.comparison import Comparison, Pair, Route, nfs_routes, smb_routes
-from ctdbpy.services.access.model.effects import Paths, Report
+from ctdbpy.services.access.model.decisions import Verdict
+from ctdbpy.services.access.model.effects import Effect, Miss, Paths, Report
 from ctdbpy.services.access.model.nfs import NfsExport
 from ctdbpy.services.access.model.permissions import Permissions
 from ctdbpy.services.access.model.sessions import Location, Parts, format_path, split_path
 from ctdbpy.services.access.model.smb import SmbShare
-from ctdbpy.services.access.population import LOCAL_USERS_MAX, NodePopulation
+from ctdbpy.services.access.population import NodePopulation, knows_all_users
 from ctdbpy.services.access.tree_permissions import Result, Visit
 from ctdbpy.services.nas.access import directories, grants, reach
-from ctdbpy.services.nas.access.messages import Cursor, PreviewBatch, Proposal
+from ctdbpy.services.nas.access.messages import Cursor, Loser, PreviewBatch, Proposal
 from ctdbpy.services.nas.access.snapshot import Snapshot, overlap
 from ctdbpy.services.nas.entries import SAMBA, Account, Export, Share, decode_changes
 from ctdbpy.services.runtime import typed_json
 from ctdbpy.services.runtime.actions import action
 from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.smb import accounts
-from ctdbpy.services.storage.acls import Access
 from ctdbpy.services.storage.shared_directory import OpenDirectory
 
 
@@ -101,9 +101,7 @@ class _Preview:
             for server in route.servers:
                 if isinstance(server, SmbShare):
                     named += server.lists.entries
-        population = NodePopulation(
-            self.before.accounts, self.after.accounts, named + self._connected_members()
-        )
+        population = NodePopulation(self.before.accounts, self.after.accounts, named)
         return Comparison(Report(), routes, population, tree.name, subject, self.proposal.goals)
 
     def _routes(self, tree: _Tree) -> list[Route]:
@@ -125,19 +123,6 @@ class _Preview:
             exports = Pair(self.before.exports[top], self.after.exports.get(top, NfsExport(top, ())))
             routes += nfs_routes(exports, tree.name, tree.top)
         return routes
-
-    def _connected_members(self) -> list[str]:
-        """The users of a group that loses a right who may have to be disconnected, and have no row yet."""
-        grant, known = self.proposal.grant, self.before.accounts
-        if grant is None or grant.access == Access.MODIFY or not grant.name.startswith("@"):
-            return []
-        group = known.group(grant.name[1:])
-        if group is None or (len(known.samba.users) <= LOCAL_USERS_MAX and not accounts.has_winbind()):
-            return []
-        with suppress(ServiceError):
-            connected = filter(None, map(known.user, connections.connected_users()))
-            return [user.name for user in connected if user.is_in(group)]
-        return []
 
     # -- comparing -------------------------------------------------------------------------------
 
@@ -220,7 +205,21 @@ class _Preview:
     def _collect(self, comparison: Comparison) -> None:
         self.batch.effects += comparison.report.effects.items()
         self.batch.misses += comparison.report.misses.items()
-        for effect in comparison.report.effects:
-            person = comparison.population.find(effect.user).before
-            if not person.is_stand_in:
-                self.batch.uids[effect.user] = person.credentials.uid
+        self.batch.unknown = self.batch.unknown or comparison.unknown
+        if self.proposal.grant is not None:
+            self.batch.losers += self._find_losers(comparison)
+
+    def _find_losers(self, comparison: Comparison) -> Iterator[Loser]:
+        """Those whom a grant has to disconnect. For a loss by the settings, the nodes do that themselves."""
+        report = comparison.report
+        taken = {goal.right for goal in self.proposal.goals if goal.wanted is Verdict.NO}
+        losses: list[Effect | Miss] = [each for each in report.effects if not (each.is_gain or each.creator)]
+        losses += [each for each in report.misses if each.verdict is Verdict.UNKNOWN and each.right in taken]
+        for each in losses:
+            if each.protocol != SmbShare.PROTOCOL:
+                continue
+            if comparison.population.find(each.user).before.is_stand_in:
+                if not knows_all_users(self.before.accounts):
+                    yield Loser(each.share, comparison.subject, each.right)
+            elif comparison.keeps_setting(each.share, each.user, each.right):
+                yield Loser(each.share, each.user, each.right)

@@ -12,8 +12,6 @@ from ctdbpy.services.access.model.effects import Report
 from ctdbpy.services.access.model.people import GUESTS, OTHERS
 from ctdbpy.services.access.model.sessions import Location
 from ctdbpy.services.access.population import NodePopulation
-from ctdbpy.services.access.tree_permissions import read_permissions
-from ctdbpy.services.nas.access import directories
 from ctdbpy.services.nas.access.snapshot import Snapshot
 from ctdbpy.services.nas.entries import SAMBA
 from ctdbpy.services.nas.kinds.account.model import USERS
@@ -31,12 +29,9 @@ def describe(event: ScriptEvent, *, share: str) -> str:
     """The sentence for a share as it is now."""
     snapshot = Snapshot.read(event)
     served = snapshot.share(share)
-    location = snapshot.configuration.location_of(served.name)
-    with directories.opened(served.top, location) as directory:
-        chain = (*directories.read_parents(served.top, location), read_permissions(directory))
     population = NodePopulation(snapshot.accounts, snapshot.accounts, served.lists.entries)
     comparison = Comparison(Report(), smb_routes(served, served), population, served.name)
-    return describe_audience(event, comparison, Location(served.top, chain))
+    return describe_audience(event, comparison, snapshot.read_top(share))
 
 
 def describe_audience(event: ScriptEvent, comparison: Comparison, top: Location) -> str:
@@ -51,7 +46,8 @@ def describe_audience(event: ScriptEvent, comparison: Comparison, top: Location)
     readers = [name for name, verdict in verdicts.items() if verdict is Verdict.YES]
     groups = [name for name in readers if name.startswith("@")]
     members = {name for name in readers for group in groups if population.is_meant(name, group)}
-    return f"{path} {format_audience([name for name in readers if name not in members - {GUESTS, *groups}])}"
+    members -= {GUESTS, OTHERS, *groups}
+    return f"{path} {format_audience([name for name in readers if name not in members])}"
 
 
 def format_audience(readers: Sequence[str]) -> str:

@@ -14,12 +14,14 @@ from ctdbpy.errors import NotFound
 from ctdbpy.services.access.model.nfs import NfsExport
 from ctdbpy.services.access.model.people import Login
 from ctdbpy.services.access.model.permissions import NfsChecks
-from ctdbpy.services.access.model.sessions import Parts, is_within, split_path
+from ctdbpy.services.access.model.sessions import Location, Parts, is_within, split_path
 from ctdbpy.services.access.model.smb import SmbShare
 from ctdbpy.services.access.node_accounts import NodeAccounts, PendingChanges
 from ctdbpy.services.access.samba_databases import SambaAccounts, read_share_permissions
+from ctdbpy.services.access.tree_permissions import read_permissions
 from ctdbpy.services.facts.nfs_servers import AclFault
 from ctdbpy.services.nas import store
+from ctdbpy.services.nas.access import directories
 from ctdbpy.services.nas.document import Document
 from ctdbpy.services.nas.entries import Changes, Share, User
 from ctdbpy.services.nas.kinds.share import effective
@@ -74,6 +76,15 @@ class Snapshot:
         if canonical(name) not in self.shares:
             raise NotFound(f"cannot find the share {name!r}; see 'ctdbctl share list'")
         return self.shares[canonical(name)]
+
+    def read_top(self, name: str) -> Location:
+        """The directory of a share, with its permissions. Raises CtdbpyError."""
+        share = self.share(name)
+        location = self.configuration.location_of(share.name)
+        with directories.opened(share.top, location) as directory:
+            return Location(
+                share.top, (*directories.read_parents(share.top, location), read_permissions(directory))
+            )
 
     def after(self, event: ScriptEvent, changes: Changes) -> Snapshot:
         """The snapshot once a change is applied. It has no new shares, and removed ones are unavailable."""

@@ -141,13 +141,21 @@ def test_the_username_map_ends_at_a_final_line():
         ("read list=@sales;guest ok=yes", "read only=yes;guest ok=yes", ["ben", "dan", GUESTS]),
         ("admin users=@sales", "admin users=anna", ["clara"]),
         ("guest ok=yes", "", [GUESTS]),
+        ("valid users=&hosts", "valid users=&hosts ben;read list=ben", ["ben"]),
+        ("force user=dan", "", ["anna", "ben", "clara"]),
         ("", "hosts allow=192.0.2.", []),
     ],
 )
 def test_only_a_client_that_loses_a_right_is_disconnected(old, new, losers):
     old, new = share_of(old), share_of(new)
-    assert [e.name for e in (*PEOPLE.values(), GUEST) if new.takes_from(e, CLIENT, Accounts(), old)] == losers
+    connected = [each for each in (*PEOPLE.values(), GUEST) if rights_of(old, each) != "--"]
+    assert [e.name for e in connected if new.takes_from(e, CLIENT, Accounts(), old)] == losers
     assert new.may_narrow(old) or not losers
+
+
+def test_a_session_that_a_former_group_has_admitted_ends_with_that_groups_grant():
+    old, new = share_of("valid users=@sales ben"), share_of("valid users=ben")
+    assert new.takes_from(PEOPLE["dan"], CLIENT, Accounts(), old)
 
 
 NAMES = [*PEOPLE, "@sales", "@audit"]

@@ -50,16 +50,27 @@ def with_grant(share: Share, name: str, defaults: Defaults, *, may_write: bool) 
     return _storing(new, wanted, defaults)
 
 
-def without(share: Share, name: str, defaults: Defaults) -> Share:
-    """The share without the rights of a name. Raises InvalidArgument."""
+def without(share: Share, name: str, defaults: Defaults, *, is_removed: bool = False) -> Share:
+    """The share without the rights of a name. is_removed: so is its account. Raises InvalidArgument."""
     old = of(share, defaults)
     wanted = old.without(name)
+    if is_removed:
+        wanted = replace(wanted, readers=without_name(wanted.readers, name))
     if old.valid and not without_name(wanted.valid, share.admins):
         raise InvalidArgument(
             f"cannot take '{name}' out of {share}: without a name it would admit all users; "
             "first grant it to another one, or remove it"
         )
     return _storing(_without_in_fields(share, name), wanted, defaults)
+
+
+def with_new_writers(share: Share, old: Share, defaults: Defaults) -> Share:
+    """The share without a `read list` that would keep the new names of its field `write` from writing."""
+    wanted = of(share, defaults)
+    for name in share.added("write", old).difference(share.read):
+        if not share.read_only and has_name(wanted.readers, name):
+            wanted = wanted.with_writer(name)
+    return _storing(share, wanted, defaults)
 
 
 def without_writers(share: Share, defaults: Defaults) -> Share:
