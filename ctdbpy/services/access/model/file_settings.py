@@ -27,6 +27,7 @@ _DEFAULTS: Final = {
     "inherit owner": "no",
     "map archive": "yes",
     "store dos attributes": "yes",
+    "dos filemode": "no",
     "nt acl support": "yes",
     "force unknown acl user": "no",
     "acl_xattr:ignore system acls": "no",
@@ -64,6 +65,7 @@ class FileSettings:
     inherits_windows_owner: bool
     maps_archive: bool
     stores_dos_attributes: bool
+    has_dos_filemode: bool
     supports_nt_acls: bool
     skips_unknown_sids: bool
     has_acl_xattr: bool
@@ -107,6 +109,7 @@ def _parse(values: tuple[str, ...]) -> FileSettings:
         inherits_windows_owner=inherit_owner not in ("no", "unix only"),
         maps_archive=is_on("map archive"),
         stores_dos_attributes=is_on("store dos attributes"),
+        has_dos_filemode=has_acl_xattr or is_on("dos filemode"),
         supports_nt_acls=is_on("nt acl support"),
         skips_unknown_sids=has_acl_xattr or is_on("force unknown acl user"),
         has_acl_xattr=has_acl_xattr,

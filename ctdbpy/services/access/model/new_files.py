@@ -10,7 +10,6 @@ import stat
 from collections.abc import Mapping
 from dataclasses import replace
 from functools import lru_cache
-from typing import Final
 
 from ctdbpy.services.access.model import file_settings, inheritance
 from ctdbpy.services.access.model.file_settings import FileSettings
@@ -29,7 +28,6 @@ from ctdbpy.services.access.model.windows_acl import (
 
 #: What an NFS client with the usual umask asks for.
 _NFS_FILE_MODE, _NFS_DIRECTORY_MODE = 0o644, 0o755
-_SPECIAL_BITS: Final = stat.S_ISUID | stat.S_ISGID | stat.S_ISVTX
 
 
 def create(
@@ -84,11 +82,12 @@ def _create_in_smbd(
     if settings.inherits_permissions and not folder.default and copied.mask is not None:
         copied = replace(PosixAcl.of_mode(mode), named=copied.named, mask=ALL)
         file = file.with_access(copied.entries).as_changed_by(who)
-    if is_directory and mode & _SPECIAL_BITS and mode & ~file.mode:
+    if is_directory and not inherits and mode & ~file.mode:
+        # This gives a folder back what the default ACL has taken from its mode.
         file = _chmod(file, file.mode | mode, who, settings)
     if settings.inherits_owner:
         file = replace(file, uid=folder.uid)
-    if not (is_directory or inherits or settings.stores_dos_attributes):
+    if not (is_directory or inherits or _stores_dos_attributes(file, who, settings)):
         file = _chmod(file, mode & 0o777, who, settings)
 
     if settings.inherits_acls and settings.supports_nt_acls:
@@ -107,6 +106,17 @@ def _inherited_mode(folder: Permissions, settings: FileSettings, *, is_directory
     if is_directory:
         return stat.S_IMODE(folder.mode) & ~stat.S_ISUID | stat.S_IWUSR
     return folder.mode & 0o666 | (stat.S_IXUSR if settings.maps_archive else 0)
+
+
+def _stores_dos_attributes(file: Permissions, who: Credentials, settings: FileSettings) -> bool:
+    """If smbd stores none on a new file, it sets the mode once more. Raises ValueError."""
+    if not settings.stores_dos_attributes:
+        return False
+    if who.uid == 0 or file.mode & stat.S_IWUSR:
+        return True
+    if settings.has_dos_filemode:
+        raise ValueError("smbd may or may not store them as root")
+    return False
 
 
 def _chmod(file: Permissions, mode: int, who: Credentials, settings: FileSettings) -> Permissions:
