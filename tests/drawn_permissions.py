@@ -27,6 +27,7 @@ _PARAMETERS = {
     "directory mask": (0.5, ["0700", "0750", "0770", "2775", "0777"]),
     "force create mode": (0.2, ["0060", "0664", "0770"]),
     "force directory mode": (0.2, ["0070", "2770", "0775"]),
+    "admin users": (0.1, ["u2002", "u2003"]),
     "map archive": (0.2, ["no"]),
     "map readonly": (0.1, ["yes", "permissions"]),
     "store dos attributes": (0.15, ["no"]),

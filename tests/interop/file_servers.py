@@ -30,9 +30,10 @@ from ctdbpy.net.rpc import oncrpc
 from ctdbpy.services.access import file_attributes, tree_permissions
 from ctdbpy.services.access.model import files, new_files
 from ctdbpy.services.access.model.decisions import Right, Verdict
+from ctdbpy.services.access.model.file_changes import TreeChange
 from ctdbpy.services.access.model.permissions import NfsChecks
 from ctdbpy.services.access.model.windows_acl import READ_DATA, WRITE_DATA, WindowsAcl, unix_sid
-from ctdbpy.services.storage.acls import Account
+from ctdbpy.services.storage.acls import Access, Account
 from ctdbpy.services.storage.shared_directory import MountedDirectory
 from ctdbpy.waiting import attempts
 from ctdbpy.wire.xdr import opaque
@@ -115,6 +116,18 @@ class Case:
             file.chmod(stat.S_IMODE(drawn.mode))
             file_attributes.write(file, tree_permissions.read_permissions(file), drawn)
 
+    def change(self, name, parameters):
+        """A grant, a revoke or a chmod on a file whose Windows ACL smbd itself has stored."""
+        subject = self.chance.choice(sorted(ACCOUNTS, key=lambda each: each.id))
+        change = TreeChange(subject, self.chance.choice([Access.READ, Access.MODIFY, None]), smb=parameters)
+        with opened(self.top / name) as file:
+            if self.chance.random() < 0.3:
+                file.chmod(
+                    stat.S_IMODE(file.status().st_mode) ^ self.chance.choice([stat.S_ISVTX, 0o020, 0o004])
+                )
+            else:
+                list(tree_permissions.walk(file, change, writes=True))
+
     def read(self, name):
         with opened(self.top / name) as file:
             return tree_permissions.read_permissions(file)
@@ -142,6 +155,9 @@ class Case:
         client = self.chance.choice(creators)
         if file := self.predict(f"{name}/{client.who.uid}", folder, client, f"{name}.new"):
             self.try_file(f"{name}.new", file)
+            if file.windows:
+                self.change(f"{name}.new", client.smb)
+                self.try_file(f"{name}.new", self.read(f"{name}.new"))
         if client.creates(f"{name}/sub", is_directory=True) and (
             below := self.predict(f"{name}/sub", folder, client, f"{name}.sub")
         ):
@@ -195,6 +211,8 @@ class SmbUser:
         # A primary group without a mapping becomes Domain Users, which has no gid.
         group_sid = f"{DOMAIN}-{MAPPED_GID if who.gid == MAPPED_GID else 513}"
         self.who = replace(who, sids=who.sids | sids | {group_sid}, group_sid=group_sid, accounts=ACCOUNTS)
+        if parameters.get("admin users") == f"u{uid}":
+            self.who = replace(self.who, uid=0)
         self.smb = parameters
         self._connection = smb.SmbConnection(ADDRESS, share, f"u{uid}", PASSWORD)
 
@@ -324,7 +342,9 @@ def start_smbd(top, shares):
 
 def start_ganesha(top):
     Path("/run/ganesha.conf").write_text(f"""
-        NFS_CORE_PARAM {{ Protocols = 3; MNT_Port = {MOUNTD.port}; Enable_NLM = false; Enable_RQUOTA = false; }}
+        NFS_CORE_PARAM {{
+            Protocols = 3; MNT_Port = {MOUNTD.port}; Enable_NLM = false; Enable_RQUOTA = false;
+        }}
         NFSV4 {{ Graceless = true; }}
         MDCACHE {{ Dir_Chunk = 0; }}
         EXPORT {{

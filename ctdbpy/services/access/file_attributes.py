@@ -23,7 +23,8 @@ NOTES_XATTR: Final = "security.ctdbpy.grants"
 DOS_XATTR: Final = "user.DOSATTRIB"
 
 _NFS4_XATTRS: Final = frozenset({"system.nfs4_acl", "system.nfs4_acl_xdr", "system.richacl"})
-_NOTES, _TRUSTEE = struct.Struct("<???BI"), struct.Struct("<?I")
+#: The plain fields. Each trustee follows with a flag: it is one of `included`, else of `carried_over`.
+_NOTES, _TRUSTEE = struct.Struct("<???BI"), struct.Struct("<??I")
 _NO_NOTES: Final = GrantNotes()
 _DOS_READ_ONLY: Final = 0x1
 #: The size of DOS_XATTR, which shares its room with the ACLs.
@@ -118,16 +119,22 @@ def _unpack_access(value: bytes, mode: int) -> tuple[PosixEntry, ...]:
 def _pack_notes(notes: GrantNotes) -> bytes:
     if notes == _NO_NOTES:
         return b""
-    return _NOTES.pack(*notes[:-1]) + b"".join(_TRUSTEE.pack(*each) for each in sorted(notes.carried_over))
+    parts = [_NOTES.pack(*notes[:-2])]
+    parts += [_TRUSTEE.pack(False, *each) for each in sorted(notes.carried_over)]
+    parts += [_TRUSTEE.pack(True, *each) for each in sorted(notes.included)]
+    return b"".join(parts)
 
 
 @lru_cache(maxsize=256)
 def _unpack_notes(value: bytes) -> GrantNotes:
     try:
-        trustees = frozenset(map(Trustee._make, _TRUSTEE.iter_unpack(value[_NOTES.size :])))
-        return GrantNotes._make((*_NOTES.unpack_from(value), trustees))
+        fields = _NOTES.unpack_from(value)
+        rows = list(_TRUSTEE.iter_unpack(value[_NOTES.size :]))
     except struct.error:
         return _NO_NOTES
+    carried_over = frozenset(Trustee(*row) for is_included, *row in rows if not is_included)
+    included = frozenset(Trustee(*row) for is_included, *row in rows if is_included)
+    return GrantNotes._make((*fields, carried_over, included))
 
 
 def _unpack_dos_attributes(value: bytes) -> int:

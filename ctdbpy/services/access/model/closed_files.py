@@ -11,7 +11,9 @@ import stat
 from collections.abc import Collection
 from dataclasses import dataclass, replace
 
+from ctdbpy.services.access.model.file_settings import FileSettings, enforced_acl
 from ctdbpy.services.access.model.permissions import Permissions
+from ctdbpy.services.access.model.windows_acl import WindowsAcl
 from ctdbpy.services.storage import acls
 from ctdbpy.services.storage.acls import EXECUTE, READ, EffectiveRights, Trustee
 
@@ -73,20 +75,41 @@ def is_closed(
     file: Permissions,
     parent: Permissions,
     grantee: Collection[Trustee],
-    creation_mask: int,
-    *,
-    has_windows_acl: bool,
+    settings: FileSettings,
+    windows: WindowsAcl | None,
 ) -> bool:
     """Whether a file or a folder admits fewer users than its parent.
 
-    grantee: the account that the parent may just have got. creation_mask: the bits that smbd gives a new one.
+    grantee: the account that the parent may just have got. windows: the file's ACL, if smbd goes by that.
     """
+    if windows and (windows.has_inherited_entries or not windows.has_hash):
+        return False  # Windows closes a file by disabling its inheritance.
     # The revoke of a tree's own group must not blur which files were private.
-    own = replace(FileRights.of(file, file.revoked_group_bits), has_windows_acl=has_windows_acl)
+    own = replace(FileRights.of(file, file.revoked_group_bits), has_windows_acl=windows is not None)
     above = FileRights.of(parent)
     if parent.notes.was_for_group and not (file.gid == parent.gid and _has_grants(own, above)):
         above = FileRights.of(parent, READ | EXECUTE)
-    return _is_narrower(own, above, grantee, creation_mask)
+    return _is_narrower(own, above, grantee, settings.creation_mask(is_directory=file.is_directory))
+
+
+def grantees(folder: Permissions) -> set[Trustee]:
+    """The accounts whose entries on a folder look like those of a grant."""
+    named = FileRights.of(folder).passed_on.named
+    return {each for each, bits in named.items() if bits & READ and bits & EXECUTE}
+
+
+def unexpected_grantees(folder: Permissions, parent: Permissions, settings: FileSettings) -> set[Trustee]:
+    """The grantees of its parent who can enter a closed folder, although no grant was told to include it."""
+    found = (grantees(folder) & grantees(parent)) - {folder.owner, folder.group, *folder.notes.included}
+    if not found:
+        return found
+    try:
+        windows = enforced_acl(folder, settings)
+    except ValueError:
+        return set()
+    if windows and windows.is_protected:
+        return set()  # No release has opened such a folder unasked.
+    return found if is_closed(folder, parent, (), settings, windows) else set()
 
 
 def _has_grants(file: FileRights, parent: FileRights) -> bool:

@@ -111,7 +111,7 @@ class _Editor:
         self._is_owning_group = file.group in change.trustees
         #: Whether smbd gives new files the Windows ACL, whatever the default ACL says.
         self._passes_windows_on = self._settings.has_acl_xattr and bool(
-            self._valid_windows and any(each.flags & PASSED_ON for each in self._valid_windows.aces)
+            self._valid_windows and self._valid_windows.passed_on == PASSED_ON
         )
 
     def run(self, why_closed: str) -> FileChange:
@@ -121,12 +121,13 @@ class _Editor:
             return FileChange(self._result())
 
         why_closed = why_closed or self._why_closed(level)
-        if level is Access.READ:
-            self._take_write()
+        held = self._held_bits()
         if not why_closed:
             self._grant(level)
         elif self._is_owning_group and self._file.revoked_group_bits:
             self._grant(level if self._file.revoked_group_bits & WRITE else Access.READ)
+        if level is Access.READ:
+            self._take_write(held)
         return FileChange(self._result(), why_closed)
 
     def _result(self) -> Permissions:
@@ -147,20 +148,18 @@ class _Editor:
             return ""
         if self._windows and self._windows.is_protected:
             return PROTECTED
-        windows = self._valid_windows
-        if windows and (windows.has_inherited_entries or not windows.has_hash):
-            return ""  # Windows closes a file by disabling its inheritance.
-
         held = self._held_bits()
         if self._is_owning_group:
             held |= self._file.revoked_group_bits
-        if not self._needed_bits(level) & ~held:
-            return ""
-        creation_mask = self._settings.creation_mask(is_directory=self._file.is_directory)
-        is_closed = closed_files.is_closed(
-            self._file, self._parent, self._change.trustees, creation_mask, has_windows_acl=bool(windows)
+        would_gain = self._needed_bits(level) & ~held
+        return CLOSED if would_gain and self._is_closed() else ""
+
+    def _is_closed(self) -> bool:
+        if self._parent is None:
+            return False
+        return closed_files.is_closed(
+            self._file, self._parent, self._change.trustees, self._settings, self._valid_windows
         )
-        return CLOSED if is_closed else ""
 
     def _has_deny(self) -> bool:
         if self._windows and any(map(self._windows.denies, self._change.sids)):
@@ -186,9 +185,11 @@ class _Editor:
     def _grant(self, level: Access) -> None:
         file, access, account = self._file, self._access, self._change.account
         if self._windows:
-            self._windows.grant(
-                account.sid, level, is_directory=file.is_directory, is_top=self._parent is None
-            )
+            # A first inheritable entry would be the only one of each new file. The default ACL serves then.
+            passed_on = self._windows.passed_on if file.is_directory else 0
+            self._windows.grant(account.sid, level, passed_on=passed_on, is_top=self._parent is None)
+        if self._change.includes_closed and file.is_directory and self._is_closed():
+            self._notes = self._notes._replace(included=self._notes.included | {account.trustee})
         bits = self._needed_bits(level)
         if self._windows or (access.owner | access.used_bits & access.limit | access.others) & EXECUTE:
             bits |= EXECUTE
@@ -209,9 +210,7 @@ class _Editor:
     def _pass_on(self, bits: int, uncovered: int) -> None:
         """Give the subject its entry in the default ACL. uncovered: what the folder's mask has gained."""
         if self._default is None:
-            folder = replace(self._file, windows=b"")
-            smb = None if self._passes_windows_on else self._change.smb
-            self._default = default_acls.first_default(folder, folder.with_access(self._access.entries), smb)
+            self._default = self._first_default()
             self._notes = self._notes._replace(
                 lacked_default=True, carried_over=frozenset(self._default.named)
             )
@@ -222,16 +221,30 @@ class _Editor:
         self._default.put(self._change.account.trustee, bits)
         self._notes = self._notes._replace(carried_over=self._notes.carried_over - self._change.trustees)
 
+    def _first_default(self) -> PosixAcl:
+        smb: Mapping[str, str] | None = self._change.smb
+        if self._passes_windows_on:
+            smb = None
+        elif self._valid_windows and self._settings.has_acl_xattr and not self._settings.ignores_system_acls:
+            # Its Windows ACL passes nothing on, so smbd creates files as it does without the module.
+            smb = {**self._change.smb, "vfs objects": "", "inherit acls": "no"}
+        folder = replace(self._file, windows=b"")
+        return default_acls.first_default(folder, folder.with_access(self._access.entries), smb)
+
     @property
     def _mask_is_inherited(self) -> bool:
         """Whether a folder's mask limits that of the files that smbd creates below its default ACL."""
         settings = self._settings
-        return settings.inherits_permissions and (settings.ignores_system_acls or not settings.inherits_acls)
+        if self._passes_windows_on or not settings.inherits_permissions:
+            return False
+        hides_default = settings.ignores_system_acls or (
+            settings.has_acl_xattr and self._valid_windows is not None
+        )
+        return hides_default or not settings.inherits_acls
 
     # --- taking -------------------------------------------------------------------------------------
 
-    def _take_write(self) -> None:
-        held = self._held_bits()
+    def _take_write(self, held: int) -> None:
         if self._windows:
             for sid in self._change.sids:
                 self._windows.limit_to_reading(sid, is_owner=self._file.owner in self._change.trustees)
@@ -250,6 +263,7 @@ class _Editor:
         if self._windows:
             for sid in self._change.sids:
                 self._windows.revoke(sid)
+        self._notes = self._notes._replace(included=self._notes.included - self._change.trustees)
         if self._is_owning_group:
             self._note_group(held)
             access.group &= access.others
@@ -261,7 +275,9 @@ class _Editor:
         if default:
             for each in self._change.trustees:
                 if default.named.get(each):
-                    default.narrow_mask(default.named.pop(each))
+                    bits = default.named.pop(each)
+                    # Without READ, a new file could get an empty mask.
+                    default.narrow_mask(bits & ~READ if default.named else bits)
             if self._owns_new_files:
                 default.group &= default.others
         if access.entries != self._file.access or (default and default.entries != self._file.default):

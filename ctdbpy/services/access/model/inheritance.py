@@ -29,7 +29,7 @@ from ctdbpy.services.access.model.windows_acl import (
     unix_sid,
     unix_trustee,
 )
-from ctdbpy.services.storage.acls import READ, Account, Trustee
+from ctdbpy.services.storage.acls import READ, WRITE, Account, Trustee
 
 #: Whom a POSIX entry is for: an account, or one of EVERYONE, CREATOR_OWNER and CREATOR_GROUP.
 _Holder = Trustee | str
@@ -59,9 +59,11 @@ def inherit(
         uid = file.uid
     owned = replace(file, uid=actor.uid if uid is None else uid, gid=actor.gid if gid is None else gid)
     if actor.uid not in (0, file.uid):
-        if owned != file or not settings.has_acl_xattr:
-            return file  # The creator has given the file away, and may no longer change it.
-        raise ValueError("smbd may or may not override the owner")
+        # The creator has given the file away. With `dos filemode`, any writer may still set its ACL.
+        may_set_acl = settings.ignores_system_acls or (settings.has_dos_filemode and _is_writer(file, who))
+        if owned != file or not may_set_acl:
+            return file
+        actor = replace(who, uid=0)
     if not aces:
         return owned
 
@@ -73,6 +75,16 @@ def inherit(
     if not settings.has_acl_xattr:
         return owned
     return replace(owned, windows=WindowsAcl.of_entries(owner_sid, group_sid, aces, owned.digest).pack())
+
+
+def _is_writer(file: Permissions, who: Credentials) -> bool:
+    """As smbd sees it: all entries that apply to a user add up."""
+    acl = PosixAcl.of(file.access)
+    bits = acl.others
+    for trustee, own in ((file.group, acl.group), *acl.named.items()):
+        if trustee.id in (who.gids if trustee.is_group else {who.uid}):
+            bits |= own & acl.limit
+    return bool(bits & WRITE)
 
 
 def _passed_on(aces: Sequence[Ace], creators: dict[str, str], *, is_directory: bool) -> Iterator[Ace]:

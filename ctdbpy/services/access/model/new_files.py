@@ -69,7 +69,7 @@ def _create_in_smbd(
 ) -> Permissions:
     """Raises ValueError if the result is unknown."""
     parent_acl = file_settings.enforced_acl(folder, settings) or _derived_acl(folder, settings)
-    inherits = settings.inherits_acls and any(each.flags & PASSED_ON for each in parent_acl.aces)
+    inherits = settings.inherits_acls and bool(parent_acl.passed_on)
     if inherits:
         mode = 0o777 & (settings.directory_mask if is_directory else settings.create_mask)
     elif settings.inherits_permissions:

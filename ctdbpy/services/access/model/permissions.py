@@ -25,6 +25,7 @@ class GrantNotes(NamedTuple):
         was_for_group: The folder was open to its group, until a revoke.
         revoked_bits, revoked_gid: What the file's group had before a revoke, and which group that was.
         carried_over: The entries of an added default ACL that only keep what new files got without it.
+        included: The accounts for which a grant was told to open this closed folder.
     """
 
     lacked_default: bool = False
@@ -33,6 +34,7 @@ class GrantNotes(NamedTuple):
     revoked_bits: int = 0
     revoked_gid: int = 0
     carried_over: frozenset[Trustee] = frozenset()
+    included: frozenset[Trustee] = frozenset()
 
 
 class NfsChecks(StrEnum):

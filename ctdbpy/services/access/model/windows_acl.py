@@ -118,6 +118,14 @@ class WindowsAcl:
     def has_inherited_entries(self) -> bool:
         return any(each.flags & INHERITED for each in self.aces)
 
+    @property
+    def passed_on(self) -> int:
+        """The flags of PASSED_ON that any entry has. What inherits no entry gets no Windows ACL."""
+        flags = 0
+        for each in self.aces:
+            flags |= each.flags & PASSED_ON
+        return flags
+
     def denies(self, sid: str = "") -> bool:
         """Whether it has a Deny for this account, or by default for any."""
         return any(each.kind == DENY and sid in ("", each.sid) for each in self.aces)
@@ -130,10 +138,13 @@ class WindowsAcl:
                 return each
         return None
 
-    def grant(self, sid: str, access: Access, *, is_directory: bool, is_top: bool) -> None:
-        """Add the entry that the top directory has or passes on, in place of an earlier one of that kind."""
+    def grant(self, sid: str, access: Access, *, passed_on: int, is_top: bool) -> None:
+        """Add the entry that the top directory has or passes on, in place of an earlier one of that kind.
+
+        passed_on: its flags for inheritance.
+        """
         is_inherited = not is_top and bool(self._control & _AUTO_INHERITED)
-        new = Ace(ALLOW, PASSED_ON * is_directory | INHERITED * is_inherited, access, sid)
+        new = Ace(ALLOW, passed_on | INHERITED * is_inherited, access, sid)
         if new in self.aces:
             return
         old = (new._replace(mask=Access.READ), new._replace(mask=Access.MODIFY))
@@ -151,7 +162,11 @@ class WindowsAcl:
 
     def revoke(self, sid: str) -> None:
         """Remove all that it allows this account."""
+        passed_on = self.passed_on
         self.aces = [each for each in self.aces if (each.kind, each.sid) != (ALLOW, sid)]
+        if self.passed_on != passed_on:
+            # Otherwise new files would get the share's masks, which may admit everybody.
+            self.aces.append(Ace(ALLOW, passed_on | INHERIT_ONLY, 0, CREATOR_OWNER))
 
     def pack(self) -> bytes:
         """Raises ValueError."""

@@ -67,8 +67,12 @@ def check_drawn_change(seed):
         return
     users = bystanders(subject)
     assert changed(after, subject, access, smb) == after, seed
-    assert rights(after, users, smb) == rights(before, users, smb), seed
-    if before.is_directory:
+    assert rights(after, users, smb) <= rights(before, users, smb), seed
+    # Linux skips the entries under an empty mask, but NFS-Ganesha does not. So they have to stay.
+    if PosixAcl.of(before.access).mask != 0:
+        assert rights(after, users, smb) == rights(before, users, smb), seed
+    # With a default ACL, smbd insists on the owner's bits.
+    if before.is_directory and before.mode & stat.S_IRWXU == stat.S_IRWXU:
         old, new = later_rights(before, users, smb), later_rights(after, users, smb)
         for way in old.keys() & new.keys():
             assert new[way] <= old[way], (seed, way, new[way] - old[way])

@@ -3,22 +3,28 @@
 
 from __future__ import annotations
 
+import errno
 import os
+from dataclasses import replace
 
 import pytest
 
 from ctdbpy.services.access.model.posix_acl import PosixAcl
 from ctdbpy.services.access.model.windows_acl import WRITE_DATA, WindowsAcl
-from ctdbpy.services.access.tree_permissions import Result, TreeChange, walk
+from ctdbpy.services.access.tree_permissions import NO_ROOM, Result, TreeChange, fits, read_permissions, walk
 from ctdbpy.services.storage import acls
 from ctdbpy.services.storage.acls import Access, Account
 from ctdbpy.services.storage.shared_directory import MountedDirectory, attribute
+from tests.privileges import obstacle
 
 CLARA, SALES = Account(False, 70001, "S-1-22-1-70001"), Account(True, 70000, "S-1-22-2-70000")
 SMB = {"inherit permissions": "Yes"}
 GRANT, REVOKE = TreeChange(CLARA, Access.MODIFY, smb=SMB), TreeChange(CLARA, None, smb=SMB)
 NINA = Account(False, 70002, "S-1-22-1-70002")
 STAFF, HR = 70010, 70011
+needs_notes = pytest.mark.skipif(
+    bool(obstacle("CAP_SYS_ADMIN")), reason="needs CAP_SYS_ADMIN, to write security.* attributes"
+)
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="needs root, to give files to other users")
 
 
@@ -72,7 +78,7 @@ def test_a_walk_goes_on_after_any_file(top):
 def test_a_windows_acl_keeps_its_other_bytes_and_a_cut_one_is_refused():
     value = acls.pack_windows(CLARA.sid, SALES.sid, [(SALES, Access.READ)], b"d" * 32)
     acl = WindowsAcl(value)
-    acl.grant(CLARA.sid, Access.MODIFY, is_directory=True, is_top=True)
+    acl.grant(CLARA.sid, Access.MODIFY, passed_on=acl.passed_on, is_top=True)
     assert WindowsAcl(acl.pack()).deciding_entry({CLARA.sid}, WRITE_DATA) and acl.digest == b"d" * 32
     acl.revoke(CLARA.sid)
     assert acl.pack() == value
@@ -168,3 +174,94 @@ def test_in_a_closed_folder_a_grant_takes_rights_but_adds_none(top, tmp_path):
     assert not kept(TreeChange(CLARA, Access.READ), top)
     assert kept(GRANT, top) == ["a"]
     assert rights_of(CLARA, tmp_path / "top/a/c") == acls.READ
+
+
+def snapshot(top):
+    return {each.place: each.before[-1] for each in walk(top, None, writes=False)}
+
+
+def test_a_closed_folder_is_opened_on_request(top, tmp_path):
+    (tmp_path / "top/a").chmod(0o700)
+    assert not kept(replace(GRANT, includes_closed=True), top)
+    assert rights_of(CLARA, tmp_path / "top/a/c") == acls.READ | acls.WRITE
+
+
+@needs_notes
+def test_a_dry_run_changes_nothing_and_foretells_each_file(top, tmp_path):
+    (tmp_path / "top/a/b").chmod(0o700)
+    at_first = snapshot(top)
+    for change in (GRANT, replace(GRANT, access=Access.READ, includes_closed=True), REVOKE):
+        before = snapshot(top)
+        foretold = {each.place: each.after[-1] for each in walk(top, change, writes=False)}
+        assert snapshot(top) == before != foretold
+        list(run(change, top))
+        assert snapshot(top) == foretold
+    assert snapshot(top) == at_first
+
+
+@needs_notes
+def test_a_grant_gives_the_owning_group_back_what_a_revoke_took_and_no_more(top, tmp_path):
+    for each in (tmp_path / "top", *(tmp_path / "top").rglob("*")):
+        os.chown(each, 0 if each.is_dir() else NINA.id, SALES.id)
+        each.chmod(0o2770 if each.is_dir() else 0o660)
+    (tmp_path / "top/a/b").chmod(0o700)
+    (tmp_path / "top/a b").chmod(0o600)
+    for _ in range(2):
+        list(run(TreeChange(SALES, None, smb=SMB), top))
+        assert not any(each.mode & 0o077 for each in snapshot(top).values())
+        assert kept(GRANT, top) == ["a/b", "a b"]
+        list(run(REVOKE, top))
+        list(run(TreeChange(SALES, Access.MODIFY, smb=SMB), top))
+        assert [place for place, each in snapshot(top).items() if not each.mode & 0o020] == [
+            ("a", "b"),
+            ("a b",),
+        ]
+
+
+def test_a_resumed_walk_opens_no_file_that_is_done(top, monkeypatch):
+    opened, child = [], MountedDirectory.child
+    monkeypatch.setattr(
+        MountedDirectory, "child", lambda self, name: opened.append(name) or child(self, name)
+    )
+    list(run(GRANT, top, ("a", "c")))
+    assert opened == ["a", "c", "a b", "z\udcff"]
+
+
+@needs_notes
+def test_an_acl_that_is_too_long_is_foreseen_and_leaves_the_folder_as_it_was(top, tmp_path):
+    def fill(count):
+        acl = PosixAcl(7, 5, 5, {acls.Trustee(False, 80000 + each): 5 for each in range(count)}, 5)
+        try:
+            for name in (acls.ACCESS_XATTR, acls.DEFAULT_XATTR):
+                top.set_attribute(name, acls.pack_posix(acl.entries))
+        except OSError:
+            return False
+        return True
+
+    count = 0
+    for step in reversed(range(14)):
+        if fill(count + 2**step):
+            count += 2**step
+        assert fill(count)
+    before, names = read_permissions(top), top.names()
+    assert not fits(top, next(walk(top, GRANT, writes=False)).after[-1])
+    assert list(run(GRANT, top)) == [((), Result.FAILED, NO_ROOM)]
+    assert (read_permissions(top), top.names()) == (before, names)
+    assert fill(10) and fits(top, read_permissions(top))
+
+
+@needs_notes
+@pytest.mark.parametrize("refused", [acls.WINDOWS_XATTR, acls.DEFAULT_XATTR, acls.ACCESS_XATTR])
+def test_a_refused_attribute_takes_the_others_back(top, monkeypatch, refused):
+    windows = acls.pack_windows(NINA.sid, SALES.sid, [(SALES, Access.READ)], read_permissions(top).digest)
+    top.set_attribute(acls.WINDOWS_XATTR, windows)
+    before, store = read_permissions(top), top.set_attribute
+
+    def set_attribute(name, value):
+        if name == refused:
+            raise OSError(errno.ENOSPC, "")
+        store(name, value)
+
+    monkeypatch.setattr(top, "set_attribute", set_attribute)
+    assert list(run(GRANT, top)) == [((), Result.FAILED, NO_ROOM)]
+    assert read_permissions(top) == before
