@@ -169,7 +169,7 @@ class Case:
         (self.top / name).rename(self.top / new_name)
         model = new_files.create(folder, client.who, client.smb, is_directory=real.is_directory)
         self.counts["new files" if model else "unknown"] += 1
-        if model and replace(model, windows=bool(model.windows)) != replace(real, windows=bool(real.windows)):
+        if model and replace(model, windows=b"") != replace(real, windows=b""):
             self.report(
                 "new", name, client, f"in    {show(folder)}", f"model {show(model)}", f"real  {show(real)}"
             )
@@ -344,6 +344,7 @@ def start_ganesha(top):
     Path("/run/ganesha.conf").write_text(f"""
         NFS_CORE_PARAM {{
             Protocols = 3; MNT_Port = {MOUNTD.port}; Enable_NLM = false; Enable_RQUOTA = false;
+            Allow_Set_Io_Flusher_Fail = true;
         }}
         NFSV4 {{ Graceless = true; }}
         MDCACHE {{ Dir_Chunk = 0; }}

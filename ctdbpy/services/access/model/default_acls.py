@@ -55,9 +55,13 @@ def _new_files(
     folder: Permissions, opened: Permissions, smb: Mapping[str, str] | None
 ) -> Iterator[tuple[Permissions, Permissions]]:
     """Each kind of new file, as it is created in these two folders."""
-    for protocol, is_directory in product((None, smb), (False, True)):
-        before = new_files.create(folder, _CREATOR, protocol, is_directory=is_directory)
-        after = new_files.create(opened, _CREATOR, protocol, is_directory=is_directory)
+    creators = [_CREATOR]
+    if smb and file_settings.parse(smb).inherits_owner:
+        # smbd lets only these two go on to set the ACL of a file that it has given to the folder's owner.
+        creators += [replace(_CREATOR, uid=folder.uid), replace(_CREATOR, gid=folder.gid)]
+    for creator, protocol, is_directory in product(creators, (None, smb), (False, True)):
+        before = new_files.create(folder, creator, protocol, is_directory=is_directory)
+        after = new_files.create(opened, creator, protocol, is_directory=is_directory)
         if before and after:
             yield before, after
         else:
@@ -75,8 +79,9 @@ def _copied_entries(folder: Permissions, smb: Mapping[str, str] | None) -> dict[
     if smb is None or not file_settings.parse(smb).inherits_permissions:
         return {}
     file = new_files.create(folder, _CREATOR, smb, is_directory=False)
-    if file is None or file.windows:
+    if file is None:
         return {}
     acl = PosixAcl.of(file.access)
+    own = PosixAcl.of(folder.access).named
     limit = acl.limit | EXECUTE if acl.limit & READ else acl.limit
-    return {trustee: bits & limit for trustee, bits in acl.named.items()}
+    return {trustee: bits & limit for trustee, bits in acl.named.items() if trustee in own}

@@ -109,10 +109,6 @@ class _Editor:
         self._valid_windows = self._windows if has_valid_acl else None
         self._notes = file.notes
         self._is_owning_group = file.group in change.trustees
-        #: Whether smbd gives new files the Windows ACL, whatever the default ACL says.
-        self._passes_windows_on = self._settings.has_acl_xattr and bool(
-            self._valid_windows and self._valid_windows.passed_on == PASSED_ON
-        )
 
     def run(self, why_closed: str) -> FileChange:
         level = self._change.access
@@ -228,8 +224,15 @@ class _Editor:
         elif self._valid_windows and self._settings.has_acl_xattr and not self._settings.ignores_system_acls:
             # Its Windows ACL passes nothing on, so smbd creates files as it does without the module.
             smb = {**self._change.smb, "vfs objects": "", "inherit acls": "no"}
-        folder = replace(self._file, windows=b"")
+        folder = self._file if self._settings.ignores_system_acls else replace(self._file, windows=b"")
         return default_acls.first_default(folder, folder.with_access(self._access.entries), smb)
+
+    @property
+    def _passes_windows_on(self) -> bool:
+        """Whether smbd derives a new file's POSIX ACL from the Windows ACL, and not from the default ACL."""
+        if not self._settings.has_acl_xattr or self._settings.ignores_system_acls:
+            return False
+        return self._valid_windows is not None and self._valid_windows.passed_on == PASSED_ON
 
     @property
     def _mask_is_inherited(self) -> bool:

@@ -84,6 +84,8 @@ def _create_in_smbd(
         file = file.with_access(copied.entries).as_changed_by(who)
     if is_directory and not inherits and mode & ~file.mode:
         # This gives a folder back what the default ACL has taken from its mode.
+        if not (mode & ~0o777 or settings.has_acl_xattr):
+            raise ValueError("Samba 4.17 does that for each mode, but 4.25 only for one with a special bit")
         file = _chmod(file, file.mode | mode, who, settings)
     if settings.inherits_owner:
         file = replace(file, uid=folder.uid)
