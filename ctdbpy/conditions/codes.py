@@ -1952,6 +1952,24 @@ ADDRESS_WITHOUT_FAILOVER: Final = _code(
     "only one node may host {addresses}: no other node can take over when it fails",
     "Clients of these addresses depend on one node.",
 )
+FOLDER_OPENED: Final = _code(
+    "folder_opened",
+    _WARNING,
+    "{path!r} in the share {share!r} is closed to some users of its parent, but {names} can enter it",
+    "'share grant' and '--guest' of release 0.4 have opened such folders unasked. A folder looks the same if "
+    "it has inherited a grant, and was closed only by its mode and its group.",
+    "to close it, run 'ctdbctl share revoke' and then 'share grant' for each name; if it is meant to be "
+    "open, repeat the grant with --include-closed, which opens all closed folders",
+    subject="path",
+)
+FOLDERS_NOT_SEARCHED: Final = _code(
+    "folders_not_searched",
+    _WARNING,
+    "cannot look for closed folders that a grant has opened: {error}",
+    "The search has 10 s for the first three levels of all shares with grants, and uses the rest of that "
+    "time for deeper folders. The file system hangs or is slow, or these levels are very large.",
+    "repeat the check, or ask 'ctdbctl share access' about the folders that have to be closed",
+)
 
 _section("Standing risks")
 

@@ -43,6 +43,7 @@ SUBJECTS: Final = {
     "document": "ctdbpy.services.nas.node",
     "inspection": "ctdbpy.services.nas.inspection",
     "membership": "ctdbpy.services.nas.domain",
+    "opened_folders": "ctdbpy.services.nas.access.opened_folders",
     "overview": "ctdbpy.services.nas.overview",
     "survey": "ctdbpy.services.nas.survey",
     "preview": "ctdbpy.services.nas.access.preview",

@@ -21,6 +21,7 @@ from ctdbpy.conditions import codes
 from ctdbpy.config.facts import ADDRESS, NODE, TUNABLE, changes, is_shared, parse_facts
 from ctdbpy.config.parsing.notes import Ignored
 from ctdbpy.config.schema.nodes import PORT_DEFAULT
+from ctdbpy.services.runtime.node_actions import ask_nodes
 from ctdbpy.wire.constants import UNKNOWN_PNN, NodeFlag
 from ctdbpy.wire.controls import Control, decode_reply
 from ctdbpy.wire.extensions import (
@@ -37,6 +38,7 @@ from ctdbpy.wire.nodes import NodeEntry
 CHANGES_LISTED_MAX: Final = 5
 #: Clients need these event scripts on every node that can host their address.
 _SERVICE_SCRIPTS: Final = ("49.winbind", "50.samba", "60.nfs", "61.nlm-forward", "70.iscsi")
+_SEARCH_TIMEOUT_S: Final = 30.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -112,6 +114,29 @@ def _check_services(cluster: NodeReports) -> Iterator[Finding]:
         served = {address for pnn in having for address in addresses[pnn]}
         if lacking := [pnn for pnn in scripts if pnn not in having and addresses[pnn] & served]:
             yield finding(codes.SCRIPT_NOT_EVERYWHERE(script=script, lacking=lacking, having=having))
+
+
+@check(NodeReports, Scope.CONFIG_IN_USE | Scope.CONFIG_API)
+def _check_opened_folders(cluster: NodeReports) -> Iterator[Finding]:
+    """Closed folders that have the grants of their parent. All nodes see the same ones, so one searches."""
+    if cluster.is_file:
+        return
+    connection = cluster.connection
+    results, errors = ask_nodes(connection, [connection.pnn], "opened_folders.find", {}, _SEARCH_TIMEOUT_S)
+    if errors and _serves_smb(connection):
+        yield finding(codes.FOLDERS_NOT_SEARCHED(error=errors[connection.pnn]))
+    for found in results.values():
+        for each in found["folders"]:
+            yield finding(
+                codes.FOLDER_OPENED(share=each["share"], path=each["path"], names=", ".join(each["names"]))
+            )
+        if shares := found["unsearched"]:
+            yield finding(codes.FOLDERS_NOT_SEARCHED(error=f"the time ran out at the share {shares[0]!r}"))
+
+
+def _serves_smb(connection: Connection) -> bool:
+    run = connection.try_ask(Control.GET_SCRIPTS, "monitor")
+    return run is not None and any(each.name == "50.samba" and not each.result for each in run.scripts)
 
 
 def reported_warnings(connection: Connection) -> Iterator[Finding]:

@@ -97,10 +97,10 @@ class NodeAccounts:
 
     def name_of(self, trustee: Trustee | str) -> str:
         if isinstance(trustee, Trustee):
-            return _name_of(trustee)
+            return name_of_id(trustee)
         kind, _, number = trustee.rpartition("-")
         if kind in ("S-1-22-1", "S-1-22-2"):
-            return _name_of(Trustee(kind == "S-1-22-2", int(number)))
+            return name_of_id(Trustee(kind == "S-1-22-2", int(number)))
         for user in self.samba.users.values():
             if user.sids[:1] == (trustee,):
                 return user.name
@@ -165,7 +165,7 @@ def _is_member(user: str, group: str) -> bool:
 
 
 @cache
-def _name_of(trustee: Trustee) -> str:
+def name_of_id(trustee: Trustee) -> str:
     name = str(trustee.id)
     with suppress(KeyError, OverflowError):
         name = grp.getgrgid(trustee.id).gr_name if trustee.is_group else pwd.getpwuid(trustee.id).pw_name

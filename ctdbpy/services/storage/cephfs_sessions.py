@@ -232,6 +232,9 @@ class CephDirectory:
             name for name, kind in self._session.entries(self._path) if kind in (stat.S_IFDIR, stat.S_IFREG)
         ]
 
+    def folder_names(self) -> list[str]:
+        return [name for name, kind in self._session.entries(self._path) if kind == stat.S_IFDIR]
+
     @contextmanager
     def child(self, name: str) -> Iterator[CephDirectory]:
         file = self._session.call("openat", self._file, name, os.O_NOFOLLOW, 0)

@@ -85,6 +85,8 @@ class OpenDirectory(Protocol):
     def names(self) -> list[str]:
         """Those of its directories and plain files."""
 
+    def folder_names(self) -> list[str]: ...
+
     def child(self, name: str) -> AbstractContextManager[OpenDirectory]:
         """Open one of `names`, but no symbolic link. A plain file has only its status and attributes."""
 
@@ -161,6 +163,10 @@ class MountedDirectory:
             return [
                 e.name for e in found if e.is_dir(follow_symlinks=False) or e.is_file(follow_symlinks=False)
             ]
+
+    def folder_names(self) -> list[str]:
+        with os.scandir(self._target) as found:
+            return [each.name for each in found if each.is_dir(follow_symlinks=False)]
 
     @contextmanager
     def child(self, name: str) -> Iterator[OpenDirectory]:

@@ -113,6 +113,9 @@ class _Rehearsal:
     def names(self) -> list[str]:
         return self._real.names()
 
+    def folder_names(self) -> list[str]:
+        return self._real.folder_names()
+
     def scratch(self) -> AbstractContextManager[OpenDirectory]:
         return self._real.scratch()
 
