@@ -349,7 +349,7 @@ def start_ganesha(top):
         NFSV4 {{ Graceless = true; }}
         MDCACHE {{ Dir_Chunk = 0; }}
         EXPORT {{
-            Export_Id = 1; Path = {top}; Protocols = 3; Access_Type = RW; SecType = sys;
+            Export_Id = 1; Path = {top}; Pseudo = {top}; Protocols = 3; Access_Type = RW; SecType = sys;
             Attr_Expiration_Time = 0; FSAL {{ Name = VFS; }}
         }}
     """)

@@ -9,6 +9,7 @@ from dataclasses import replace
 
 import pytest
 
+from ctdbpy.services.access import file_attributes
 from ctdbpy.services.access.model.posix_acl import PosixAcl
 from ctdbpy.services.access.model.windows_acl import WRITE_DATA, WindowsAcl
 from ctdbpy.services.access.tree_permissions import NO_ROOM, Result, TreeChange, fits, read_permissions, walk
@@ -265,3 +266,23 @@ def test_a_refused_attribute_takes_the_others_back(top, monkeypatch, refused):
     monkeypatch.setattr(top, "set_attribute", set_attribute)
     assert list(run(GRANT, top)) == [((), Result.FAILED, NO_ROOM)]
     assert read_permissions(top) == before
+
+
+@needs_notes
+@pytest.mark.parametrize("has_windows_acl", [False, True])
+@pytest.mark.parametrize("stored", [1, 2, 3])
+def test_a_repeat_finishes_a_folder_after_a_crash_between_its_attributes(
+    top, monkeypatch, has_windows_acl, stored
+):
+    if has_windows_acl:
+        windows = acls.pack_windows(NINA.sid, SALES.sid, [(SALES, Access.READ)], read_permissions(top).digest)
+        top.set_attribute(acls.WINDOWS_XATTR, windows)
+    for change in (GRANT, REVOKE):
+        writes = []
+        with monkeypatch.context() as patch:
+            patch.setattr(file_attributes, "_store", lambda *each, writes=writes: writes.append(each))
+            wanted = next(walk(top, change, writes=True)).after[-1]
+        for each in writes[:stored]:
+            file_attributes._store(*each)
+        list(run(change, top))
+        assert replace(read_permissions(top), notes=wanted.notes) == wanted
