@@ -20,6 +20,8 @@ from ctdbpy.errors import ServiceError
 from ctdbpy.services.runtime import commands
 
 TIMEOUT_S: Final = 40
+#: Apprise's own 4 s would take a slow receiver for a failed one, which then gets the message again and again.
+_ANSWER_TIMEOUT_S: Final = 30
 _NOBODY: Final = 65534
 _REASON_MAX: Final = 300
 _MAIL_WITH_TLS: Final = re.compile(r"mailto://.*[?&;]mode=(ssl|starttls)\b", re.IGNORECASE)
@@ -75,6 +77,8 @@ def _deliver(url: str, message: Message | None) -> str:
     receiver = receivers[0]
     if _MAIL_WITH_TLS.match(url):
         receiver.secure = True  # Apprise 1.2 would ignore the mode, and send the password in clear text.
+    if not re.search(r"[?&;]rto=", url):
+        receiver.socket_read_timeout = _ANSWER_TIMEOUT_S
     if receiver.verify_certificate:
         certificates.verify_mail_servers()
     rejections = certificates.record_rejections()
