@@ -91,7 +91,7 @@ def parse_status(text: str) -> PacemakerStatus:
     options = root.find("summary/cluster_options")
     return PacemakerStatus(
         {each.get("name", ""): each.get("online") == "true" for each in root.iterfind("nodes/node")},
-        options is None or options.get("stonith-enabled") != "false",
+        options is None or options.get("fencing-enabled", options.get("stonith-enabled")) != "false",
         tuple(_parse_fence_events(root.iterfind("fence_history/fence_event"))),
         any(each.get("unclean") == "true" for each in root.iterfind("nodes/node")),
     )

@@ -20,9 +20,16 @@ _CIB: Final = Path("/var/lib/pacemaker/cib/cib.xml")
 
 def is_stonith_enabled() -> bool | None:
     """Whether Pacemaker fences lost nodes itself. None if it does not run on this host."""
-    argv = ["crm_attribute", "--type", "crm_config", "--name", "stonith-enabled", "--query", "--quiet"]
-    value = output_of([*argv, "--default", "true"]) if os.path.exists(_CIB) else ""
-    return value.strip().lower() not in ("false", "no", "off", "0") if value else None
+    if not os.path.exists(_CIB):
+        return None
+    value = "true"
+    # Newer releases prefer the second name.
+    for name in ("stonith-enabled", "fencing-enabled"):
+        query = ["--type", "crm_config", "--name", name, "--query", "--quiet", "--default", value]
+        value = output_of(["crm_attribute", *query]).strip().lower()
+        if not value:
+            return None
+    return value not in ("false", "no", "off", "0")
 
 
 def check_fencing_owner(devices: Sequence[FenceDevice], stonith_enabled: bool | None) -> Iterator[Finding]:

@@ -5,6 +5,8 @@ from __future__ import annotations
 
 import pytest
 
+from ctdbpy.admin.checks import pacemaker as check
+from ctdbpy.daemon.helpers.storage_drivers import dlm
 from ctdbpy.services.pacemaker import (
     FenceEvent,
     PacemakerStatus,
@@ -45,12 +47,13 @@ def test_without_heartbeats_a_node_was_last_heard_when_its_link_broke() -> None:
         ("false", "true", 200, False),
     ],
 )
+@pytest.mark.parametrize("option", ["stonith-enabled", "fencing-enabled"])
 def test_pacemaker_is_fencing_from_the_loss_of_a_node_until_after_its_fence(
-    unclean, stonith, since_s, expected
+    option, unclean, stonith, since_s, expected
 ):
     cluster = parse_status(f"""
         <pacemaker-result>
-          <summary><cluster_options stonith-enabled="{stonith}"/></summary>
+          <summary><cluster_options {option}="{stonith}"/></summary>
           <nodes><node name="n2" online="false" unclean="{unclean}"/></nodes>
           <fence_history>
             <fence_event action="reboot" target="n2" status="success" completed="1970-01-01 00:01:40Z"/>
@@ -58,3 +61,23 @@ def test_pacemaker_is_fencing_from_the_loss_of_a_node_until_after_its_fence(
           <status code="0"/>
         </pacemaker-result>""")
     assert is_fencing(cluster, since_s) is expected
+
+
+@pytest.mark.parametrize(
+    ("options", "is_enabled"),
+    [
+        ({}, True),
+        ({"stonith-enabled": "false"}, False),
+        ({"fencing-enabled": "false"}, False),
+        ({"stonith-enabled": "false", "fencing-enabled": "true"}, True),
+    ],
+)
+def test_the_newer_name_of_the_option_for_fencing_counts(monkeypatch, tmp_path, options, is_enabled):
+    def answer(argv):
+        return options.get(argv[argv.index("--name") + 1], argv[-1]) if "--name" in argv else ""
+
+    monkeypatch.setattr(dlm, "_ask", lambda *argv: answer(argv))
+    monkeypatch.setattr(check, "output_of", answer)
+    monkeypatch.setattr(check, "_CIB", tmp_path)
+    assert check.is_stonith_enabled() is is_enabled
+    assert ("fences no hosts" not in dlm._why_no_fencing()) is is_enabled

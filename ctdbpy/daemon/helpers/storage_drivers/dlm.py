@@ -264,7 +264,7 @@ def _have_fenced(host: str) -> None:
     names = {line.split()[0]: line.split()[1] for line in _ask("crm_node", "--list").splitlines() if line}
     if host not in names:
         raise HostError(f"Pacemaker knows no host with node id {host}")
-    action = "--reboot" if _cluster_option("stonith-action", "reboot") == "reboot" else "--fence"
+    action = "--reboot" if _fencing_option("action", "reboot") == "reboot" else "--fence"
     run_program(["stonith_admin", action, names[host]], timeout_s=_FENCE_TIMEOUT_S, check=True)
 
 
@@ -286,7 +286,7 @@ def _why_no_fencing() -> str:
     """Why a lost host would not be fenced, or DLM would not learn of it. "" if nothing is known."""
     if _values(_ask("dlm_tool", "dump_config")).get("enable_fencing") == "0":
         return "DLM goes on without fencing a lost host (enable_fencing=0), which can corrupt the file system"
-    if _cluster_option("stonith-enabled", "true") in _FALSE:
+    if _fencing_option("enabled", "true") in _FALSE:
         return "Pacemaker fences no hosts (stonith-enabled=false), so DLM would wait for ever"
     has_agents = _CONFIGURATION.exists() and re.search(
         rb"(?m)^(device|fence_all)", _CONFIGURATION.read_bytes()
@@ -305,6 +305,11 @@ def _status() -> DlmStatus:
 
 def _corosync_timeout_s(name: str) -> float:
     return int(_ask("corosync-cmapctl", "-g", f"runtime.config.totem.{name}").split()[-1]) / 1000
+
+
+def _fencing_option(name: str, default: str) -> str:
+    """Newer releases of Pacemaker call these fencing-NAME, and fall back on the old name."""
+    return _cluster_option(f"fencing-{name}", _cluster_option(f"stonith-{name}", default))
 
 
 def _cluster_option(name: str, default: str) -> str:
