@@ -6,6 +6,7 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from pathlib import Path
 
 from ctdbpy.admin.checks.findings import Level, finding
@@ -14,11 +15,12 @@ from ctdbpy.admin.checks.mount_options import find_risks
 from ctdbpy.admin.configuration.storage_driver import NO_QUORUM, probe_driver
 from ctdbpy.admin.migration.programs import TIMEOUT_S, ctdb_table, run
 from ctdbpy.config.configuration import Configuration, load
+from ctdbpy.config.importer import keepalive_tolerance_s
 from ctdbpy.config.parsing.values import QuorumSetting
 from ctdbpy.config.paths import Paths
 from ctdbpy.services.smb import testparm
 from ctdbpy.wire.timeouts import extended
-from ctdbpy.wire.tunables import TUNABLES
+from ctdbpy.wire.tunables import TUNABLES, Tunables
 
 
 def survey_node(tree: Path, edited: Sequence[str]) -> dict[str, list[str]]:
@@ -58,6 +60,26 @@ def survey_storage() -> dict[str, object]:
     return {"configured": configured, "obstacle": obstacle, "probe": {} if configured else probe_driver()}
 
 
+def describe_silence(tunables: Tunables, running: dict[str, int], *, is_imported: bool) -> str:
+    """When a node will count as lost. is_imported: `migrate --finish` converts the files of ctdbd."""
+    text = (
+        f"a silent node counts as lost after {_silence_s(tunables):g} s instead of "
+        f"{running['KeepaliveInterval'] * running['KeepaliveLimit']} s; PauseTolerance sets that"
+    )
+    tolerance_s = keepalive_tolerance_s(tunables)
+    if is_imported and tolerance_s:
+        final_s = _silence_s(replace(tunables, pause_tolerance=tolerance_s))
+        text += (
+            f"; --finish sets it to {tolerance_s} for your keepalive tunables, which makes it {final_s:g} s"
+        )
+    return text
+
+
+def _silence_s(tunables: Tunables) -> float:
+    effective = extended(tunables)
+    return effective.heartbeat_interval * effective.heartbeat_limit / 1000
+
+
 def _errors(configuration: Configuration, removed: set[str]) -> Iterator[str]:
     # The number of a node is part of the names of its database files.
     configured = {pnn: node.address for pnn, node in enumerate(configuration.nodes) if not node.deleted}
@@ -72,13 +94,8 @@ def _errors(configuration: Configuration, removed: set[str]) -> Iterator[str]:
 
 def _membership(configuration: Configuration, running: dict[str, int]) -> Iterator[str]:
     count = sum(not node.deleted for node in configuration.nodes)
-    tunables = extended(configuration.tunables)
     if count > 1:
-        silence_s = tunables.heartbeat_interval * tunables.heartbeat_limit / 1000
-        yield (
-            f"a silent node counts as lost after {silence_s:g} s instead of "
-            f"{running['KeepaliveInterval'] * running['KeepaliveLimit']} s; PauseTolerance sets that"
-        )
+        yield describe_silence(configuration.tunables, running, is_imported=configuration.cluster is None)
         yield f"the nodes also need UDP port {configuration.port} between them, for heartbeats"
     if configuration.quorum is QuorumSetting.MAJORITY:
         yield "only a majority of the nodes serves; with 'quorum: lock' the last node goes on, as with ctdbd"
