@@ -116,7 +116,7 @@ def format_file(document: Document, domain: Domain | None) -> str:
         values: list[Any] = document.values(kind)
         lines += [f"{name}:"] if values else []
         for value in values:
-            first, *rest = format_value(value)
+            first, *rest = format_value(value.for_file())
             if value.key in continuous:
                 rest.append("continuous: yes")
             lines += [f"  - {first}", *(f"    {each}" for each in rest)]

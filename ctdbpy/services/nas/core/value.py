@@ -99,6 +99,10 @@ class Value:
         """Whether all nodes have to stop serving `old` before any of them serves this value."""
         return False
 
+    def for_file(self) -> Self:
+        """The value as `dump` prints it, so that an empty cluster accepts it, too."""
+        return self
+
     def normalized(self) -> Self:
         """A value of nas.yaml in the one spelling that `check` accepts. Raises InvalidArgument."""
         return self

@@ -50,6 +50,7 @@ _LAST_MODULES: Final = ("io_uring", *DIRECT_MODULES)
 _RESTRICTIONS: Final = frozenset({"hosts allow", "hosts deny", "invalid users", "read list"})
 _NAME_MAX: Final = 80
 _COMMENT_MAX: Final = 256
+_VARIABLE: Final = re.compile(r"%[A-Za-z$]")
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,6 +70,7 @@ class Share(ServedDirectory):
         primary_group: Its members get this as their primary group, because vfs_ceph knows no others.
         global_modules: It has those of [global], too. Otherwise `modules` may also say where fileid stands.
         replaces_section: It was adopted, so a section with its name that was made by hand gives way to it.
+        variables: Its comment and `allow` may have Samba's variables, as those of an adopted share can.
     """
 
     KIND = "share"
@@ -100,6 +102,7 @@ class Share(ServedDirectory):
     primary_group: str = ""
     global_modules: bool = True
     replaces_section: bool = False
+    variables: bool = False
 
     @classmethod
     def key_for(cls, name: str) -> str:
@@ -278,6 +281,8 @@ class Share(ServedDirectory):
             primary_group=old.primary_group,
             replaces_section=old.replaces_section,
         )
+        if (self.comment, self.allow) == (old.comment, old.allow):
+            share = replace(share, variables=old.variables)  # A dump adds this field.
         if self.acls in (None, bool(old.acls)):
             # A file that was written before shares had ACLs does not turn them on.
             share = replace(share, acls=old.acls)
@@ -294,6 +299,10 @@ class Share(ServedDirectory):
         return ""
 
     # -- checking --------------------------------------------------------------------------------
+
+    def for_file(self) -> Share:
+        uses_variables = _VARIABLE.search(self.comment) or "%" in "".join(self.allow)
+        return replace(self, variables=bool(uses_variables))
 
     def normalized(self) -> Share:
         return replace(
@@ -322,7 +331,7 @@ class Share(ServedDirectory):
         for name, text in self.new_options(old).items():
             _check_option(name, text, is_new_share=old is None)
         if old is None or self.comment != old.comment:
-            _check_comment(self.comment)
+            _check_comment(self.comment, has_variables=self.variables)
 
     def _check_replaces(self, old: Share) -> None:
         """Refuse a change that would give the path another meaning."""
@@ -376,7 +385,8 @@ class Share(ServedDirectory):
         """Refuse new users, modules and parameters of fileid that Samba would split or expand."""
         for name in self.grantees | self.added("allow", old):
             reject_control_characters(name, "allow")
-            if not name.strip("@+& ") or set(name) & set('"%,'):
+            may_vary = self.variables and name not in self.grantees
+            if not name.strip("@+& ") or set(name) & set('",') or ("%" in name and not may_vary):
                 raise InvalidArgument(f"cannot allow {name!r}: give one user, or one group as @GROUP")
         for name in self.added("modules", old):
             # smbd would load a path as root.
@@ -453,13 +463,14 @@ def _check_option(name: str, value: str, *, is_new_share: bool) -> None:
         raise InvalidArgument(text)
 
 
-def _check_comment(comment: str) -> None:
+def _check_comment(comment: str, *, has_variables: bool) -> None:
     """Refuse a comment that Samba would expand, or join with the next line."""
     reject_control_characters(comment, "use the comment")
-    if len(comment) > _COMMENT_MAX or re.search(r'%[A-Za-z$]|\\ *$|"', comment):
+    is_expanded = _VARIABLE.search(comment) and not has_variables
+    if len(comment) > _COMMENT_MAX or is_expanded or re.search(r"\\ *$", comment):
         raise InvalidArgument(
             f"cannot use the comment {comment!r}: give one line of up to {_COMMENT_MAX} "
-            "characters, without double quotes, variables such as %U, or a final backslash"
+            "characters, without variables such as %U, or a final backslash"
         )
 
 

@@ -30,6 +30,7 @@ def ask(questions: Questions, document: DesiredState, share: Share) -> None:
         questions.identified.append(share.path)
 
     allowed = share.added("allow", old).difference(questions.coming)
+    allowed = {name for name in allowed if "%" not in name}
     if allowed:
         questions.names[key] = sorted(allowed)
     granted = share.added("grantees", old).difference(questions.coming)
