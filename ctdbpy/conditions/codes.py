@@ -2127,6 +2127,16 @@ SHARE_NOT_CONTINUOUS: Final = _code(
     subject="share",
     risk=Risk.POSSIBLE,
 )
+SHARE_CHANGED_BY_ADOPTION: Final = _code(
+    "share_changed_by_adoption",
+    _WARNING,
+    "clients may get the share {share!r} differently since its adoption: {reason}",
+    "Release 0.4 has moved the section to the registry in spite of that, or the cause is newer. The registry "
+    "overrides all files, and gets the defaults that they have set last.",
+    "remove the cause, or put the section back as 'Adopt a share' in docs/how-to/shares.md says",
+    subject="share",
+    risk=Risk.POSSIBLE,
+)
 SHARE_HAS_INCLUDE: Final = _code(
     "share_has_include",
     _WARNING,

@@ -111,6 +111,28 @@ def test_a_lost_right_ends_the_sessions_that_had_it_and_no_others(bed):
     assert "temp" not in bed.ctl("dump") + bed.lab.shell("n1", "pdbedit -L")
 
 
+def test_a_disabled_user_is_out_on_all_nodes_and_keeps_all_rights(bed):
+    with (
+        open_file(bed, "plans", "owner") as other,
+        open_file(bed, "plans", "colleague", 0) as first,
+        open_file(bed, "plans", "colleague", 1) as second,
+    ):
+        bed.ctl("user disable colleague")
+        wait_ended(first, second)
+        assert other()
+    assert "disabled: yes" in bed.ctl("dump") and "disabled" in bed.ctl("events --changes")
+    bed.lab.shell("n1", "smbpasswd -e colleague")
+    bed.lab.wait_for("n0", "pdbedit -v colleague | grep -F '[DU'", timeout_s=LIMIT_S)
+    bed.ctl("user enable colleague")
+    assert rights(bed, "plans") == "rw rw - -"
+
+    bed.lab.shell("n1", "smbpasswd -d colleague")
+    with_password(bed, "user password colleague")
+    assert "ACCOUNT_DISABLED" in client(bed, "smbclient", "plans", "-c", "ls", user="colleague")
+    bed.ctl("user enable colleague")
+    assert rights(bed, "plans") == "rw rw - -"
+
+
 def test_a_grant_reaches_old_and_new_files_and_leaves_other_entries(bed):
     def acls():
         return [client(bed, "smbcacls", "tree", each, "--numeric") for each in ("a", "a/file", "closed")]

@@ -88,6 +88,7 @@ def run(paths: Paths, undo: Undo) -> Done:
             rollback.pop_all()
         try:
             _leave_host(paths, event)
+            warnings += give_back.leave_placeholders()
         finally:
             warnings += samba_daemons.start(event, scripts)
     except OSError as error:

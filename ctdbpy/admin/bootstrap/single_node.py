@@ -19,27 +19,28 @@ from ctdbpy.admin.bootstrap.plan import InitAnswers, parse_node
 from ctdbpy.admin.commands import shares
 from ctdbpy.admin.commands.answers import Done
 from ctdbpy.admin.nas import grants
+from ctdbpy.admin.nas.change import describe_left_out
 from ctdbpy.client.connection import Connection, NoDaemon
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.config.configuration import load
 from ctdbpy.config.parsing.addresses import is_local_address
 from ctdbpy.config.paths import Paths
 from ctdbpy.daemon.files.own_address import LOOPBACK
-from ctdbpy.errors import CheckError, ClientError, ServiceError
+from ctdbpy.errors import CheckError, ClientError, CtdbpyError, ServiceError
 from ctdbpy.host.files.atomic import replace_file
 from ctdbpy.services.facts.directories import overlaps
 from ctdbpy.services.nas import adoption, give_back, samba_daemons, survey
 from ctdbpy.services.nas.access import reach
 from ctdbpy.services.nas.document import Document
-from ctdbpy.services.nas.entries import SAMBA, Share
+from ctdbpy.services.nas.entries import SAMBA, Share, User, select
 from ctdbpy.services.nas.kinds.share.model import HOMES
 from ctdbpy.services.runtime import checks
 from ctdbpy.services.runtime.actions import script_options
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.smb import password_sync, smbd
 from ctdbpy.services.smb import setup as samba
-from ctdbpy.services.smb.conf_files import SectionFiles
 from ctdbpy.services.smb.installation import main_file
+from ctdbpy.services.smb.section_files import SectionFiles
 from ctdbpy.services.smb.smb_conf import SambaConfiguration
 from ctdbpy.services.storage import shared_directory
 
@@ -61,6 +62,7 @@ class SingleNode:
     cluster: None if the host is a node already. new_address: what that node's address becomes, or "".
     share: None unless it is new. share_name: that of the folder, also if it is shared already.
     notes: what will happen. side_effects: what else changes for the host's users.
+    left_out: the shares and accounts that will not be adopted.
     """
 
     cluster: bootstrap.ClusterSetup | None = None
@@ -71,32 +73,25 @@ class SingleNode:
     disables_homes: bool = False
     notes: list[str] = field(default_factory=list)
     side_effects: list[str] = field(default_factory=list)
+    left_out: list[str] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
 
 
 def check(paths: Paths, folder: Folder | None, address: str) -> SingleNode:
-    """Raises CtdbpyError. It changes nothing."""
+    """Plan, and change nothing. Raises CtdbpyError, with all obstacles."""
     found, event = SingleNode(), samba_event()
+    obstacles: list[CtdbpyError] = []
     if host_facts.collect_report(paths).taken and paths.cluster.exists():
         _check_node(found, paths, address)
     else:
-        _plan_node(found, paths, address)
-    configuration = samba.read_configuration()
-    if configuration.value("global", "clustering") != "yes":
-        _rehearse_samba(found, event, configuration)
-    old = adoption.file_shares(configuration)
-    directories = filter(None, map(configuration.directory_of, old))
-    shared_directory.allowed_folders().update(each.directory for each in directories if not each.is_parent)
-    if folder is not None:
-        _plan_share(found, configuration, replace(folder, path=os.path.realpath(folder.path)))
-    users, groups = account_adoption.samba_accounts()
-    Document().propose(account_adoption.plan(Document(), users, groups))
-    plan = survey.rehearse(event, [found.share] if found.share else [])
-    if old or users:
-        found.notes.append(f"ctdbctl takes over the shares ({len(old)}) and local users ({len(users)})")
-    if found.share:
-        text = f"{found.share.path!r} is shared as {found.share.name!r}"
-        found.notes.append("; ".join([text, *plan.directory_notes]))
+        with _collecting(obstacles):
+            _plan_node(found, paths, address)
+    with _collecting(obstacles):
+        _check_samba(found, event, folder, obstacles)
+    if len(obstacles) == 1:
+        raise obstacles[0]
+    if obstacles:
+        raise ClientError("\n".join(dict.fromkeys(map(str, obstacles))))
     return found
 
 
@@ -124,7 +119,7 @@ def take_over(cluster: Cluster, checked: SingleNode) -> Iterator[Done]:
     give_back.update_document(event)
     yield shares.adopt(cluster, all=True)
     if any(accounts := account_adoption.samba_accounts()):
-        yield account_adoption.adopt(cluster, *accounts)
+        yield account_adoption.adopt(cluster, *accounts, needs_all=False)
     if new := checked.share:
         yield shares.add(
             cluster,
@@ -157,6 +152,51 @@ def samba_event() -> ScriptEvent:
     with suppress(CheckError), script_options(SAMBA, plain.name) as event:
         return event
     return plain
+
+
+@contextmanager
+def _collecting(obstacles: list[CtdbpyError]) -> Iterator[None]:
+    """Note the block's error, so that the other checks still run."""
+    try:
+        yield
+    except CtdbpyError as error:
+        obstacles.append(error)
+
+
+def _check_samba(
+    found: SingleNode, event: ScriptEvent, folder: Folder | None, obstacles: list[CtdbpyError]
+) -> None:
+    """Check Samba, its shares and accounts, and the new folder."""
+    configuration = samba.read_configuration()
+    if configuration.value("global", "clustering") != "yes":
+        with _collecting(obstacles):
+            _rehearse_samba(found, event, configuration)
+    directories = filter(None, map(configuration.directory_of, adoption.file_shares(configuration)))
+    shared_directory.allowed_folders().update(each.directory for each in directories if not each.is_parent)
+    if folder is not None:
+        with _collecting(obstacles):
+            _plan_share(found, configuration, replace(folder, path=os.path.realpath(folder.path)))
+    with _collecting(obstacles):
+        _rehearse_adoption(found, configuration)
+    plan = survey.rehearse(event, [found.share] if found.share else [])
+    if found.share:
+        text = f"{found.share.path!r} is shared as {found.share.name!r}"
+        found.notes.append("; ".join([text, *plan.directory_notes]))
+
+
+def _rehearse_adoption(found: SingleNode, configuration: SambaConfiguration) -> None:
+    refused = adoption.rehearse(configuration)
+    if refused:
+        text = describe_left_out({repr(name): reason for name, reason in refused.items()})
+        found.left_out.append(f"{text}; such shares go on as they are")
+    accounts = account_adoption.plan(Document(), *account_adoption.samba_accounts())
+    Document().propose(accounts.changes)
+    if accounts.warning:
+        found.left_out.append(accounts.warning)
+    share_count = len(adoption.file_shares(configuration)) - len(refused)
+    user_count = len(select(User, accounts.changes))
+    if share_count or user_count:
+        found.notes.append(f"ctdbctl takes over the shares ({share_count}) and local users ({user_count})")
 
 
 def _plan_node(found: SingleNode, paths: Paths, address: str) -> None:

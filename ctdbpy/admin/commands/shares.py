@@ -13,7 +13,17 @@ from ctdbpy.admin.commands.answers import Answer, Done
 from ctdbpy.admin.commands.definition import Role, command
 from ctdbpy.admin.commands.serving import find_serving_node, stale_warnings
 from ctdbpy.admin.nas import actions
-from ctdbpy.admin.nas.change import Changes, Current, change, drop, put, require_ready, run_here, watch
+from ctdbpy.admin.nas.change import (
+    Changes,
+    Current,
+    change,
+    describe_left_out,
+    drop,
+    put,
+    require_ready,
+    run_here,
+    watch,
+)
 from ctdbpy.admin.nas.change import read as read_current
 from ctdbpy.admin.nas.grants import ShareChange
 from ctdbpy.admin.nas.usage import Usage, measure, parse_quota
@@ -427,7 +437,10 @@ def adopt(cluster: Cluster, *, shares: tuple[str, ...] = (), all: bool = False) 
     outcome = change(cluster, lambda _current: {}, scripts=[SAMBA], with_shares=True)
     outcome.require_success("cannot set up Samba")
     found = run_here(cluster, actions.ADOPT_SHARES, names=list(shares) or None)
-    outcome.warnings += [f"cannot adopt {name!r}: {why}" for name, why in found["refused"].items()]
+    if found["refused"]:
+        outcome.warnings.insert(
+            0, describe_left_out({repr(name): why for name, why in found["refused"].items()})
+        )
     if shares and found["refused"]:
         raise ClientError(str(outcome.warning))
     if found["revision"] is not None:

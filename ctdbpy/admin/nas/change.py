@@ -109,6 +109,14 @@ class Outcome:
         return "; ".join([text, *self.directory_notes, *self.notes])
 
 
+def describe_left_out(reasons: Mapping[str, str]) -> str:
+    """All that an adoption leaves as it is, with each reason once."""
+    by_reason: dict[str, list[str]] = {}
+    for subject, reason in reasons.items():
+        by_reason.setdefault(reason, []).append(subject)
+    return "; ".join(f"cannot adopt {', '.join(subjects)}: {why}" for why, subjects in by_reason.items())
+
+
 def put(*values: Value) -> dict[str, Value | None]:
     """The change that stores these values."""
     return {each.key: each for each in values}

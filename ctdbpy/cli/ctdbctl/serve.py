@@ -64,7 +64,10 @@ def serve(
             return
         wanted = single_node.Folder(folder, name, private, acls) if folder else None
         checked = single_node.check(paths, wanted, address)
-        plan = {"notes": [*checked.notes, *checked.side_effects], "warnings": checked.warnings}
+        plan = {
+            "notes": [*checked.notes, *checked.side_effects],
+            "warnings": [*checked.warnings, *checked.left_out],
+        }
         if dry_run:
             session.show(plan, _format, verbatim=True)
             return

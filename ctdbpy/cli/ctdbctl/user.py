@@ -75,7 +75,7 @@ derive(user, users.remove)
 
 @user.command("adopt")
 @click.argument("names", metavar="[USER]...", nargs=-1)
-@click.option("--all", "takes_all", is_flag=True, help="All who have an SMB password.")
+@click.option("--all", "takes_all", is_flag=True, help="All who have an SMB password, and can be managed.")
 @click.pass_obj
 def adopt_users(session: Session, names: tuple[str, ...], takes_all: bool) -> None:
     """Make users of this host, and their groups, the cluster's.
@@ -89,7 +89,7 @@ def adopt_users(session: Session, names: tuple[str, ...], takes_all: bool) -> No
     if bool(names) == takes_all:
         raise click.UsageError("give users, or --all")
     found = account_adoption.samba_accounts() if takes_all else (names, ())
-    session.show_result(session.run(account_adoption.adopt, *found))
+    session.show_result(session.run(account_adoption.adopt, *found, needs_all=not takes_all))
 
 
 def _format_groups(answer: Answer) -> str:

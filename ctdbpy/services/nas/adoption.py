@@ -7,6 +7,7 @@ asked beforehand instead. Then each writes the registry, and only then comments 
 
 from __future__ import annotations
 
+import re
 from typing import TypedDict
 
 from ctdbpy.client.nodes import Cluster, active
@@ -20,8 +21,9 @@ from ctdbpy.services.runtime.actions import action
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.node_actions import require_all, run_on_nodes
 from ctdbpy.services.smb import setup
-from ctdbpy.services.smb.conf_files import SectionFiles
 from ctdbpy.services.smb.installation import main_file
+from ctdbpy.services.smb.section_files import SectionFiles
+from ctdbpy.services.smb.share_lookup import ShareLookup
 from ctdbpy.services.smb.smb_conf import MANAGED, RESERVED, SambaConfiguration
 
 
@@ -46,31 +48,19 @@ def file_shares(configuration: SambaConfiguration) -> list[str]:
 @action("adoption.describe", script=SAMBA, needs_trust=False)
 def describe(event: ScriptEvent, *, names: list[str]) -> dict[str, Fields | str]:
     """For each of these shares, its entry as this node has it, or why it can have none."""
-    document, configuration, files = store.read(event), setup.read_configuration(), SectionFiles(main_file())
-    known = {canonical(each): each for each in file_shares(configuration)}
-    renderer = RegistryShares(document, {}, configuration.sections["global"])
-    together = set(map(canonical, names))
+    return _describe(store.read(event), setup.read_configuration(), names)
 
-    def to_entry(identity: str) -> Fields | str:
-        """The entry for one share, or why it can have none."""
-        if document.get(Share, identity):
-            return "ctdbctl manages it already"
-        name = known.get(identity)
-        if name is None:
-            return "there is no such file share"
-        if document.is_on(Continuous(name)):
-            return "it is continuously available; turn that off for the adoption"
-        if not name.isascii() and configuration.value("global", "unix charset") not in ("utf-8", "utf8"):
-            return "with this 'unix charset', Samba cannot load a name that is not ASCII from its registry"
-        try:
-            check_share_name(name)
-            share = renderer.from_section(name, configuration.sections[name])
-            share.check(share)
-        except InvalidArgument as error:
-            return str(error)
-        return files.obstacle(identity, together) or entries.encode(share)
 
-    return {name: to_entry(canonical(name)) for name in names}
+def rehearse(configuration: SambaConfiguration) -> dict[str, str]:
+    """By name, why shares of this host cannot be adopted. This needs no daemon."""
+    refused: dict[str, str] = {}
+    while True:
+        asked = [name for name in file_shares(configuration) if name not in refused]
+        answers = _describe(Document(), configuration, asked)
+        obstacles = {name: answer for name, answer in answers.items() if isinstance(answer, str)}
+        if not obstacles:
+            return refused
+        refused |= obstacles
 
 
 @action("adoption.commit", script=SAMBA)
@@ -90,6 +80,50 @@ def commit(event: ScriptEvent, *, names: list[str] | None) -> Adopted:
         if names is not None:
             break
     return Adopted(revision=None, names=[], refused=refused)
+
+
+def _describe(
+    document: Document, configuration: SambaConfiguration, names: list[str]
+) -> dict[str, Fields | str]:
+    lookup = ShareLookup(configuration, SectionFiles(main_file()))
+    known = {canonical(each): each for each in file_shares(configuration)}
+    renderer = RegistryShares(document, {}, configuration.sections["global"])
+    together = set(map(canonical, names))
+
+    def to_entry(identity: str) -> Fields | str:
+        """The entry for one share, or why it can have none."""
+        if document.get(Share, identity):
+            return "ctdbctl manages it already"
+        name = known.get(identity)
+        if name is None:
+            return "there is no such file share"
+        if document.is_on(Continuous(name)):
+            return "it is continuously available; turn that off for the adoption"
+        try:
+            check_share_name(name)
+            share = renderer.from_section(name, configuration.sections[name])
+            share.check(share)
+        except InvalidArgument as error:
+            return str(error)
+        return (
+            _why_unstorable(configuration, name) or lookup.obstacle(name, together) or entries.encode(share)
+        )
+
+    return {name: to_entry(canonical(name)) for name in names}
+
+
+def _why_unstorable(configuration: SambaConfiguration, name: str) -> str:
+    """Why the registry would have another text than the section, or ""."""
+    is_utf8 = configuration.value("global", "unix charset") in ("utf-8", "utf8")
+    if not (name.isascii() or is_utf8):
+        return "with this 'unix charset', Samba cannot load a name that is not ASCII from its registry"
+    for parameter, text in {"name": name, **configuration.sections[name]}.items():
+        if not text.isascii() and (not is_utf8 or re.search("[\ud800-\udfff\ufffd]", text)):
+            return f"its {parameter!r} is not ASCII, and smb.conf or its 'unix charset' is not UTF-8"
+    # Samba drops only the quotes at the ends.
+    if '"' in configuration.text(name, "path").strip('"'):
+        return "its path has a double quote in it"
+    return ""
 
 
 def _ask_nodes(event: ScriptEvent, names: list[str]) -> tuple[list[Share], dict[str, str]]:

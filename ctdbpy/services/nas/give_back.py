@@ -14,6 +14,7 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Final
 
+from ctdbpy.conditions import codes
 from ctdbpy.config.paths import Paths
 from ctdbpy.errors import CheckError, CtdbpyError, ServiceError, StoreError
 from ctdbpy.host.files.atomic import replace_file
@@ -29,7 +30,10 @@ from ctdbpy.services.nas.kinds.account.model import User
 from ctdbpy.services.nas.kinds.share.registry import RegistryShares
 from ctdbpy.services.runtime import configured
 from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.smb import passwords, registry, setup, standalone, testparm
+from ctdbpy.services.smb import conf_files, passwords, registry, setup, standalone, testparm
+from ctdbpy.services.smb.installation import main_file
+from ctdbpy.services.smb.section_files import SectionFiles
+from ctdbpy.services.smb.share_lookup import ShareLookup
 from ctdbpy.services.smb.smb_conf import SambaConfiguration, clustering_option
 from ctdbpy.services.smb.standalone import DatabaseReader
 from ctdbpy.services.storage import share_database
@@ -72,6 +76,21 @@ def restore_samba(
             host.samba.retire_sections(_being_adopted(document))
         except (CtdbpyError, OSError) as error:
             warnings.append(f"the last change is not complete: {error}")
+    return warnings
+
+
+def leave_placeholders() -> list[str]:
+    """Have a stand-alone smbd find the adopted shares as it did in its files. Returns warnings."""
+    try:
+        files = SectionFiles(main_file())
+        lookup = ShareLookup(setup.read_configuration(), files)
+        names = lookup.placeholders(is_last_chance=True)
+        conf_files.set_placeholders(files.main, names)
+        warnings = list(lookup.repairs(names))
+        for name, reason in lookup.lasting_differences():
+            warnings.append(str(codes.SHARE_CHANGED_BY_ADOPTION(share=name, reason=reason)))
+    except (CtdbpyError, OSError) as error:
+        return [f"cannot check the adopted shares: {error}"]
     return warnings
 
 

@@ -7,6 +7,8 @@ of ids is an entry of the same change, so of two commands that choose the same i
 
 from __future__ import annotations
 
+from typing import Final
+
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.nodes import Cluster, active
 from ctdbpy.errors import ServiceError
@@ -18,6 +20,8 @@ from ctdbpy.services.nas.hosts.accounts import smb_users
 from ctdbpy.services.nas.kinds.account.kind import new_accounts, with_ids
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.node_actions import require_all, run_on_nodes
+
+_OBSTACLES_MAX: Final = 20
 
 
 def plan(event: ScriptEvent, connection: Connection, document: Document, changes: Changes) -> Changes:
@@ -38,16 +42,22 @@ def plan(event: ScriptEvent, connection: Connection, document: Document, changes
 
 
 def _require_no_namesakes(connection: Connection, nodes: list[int], new: dict[str, Account]) -> None:
-    """Raise Refused if a host has an account of its own with one of these names or ids."""
-    answers = require_all(run_on_nodes(connection, nodes, accounts.check, accounts=encode_changes(new)))
-    for pnn, obstacle in answers.items():
-        if obstacle is None:
-            continue
-        key, reason = obstacle
-        if not new[key].adopted:
-            reason += f"; see 'ctdbctl {new[key].KIND} adopt --help'"
-        with blaming(key):
-            raise ServiceError(f"cannot add {new[key]}: node {pnn}: {reason}")
+    """Raise Refused, with all of them, if hosts have accounts of their own with these names or ids."""
+    problems: dict[str, str] = {}
+    # A node names only its first obstacle.
+    while nodes and len(problems) < _OBSTACLES_MAX:
+        asked = encode_changes({key: each for key, each in new.items() if key not in problems})
+        answers = require_all(run_on_nodes(connection, nodes, accounts.check, accounts=asked))
+        obstacles = {pnn: obstacle for pnn, obstacle in answers.items() if obstacle is not None}
+        for pnn, (key, reason) in obstacles.items():
+            if not new[key].adopted:
+                reason += f"; see 'ctdbctl {new[key].KIND} adopt --help'"
+            problems.setdefault(key, f"cannot add {new[key]}: node {pnn}: {reason}")
+        nodes = list(obstacles) if len(problems) < len(new) else []
+    if problems:
+        more = "; there may be more" if nodes else ""
+        with blaming(next(iter(problems))):
+            raise ServiceError("; ".join(problems.values()) + more)
 
 
 def _require_no_passwords(event: ScriptEvent, users: dict[str, User]) -> None:

@@ -126,13 +126,13 @@ def is_for_people(group: str, gid: int) -> bool:
     return group in ("users", "staff") or (gid >= _FIRST_PERSONAL_ID and gid != 65534)
 
 
-def samba_users(configuration: SambaConfiguration) -> list[str]:
-    """The enabled users who have a password in the cluster's own database."""
-    if configuration.value("global", "passdb backend") != "tdbsam":
+def samba_users(configuration: SambaConfiguration, *, with_disabled: bool = False) -> list[str]:
+    """The users who have a password in the cluster's own database."""
+    if configuration.value("global", "passdb backend").partition(":")[0] != "tdbsam":
         return []
     listed = commands.run(["pdbedit", "--list", "--verbose"], timeout_s=_TIMEOUT_S / 2).output
     found = re.findall(r"(?m)^Unix username: +(.+)\n.*\nAccount Flags: +\[(.*)\]", listed)
-    return [name for name, flags in found if "U" in flags and "D" not in flags]
+    return [name for name, flags in found if "U" in flags and (with_disabled or "D" not in flags)]
 
 
 def describe_local(names: Collection[str]) -> dict[str, str]:

@@ -1,34 +1,30 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Edits smb.conf and the files that it includes. No other module writes them. Functions raise OSError.
+"""Edits smb.conf. Only this module and `section_files` write it. Functions raise OSError.
 
 The files belong to the administrator, so each edit is marked, and leaves all other lines as they are:
 
     the head       at the start of smb.conf; includes `DEFAULTS_FILE`, so that all other lines override it
     a block        at the end; turns on clustering or the registry
     the overrides  a file that smb.conf includes last, for settings of sections that were made by hand
+    placeholders   after all settings; have smbd load some shares of the registry early, see `share_lookup`
     the closing    at the very end, and only while shares are closed; see `share_gate`
-    comments       in place of sections that have moved to the registry
-
-Samba reads an included file in place of its line. So a section can begin in one file, and go on in another.
 
 Source: smb.conf(5), and Samba's lib/util/tini.c.
 """
 
 from __future__ import annotations
 
-import glob
 import os
 import re
 import shutil
 from codecs import BOM_UTF8
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import ExitStack
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
 from ctdbpy.host.files.atomic import rewrite_file, sync
-from ctdbpy.services.smb.smb_conf import SambaConfiguration
+from ctdbpy.services.smb.smb_conf import MANAGED, SambaConfiguration
 
 CLUSTERING: Final = "clustering = yes"
 #: Lies beside smb.conf. If that is a link to the cluster file system, all nodes share both files.
@@ -54,13 +50,20 @@ _USES_REGISTRY: Final = re.compile(rb"(?im)^\s*(?:include|config *backend)\s*=\s
 #: Above `clustering`, this line would make Samba open the host's own registry.
 _EARLY_INCLUDE: Final = re.compile(rb"(?im)^(?=[ \t]*include\s*=\s*registry\s*$)")
 _MOVED: Final = b"#moved to the end by ctdbctl#"
-#: A comment, a header, or a parameter, which goes on after a backslash.
-_LINE: Final = re.compile(rb"[ \t]*[#;][^\n]*\n?|(?:[^\n]*\\[ \t\r]*\n)*[^\n]*\n?")
-_DEPTH_MAX: Final = 10
 _CLOSING: Final = (
     b"\n# Added by ctdbpy while shares are closed, and removed afterwards.\n[global]\n\tinclude = "
 )
 _CLOSING_PATTERN: Final = re.compile(re.escape(_CLOSING) + rb".*(?:\n\Z)?")
+_PLACEHOLDERS_BEGIN: Final = (
+    "# Added by ctdbpy, so that smbd loads these shares of the registry before a login."
+)
+_PLACEHOLDERS_END: Final = "# End of the placeholders."
+_PLACEHOLDERS: Final = re.compile(
+    rf"(?s)\n\n?{re.escape(_PLACEHOLDERS_BEGIN)}.*?{re.escape(_PLACEHOLDERS_END)}\r?\n?".encode()
+)
+#: The registry overrides all three. Without its section there, the share is hidden and admits no client.
+#: Without any path, smbd would turn it off for good.
+_PLACEHOLDER: Final = f"\tpath = dev/null/placeholder\n\tbrowseable = no\n\t{MANAGED} = placeholder\n"
 
 
 # -- the head and the blocks -------------------------------------------------------------------
@@ -81,11 +84,16 @@ def has_registry_globals(text: bytes) -> bool:
     return _USES_REGISTRY.search(text) is not None
 
 
+def original_of(main: Path) -> Path:
+    """The copy of smb.conf from before the first block."""
+    return Path(f"{main}.before-ctdbpy")
+
+
 def add_block(main: Path, lines: Sequence[str], undo: ExitStack) -> None:
     """Append lines of [global] to smb.conf. Before the first block, the file is copied."""
     text = main.read_bytes()
     if not has_block(text):
-        copy = Path(f"{main}.before-ctdbpy")
+        copy = original_of(main)
         shutil.copy2(main, copy)
         sync(copy)
     if CLUSTERING in lines:
@@ -100,7 +108,7 @@ def remove_last_block(main: Path) -> bool:
     text = main.read_bytes()
     if not has_block(text):
         return False
-    rewrite_file(main, without_last_block(text))
+    rewrite_file(main, without_last_block(with_placeholders(text, [])))
     return True
 
 
@@ -140,6 +148,46 @@ def _with_head(text: bytes) -> bytes:
         return text
     mark = BOM_UTF8 if text.startswith(BOM_UTF8) else b""
     return mark + _HEAD.encode() + text.removeprefix(mark)
+
+
+# -- the placeholders --------------------------------------------------------------------------
+
+
+def placeholders(text: bytes) -> list[str]:
+    """The names of the shares that have a placeholder in this smb.conf."""
+    lines = b"".join(_PLACEHOLDERS.findall(text)).decode(errors="replace")
+    return [name for name in SambaConfiguration.parse(lines).sections if name != "global"]
+
+
+def with_placeholders(text: bytes, names: Sequence[str]) -> bytes:
+    """smb.conf with just these placeholders. They come last, to get all defaults of [global]."""
+    if not names and not _PLACEHOLDERS.search(text):
+        return text
+    closing = b"".join(_CLOSING_PATTERN.findall(text))
+    above, *below = _PLACEHOLDERS.split(_CLOSING_PATTERN.sub(b"", text))
+    for lines in filter(None, below):
+        # What an administrator has added below them stays in [global].
+        is_global = not _EMPTY_SECTION.match(b"[global]\n" + lines)
+        above += (b"\n[global]\n" if is_global else b"\n") + lines
+    if names:
+        sections = "".join(f"[{name}]\n{_PLACEHOLDER}" for name in names)
+        above += f"\n\n{_PLACEHOLDERS_BEGIN}\n{sections}[global]\n{_PLACEHOLDERS_END}\n".encode()
+    return above + closing
+
+
+def set_placeholders(main: Path, names: Sequence[str]) -> None:
+    """Give just these shares a placeholder."""
+    text = main.read_bytes()
+    wanted = with_placeholders(text, names)
+    if wanted != text:
+        rewrite_file(main, wanted)
+
+
+def with_blank_tail(text: bytes) -> bytes:
+    """smb.conf with only [global] for the placeholders and the closing. Other lines keep their offsets."""
+    for pattern in (_PLACEHOLDERS, _CLOSING_PATTERN):
+        text = pattern.sub(lambda found: b"\n[global]".ljust(len(found[0]) - 1) + b"\n", text)
+    return text
 
 
 # -- the closing -------------------------------------------------------------------------------
@@ -205,97 +253,3 @@ def _replace(path: Path, content: bytes, undo: ExitStack) -> None:
     old_content = path.read_bytes()
     rewrite_file(path, content)
     undo.callback(rewrite_file, path, old_content)
-
-
-# -- sections ----------------------------------------------------------------------------------
-
-
-@dataclass(frozen=True, slots=True)
-class _Line:
-    """section, name: without case and spaces. A header has no name."""
-
-    file: Path
-    span: tuple[int, int]
-    section: str
-    name: str = ""
-    value: str = ""
-    has_sections: bool = False
-
-
-class SectionFiles:
-    """The files as they are now. Sections are named without case and spaces."""
-
-    def __init__(self, main: Path) -> None:
-        self._texts: dict[Path, bytes] = {}
-        self._section = "global"
-        self._lines = list(self._read(main, 0))
-
-    def obstacle(self, section: str, together: Collection[str]) -> str:
-        """Why a section cannot go together with these without a change for clients, or ""."""
-        own = {(each.file, each.span) for each in self._lines if each.section == section}
-        for each in self._lines:
-            if each.section == section and each.name == "include" and "%" in each.value:
-                return f"it includes {each.value!r}, which depends on the client"
-            if each.section == section and not all(
-                os.access(e, os.W_OK) for e in (each.file, each.file.parent)
-            ):
-                return f"'{each.file}' cannot be written"
-            if each.section not in together and each.name == "copy" and _folded(each.value) == section:
-                return f"[{each.section}] copies it; adopt both together"
-            if each.section not in together and (each.file, each.span) in own:
-                return f"[{each.section}] includes '{each.file}', too; adopt both together"
-        return ""
-
-    def client_includes(self) -> dict[str, str]:
-        """For each section that some clients get with other parameters, the name that brings these in."""
-        found = {}
-        for line in self._lines:
-            if line.name not in ("include", "configfile") or "%" not in line.value:
-                continue
-            pattern = re.sub(r"%\$\(\w*\)|%.", "*", glob.escape(line.value))
-            for file in filter(os.path.isfile, glob.glob(pattern)):
-                section = line.section
-                for text in map(str.strip, Path(file).read_text("utf-8-sig", "replace").splitlines()):
-                    if text.startswith("["):
-                        section = _folded(text[1:].partition("]")[0])
-                    elif text[:1] not in "#;":
-                        found["global" if line.name == "configfile" else section] = line.value
-        return found
-
-    def comment_out(self, sections: Collection[str], reason: str = "adopted") -> None:
-        """Turn these sections into comments. An include stays if it has further sections."""
-        mark = f"#{reason} by ctdbctl# ".encode()
-        # Included files first: without the header, their parameters would go to the section above.
-        for file, text in reversed(self._texts.items()):
-            own = (each for each in self._lines if each.file == file and each.section in sections)
-            for start, end in sorted({each.span for each in own if not each.has_sections}, reverse=True):
-                comment = b"".join(mark + each for each in text[start:end].splitlines(keepends=True))
-                text = text[:start] + comment + text[end:]
-            if text != self._texts[file]:
-                rewrite_file(file, text)
-
-    def _read(self, file: Path, depth: int) -> Iterator[_Line]:
-        text = self._texts[file] = file.read_bytes()
-        for found in _LINE.finditer(text, len(BOM_UTF8) * text.startswith(BOM_UTF8)):
-            line = re.sub(rb"\\\s*\n", b"", found[0]).decode(errors="surrogateescape").strip()
-            if line.startswith("["):
-                self._section = _folded(line[1:].partition("]")[0])
-                yield _Line(file, found.span(), self._section)
-            elif line[:1] not in "#;":
-                name, _, value = map(str.strip, line.partition("="))
-                section, is_include = self._section, _folded(name) == "include"
-                is_file = is_include and value.startswith("/") and Path(value).is_file()
-                inner = (
-                    list(self._read(Path(value).resolve(), depth + 1))
-                    if is_file and depth < _DEPTH_MAX
-                    else []
-                )
-                has_sections = any(not e.name or e.has_sections for e in inner) or (
-                    is_include and value.lower() == "registry"
-                )
-                yield _Line(file, found.span(), section, _folded(name), value, has_sections)
-                yield from inner
-
-
-def _folded(name: str) -> str:
-    return re.sub(r"[ \t]", "", name.lower())

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import shutil
 import tempfile
+from collections.abc import Iterator
 from contextlib import ExitStack, suppress
 from dataclasses import replace
 from pathlib import Path
@@ -31,6 +32,7 @@ from ctdbpy.services.smb import (
 )
 from ctdbpy.services.smb.conf_files import CLUSTERING
 from ctdbpy.services.smb.installation import build_option, main_file
+from ctdbpy.services.smb.section_files import SectionFiles
 from ctdbpy.services.smb.smb_conf import FILEID, SambaConfiguration
 
 SCRIPT: Final = "50.samba"
@@ -54,7 +56,7 @@ def inspect(event: ScriptEvent) -> SambaState:
         has_local_users="passwords" in (found := own_state(configuration)),
         own_state=found,
         runs_winbind=bool(found) and accounts.has_winbind(),
-        obstacle="" if is_clustered else _find_obstacle(configuration),
+        obstacle="" if is_clustered else "; ".join(_find_obstacles(configuration)),
         has_fileid_module=FILEID in modules,
         is_member=is_in_domain(configuration),
         is_enabled=event.is_enabled(SCRIPT),
@@ -179,19 +181,24 @@ def current_configuration(event: ScriptEvent) -> SambaConfiguration:
     return read_configuration()
 
 
-def _find_obstacle(configuration: SambaConfiguration) -> str:
+def _find_obstacles(configuration: SambaConfiguration) -> Iterator[str]:
+    """Why a stand-alone Samba cannot become clustered."""
     if "controller" in configuration.value("global", "server role"):
-        return "it is a domain controller"
+        yield "it is a domain controller, so serve the files from another host"
     if configuration.value("global", "config backend") == "registry":
-        return "write 'include = registry' in place of 'config backend = registry'"
+        yield "write 'include = registry' in place of 'config backend = registry'"
     if configuration.value("global", "passdb backend").startswith("smbpasswd"):
-        return "its passwords are in a file of this host; convert that with 'pdbedit -e tdbsam'"
+        yield (
+            "its passwords are in a file of this host; convert that with 'pdbedit -e tdbsam', "
+            "and then set 'passdb backend = tdbsam' in smb.conf"
+        )
+    for file in SectionFiles(main_file()).replacements()[:1]:
+        yield f"smbd would read '{file}', which is not clustered; write 'include' in place of 'config file'"
     stored = registry.read(is_clustered=False)["global"] if _uses_registry(configuration) else {}
     # The registry will come last, and so override smb.conf.
-    for name in stored.keys() - {"include"}:
+    for name in sorted(stored.keys() - {"include"}):
         if testparm.would_change(name, stored[name]):
-            return f"the registry's {name!r} has no effect now, but would have; delete it with 'net conf'"
-    return ""
+            yield f"the registry's {name!r} has no effect now, but would have; delete it with 'net conf'"
 
 
 def is_in_domain(configuration: SambaConfiguration) -> bool:

@@ -9,7 +9,11 @@ from collections.abc import Iterator
 from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition
 from ctdbpy.config.schema.storage import CEPHFS
+from ctdbpy.errors import ServiceError
 from ctdbpy.services.smb import direct_shares, file_ids, share_gate
+from ctdbpy.services.smb.installation import main_file
+from ctdbpy.services.smb.section_files import SectionFiles
+from ctdbpy.services.smb.share_lookup import ShareLookup
 from ctdbpy.services.smb.smb_conf import MANAGED, SambaConfiguration, programs_of
 from ctdbpy.services.storage import locations, shared_directory, snapshots
 
@@ -18,6 +22,7 @@ def find(configuration: SambaConfiguration) -> Iterator[Condition]:
     """It may hang in a file system."""
     yield from file_ids.risks(configuration)
     yield from direct_shares.risks(configuration)
+    yield from _of_adopted(configuration)
     with_snapshots = {}
     # After a last include in [global], testparm prints the one before it for each share.
     knows_includes = not share_gate.is_in_use(configuration)
@@ -36,3 +41,13 @@ def find(configuration: SambaConfiguration) -> Iterator[Condition]:
     for mount_point, path in with_snapshots.items():
         if snapshots.are_open_to_users(path):
             yield codes.SNAPSHOTS_UNPROTECTED(mount_point=mount_point)
+
+
+def _of_adopted(configuration: SambaConfiguration) -> Iterator[Condition]:
+    if not any(MANAGED in section for section in configuration.sections.values()):
+        return
+    try:
+        for name, reason in ShareLookup(configuration, SectionFiles(main_file())).lasting_differences():
+            yield codes.SHARE_CHANGED_BY_ADOPTION(share=name, reason=reason)
+    except (ServiceError, OSError) as error:
+        yield codes.CHECK_FAILED(error=error)

@@ -43,6 +43,7 @@ _STATE: Final = {
 }
 _IMPORTED: Final = StateFile("samba-imported", bool, Lifetime.LASTING)
 REGISTRY: Final = "registry.tdb"
+PASSWORDS: Final = "passdb.tdb"
 
 #: Returns the records of the cluster's database with this name; none if there is no such database.
 DatabaseReader = Callable[[str], dict[bytes, bytes]]
@@ -101,12 +102,31 @@ def export_databases(event: ScriptEvent, read: DatabaseReader, configuration: Sa
             continue
         if file.exists():
             _keep_copy(file)
-        new = Path(f"{file}.new")
-        with Tdb.open(new, open_flags=os.O_RDWR | os.O_CREAT | os.O_TRUNC) as tdb:
-            for key, value in records.items():
-                tdb.store(key, value)
-        rename_durably(new, file)
+        _write(file, records)
     mark_imported(event)
+
+
+def mirror_passwords(connection: Connection, configuration: SambaConfiguration) -> None:
+    """Replace the host's own passwords by the cluster's, and keep the first file. Raises OSError, too.
+
+    If a template writes the old smb.conf again, smbd uses the host's file. That must not admit a user who
+    has been removed or disabled since, or a password that has been replaced.
+    """
+    file = _files(configuration)[PASSWORDS]
+    records = fetch_database(connection, PASSWORDS)
+    if not records or not file.exists() or records == _read(file):
+        return
+    if not Path(f"{file}.before-ctdbpy").exists():
+        _keep_copy(file)
+    _write(file, records)
+
+
+def _write(file: Path, records: dict[bytes, bytes]) -> None:
+    new = Path(f"{file}.new")
+    with Tdb.open(new, open_flags=os.O_RDWR | os.O_CREAT | os.O_TRUNC) as tdb:
+        for key, value in records.items():
+            tdb.store(key, value)
+    rename_durably(new, file)
 
 
 def _keep_copy(file: Path) -> None:

@@ -12,6 +12,7 @@ from __future__ import annotations
 import re
 import shutil
 import tempfile
+from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Final
 
@@ -128,6 +129,24 @@ def find_objection(name: str, value: str) -> str:
     if result.status:
         return f"cannot set {name!r} to {value!r}: Samba refuses that value"
     return ""
+
+
+def first_share_parameter(names: Iterable[str]) -> str:
+    """The first of these parameters that a section copies from [global] where it begins, or ""."""
+    # Samba looks a name with a colon up in [global] only when it is used.
+    asked = [name for name in names if re.fullmatch(r"[\w -]+", name, re.ASCII)]
+    # testparm has its own log level, and skips that line without a word.
+    asked = [name for name in asked if not re.fullmatch(r"(?i)(log|debug) *level", name)]
+    if not asked:
+        return ""
+    with tempfile.NamedTemporaryFile("w", encoding="utf-8") as file:
+        file.writelines(["[share]\n", *(f"{name} = 0\n" for name in asked)])
+        file.flush()
+        errors = _run("-s", "--skip-logic-checks", file.name, check=False).errors
+    # Samba may refuse the value, and stop. But it reads the value only for a parameter of shares.
+    others = re.findall(r'Global parameter (.+) found in|Ignoring unknown parameter "(.+)"', errors)
+    excluded = {"".join(each) for each in others}
+    return next((name for name in asked if name not in excluded), "")
 
 
 def _run(*arguments: str, timeout_s: float = TIMEOUT_S, check: bool = True) -> ProgramResult:

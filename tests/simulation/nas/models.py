@@ -260,6 +260,9 @@ class Samba(Model):
         self.step("restart smbd")
         self.connected.clear()
 
+    def update_placeholders(self):
+        return []
+
     def is_clustered(self):
         return self.has_lines
 

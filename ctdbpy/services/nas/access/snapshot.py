@@ -33,8 +33,8 @@ from ctdbpy.services.nfs.servers.selection import configured_server
 from ctdbpy.services.runtime.actions import script_options
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.smb import setup
-from ctdbpy.services.smb.conf_files import SectionFiles
 from ctdbpy.services.smb.installation import main_file
+from ctdbpy.services.smb.section_files import SectionFiles
 from ctdbpy.services.smb.smb_conf import SambaConfiguration
 from ctdbpy.services.storage import locations
 

@@ -186,6 +186,9 @@ class Samba(Protocol):
     def retire_sections(self, identities: Collection[str]) -> None:
         """Turn these sections of smb.conf and its includes into comments."""
 
+    def update_placeholders(self) -> list[str]:
+        """Keep smb.conf's placeholders for adopted shares as they are needed. Returns warnings."""
+
 
 class Handles(Protocol):
     """Samba's settings for open files that survive a failover."""
@@ -235,6 +238,9 @@ class Clustering(Protocol):
 
     def take_over(self, netbios_name: str, *, with_winbind: bool) -> None:
         """Make a stand-alone Samba clustered, with its databases. All or nothing."""
+
+    def mirror_passwords(self) -> None:
+        """Give the host's own Samba, from which the cluster has its passwords, the present ones."""
 
     def export_databases(self) -> None:
         """Replace the databases of the host's own Samba, which is stopped, with the cluster's."""

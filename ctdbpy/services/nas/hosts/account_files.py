@@ -14,14 +14,13 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any, Final
 
-from ctdbpy.errors import CheckError, NotFound, ServiceError
+from ctdbpy.errors import CheckError, ServiceError
 from ctdbpy.host.files.atomic import rewrite_file
-from ctdbpy.services.nas.kinds.account.model import USERS, Account, Group, User
+from ctdbpy.services.nas.kinds.account.model import Account, Group, User
 from ctdbpy.services.nas.kinds.account.tables import FILES, AccountTables
 from ctdbpy.services.runtime import commands
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.smb import setup
-from ctdbpy.services.smb.accounts import is_for_people
 
 _ETC: Final = Path("/etc")
 _TIMEOUT_S: Final = 10
@@ -91,49 +90,6 @@ def find_obstacles(
         reason = tables.obstacle(each) or _why_reserved(each, ranges) or _find_namesake(each, tables)
         if reason:
             yield each, reason
-
-
-def describe_group(name: str) -> Group:
-    """A group of /etc/group, for adoption."""
-    with suppress(KeyError, ValueError):
-        group = Group(name, grp.getgrnam(name).gr_gid, adopted=True)
-        if read().has(group):
-            return group
-    raise NotFound(f"cannot adopt the group {name!r}: this host's /etc/group does not have it")
-
-
-def describe_users(names: Iterable[str], known: Iterable[str]) -> Iterator[Account]:
-    """Users of /etc/passwd and their groups, for adoption.
-
-    known: groups that count although they are the system's. Any other, such as sudo, stays with this host.
-    """
-    tables = read()
-    counted = set(known)
-    groups = [each for each in grp.getgrall() if tables.has(Group(each.gr_name, each.gr_gid))]
-    rows = {each.pw_name: each for each in pwd.getpwall() if tables.has(User(each.pw_name, each.pw_uid))}
-    for name in names:
-        if name not in rows:
-            raise NotFound(f"cannot adopt the user {name!r}: this host's /etc/passwd does not have it")
-        yield from _describe_user(rows[name], groups, counted)
-
-
-def _describe_user(
-    row: pwd.struct_passwd, groups: list[grp.struct_group], counted: set[str]
-) -> Iterator[Account]:
-    """The groups of one user, and then the user."""
-    name = row.pw_name
-    primary = next((each for each in groups if each.gr_gid == row.pw_gid), None)
-    if primary is None:
-        raise NotFound(f"cannot adopt the user {name!r}: /etc/group does not have its group {row.pw_gid}")
-    others = {}
-    for each in groups:
-        if name in each.gr_mem and (each.gr_name in counted or is_for_people(each.gr_name, each.gr_gid)):
-            others[each.gr_name] = each
-    for each in (primary, *others.values()):
-        if each.gr_name != USERS:
-            yield Group(each.gr_name, each.gr_gid, adopted=True)
-    description = "".join(filter(str.isprintable, row.pw_gecos.partition(",")[0]))
-    yield User(name, row.pw_uid, True, description, primary.gr_name, sorted(others))
 
 
 def _why_reserved(account: Account, ranges: Mapping[str, range]) -> str:

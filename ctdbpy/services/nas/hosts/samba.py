@@ -23,9 +23,20 @@ from ctdbpy.services.nas.core.value import SAMBA, WINBIND
 from ctdbpy.services.nas.hosts.scripts import ScriptOptions
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.state import StateFile
-from ctdbpy.services.smb import configuration_cache, open_ids, registry, setup, smbd, standalone, testparm
-from ctdbpy.services.smb.conf_files import SectionFiles
+from ctdbpy.services.smb import (
+    conf_files,
+    configuration_cache,
+    dcerpcd,
+    open_ids,
+    registry,
+    setup,
+    smbd,
+    standalone,
+    testparm,
+)
 from ctdbpy.services.smb.installation import main_file
+from ctdbpy.services.smb.section_files import SectionFiles
+from ctdbpy.services.smb.share_lookup import ShareLookup
 from ctdbpy.services.smb.smb_conf import SambaConfiguration
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.records import db_id_of
@@ -45,6 +56,7 @@ class _Listing:
 
 _LISTING: Final = StateFile("nas/registry", _Listing)
 _RELOADED: Final = StateFile("nas/reloaded", str)
+_MIRRORED: Final = StateFile("nas/mirrored-passwords", int)
 
 
 @dataclass(frozen=True, slots=True)
@@ -126,6 +138,20 @@ class Smbd:
     def retire_sections(self, identities: Collection[str]) -> None:
         SectionFiles(main_file()).comment_out(identities)
 
+    def update_placeholders(self) -> list[str]:
+        """Most runs find that nothing differs, and need no lock."""
+        files = SectionFiles(main_file())
+        if not files.former_sections:
+            return []
+        lookup = ShareLookup(self.load(), files)
+        names = lookup.placeholders()
+        text = files.main.read_bytes()
+        if conf_files.with_placeholders(text, names) == text:
+            return []
+        with store.locked(self.event):
+            conf_files.set_placeholders(files.main, names)
+        return list(lookup.repairs(names))
+
 
 @dataclass(frozen=True, slots=True)
 class SambaHandles:
@@ -187,6 +213,7 @@ class SambaClustering:
 
     def end_standalone(self) -> None:
         with self.options.loaded() as event:
+            _stop_rpc_helpers(event)
             setup.restart.function(event, start=event.is_enabled(SAMBA))
 
     def start_standalone(self, *, with_winbind: bool) -> None:
@@ -205,6 +232,7 @@ class SambaClustering:
                     undo.callback(self.start_standalone, with_winbind=with_winbind)
                 if with_winbind:
                     winbind.run(replace(event, name="shutdown"))
+                _stop_rpc_helpers(event)
                 standalone.import_databases(event, connection, setup.read_configuration())
                 setup.configure_node(netbios_name=netbios_name, is_imported=True)
                 undo.pop_all()
@@ -214,6 +242,16 @@ class SambaClustering:
             if event.is_enabled(SAMBA):
                 setup.restart.function(event, start=True)
 
+    def mirror_passwords(self) -> None:
+        event = self.options.event
+        if not standalone.was_imported(event):
+            return
+        with store.connect(event) as connection:
+            seqnum = connection.try_ask(Control.GET_DB_SEQNUM, db_id_of(standalone.PASSWORDS))
+            if seqnum and seqnum != _MIRRORED.read(event):
+                standalone.mirror_passwords(connection, configuration_cache.current(event))
+                _MIRRORED.write(event, seqnum)
+
     def export_databases(self) -> None:
         with self.options.loaded() as event, store.connect(event) as connection:
             read = partial(standalone.fetch_database, connection)
@@ -221,3 +259,12 @@ class SambaClustering:
 
     def make_standalone(self) -> None:
         setup.make_standalone()
+
+
+def _stop_rpc_helpers(event: ScriptEvent) -> None:
+    """Stop the RPC servers that a stand-alone smbd has started. Without systemd they would outlive it.
+
+    They keep the host's own databases open, and would list no shares for the clustered smbd.
+    """
+    if setup.read_configuration().value("global", "rpc start on demand helpers") == "yes":
+        dcerpcd.run(replace(event, name="shutdown"))

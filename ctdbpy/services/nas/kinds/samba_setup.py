@@ -91,6 +91,7 @@ class SambaSetupKind(Kind):
             configuration = run.host.samba.load()
             _allow_password_changes(run, configuration)
             _report_drift(run, configuration)
+            _mirror_passwords(run, configuration)
 
 
 def has_samba(run: Run) -> bool:
@@ -227,6 +228,13 @@ def _allow_password_changes(run: Run, configuration: SambaConfiguration) -> None
     with host.cluster.locked():
         if password_sync.PARAMETER not in host.registry.read()["global"]:
             host.registry.update({"global": {password_sync.PARAMETER: "no"}})
+
+
+def _mirror_passwords(run: Run, configuration: SambaConfiguration) -> None:
+    """Keep the passwords of the host's own Samba current, unless that one uses them at present."""
+    value = run.document.find(SambaSetup())
+    if value is not None and value.imports and configuration.value("global", "clustering") == "yes":
+        run.host.clustering.mirror_passwords()
 
 
 def _report_drift(run: Run, configuration: SambaConfiguration) -> None:

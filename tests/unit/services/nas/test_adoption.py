@@ -12,7 +12,7 @@ from ctdbpy.services.nas import entries
 from ctdbpy.services.nas.document import Document
 from ctdbpy.services.nas.kinds.share import lists as share_lists
 from ctdbpy.services.nas.kinds.share.registry import RegistryShares
-from ctdbpy.services.smb.conf_files import SectionFiles
+from ctdbpy.services.smb.section_files import SectionFiles
 from ctdbpy.services.smb.smb_conf import SambaConfiguration
 
 GLOBALS = ("", "vfs objects = fileid acl_xattr\nguest ok = yes\nvalid users = @staff\ncomment = ours\n")
@@ -22,6 +22,7 @@ SECTIONS = (
     "Public = No\nvalid users =\nwrite list = anna\ncreate mode = 660\ninherit permissions = yes\n",
     "vfs objects = acl_xattr streams_xattr fileid\nfileid:algorithm = fsname\n",
     "vfs objects = fileid recycle\nrecycle:repository = .bin/%U\nveto files = /a b/\n",
+    'comment = The "best" of %h\nvalid users = %S\n',
     "vfs objects =\nfileid:algorithm = fsid\n",
     "vfs objects = acl_xattr ceph\nceph:user_id = samba\n",
     "copy = above\ninclude = MORE\nbrowsable = no\n",

@@ -17,7 +17,9 @@ USERS: Final = "users"
 FIRST_ID: Final = 70000
 _IDS: Final = range(1, 2**31 - 1)
 _SYSTEM_IDS: Final = (range(1000), range(60001, 65536))
-_DESCRIPTION_MAX: Final = 100
+DESCRIPTION_MAX: Final = 100
+#: An account that exists can have any name that keeps its meaning in /etc/group and in Samba's lists.
+_MISREAD_NAME: Final = re.compile(r'^\d*$|^[-+#@& ]| $|  |[:,"%/\\]')
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,7 +64,13 @@ class Account(Value):
         return f"the {self.KIND} {self.name!r}"
 
     def check(self, old: Account | None = None) -> None:
-        if not re.fullmatch(r"(?!\d+$)\w[\w.-]{0,31}", self.name, re.ASCII):
+        if self.adopted:
+            if not self.name.isprintable() or _MISREAD_NAME.search(self.name):
+                raise InvalidArgument(
+                    f"cannot use {self}: in a list, its name would be misread as a number, a group, "
+                    "a variable or several names"
+                )
+        elif not re.fullmatch(r"(?!\d+$)\w[\w.-]{0,31}", self.name, re.ASCII):
             raise InvalidArgument(
                 f"cannot use {self}: give up to 32 letters without accents, digits and . - _, and no number"
             )
@@ -122,12 +130,12 @@ class User(Account):
     def check(self, old: Account | None = None) -> None:
         Account.check(self, old)
         if (
-            len(self.description) > _DESCRIPTION_MAX
+            len(self.description) > DESCRIPTION_MAX
             or ":" in self.description
             or not self.description.isprintable()
         ):
             raise InvalidArgument(
-                f"cannot use the description {self.description!r}: give one line of up to {_DESCRIPTION_MAX} "
+                f"cannot use the description {self.description!r}: give one line of up to {DESCRIPTION_MAX} "
                 "characters, without ':'"
             )
 

@@ -15,6 +15,7 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Iterator
 
+from ctdbpy.conditions import codes
 from ctdbpy.errors import ServiceError
 from ctdbpy.services.nas.core.facts import NodeCheck, Questions
 from ctdbpy.services.nas.core.kind import Conflict, Kind
@@ -88,6 +89,7 @@ class ShareKind(Kind):
         if may_write and not run.is_starting:
             writing.write_registry(run)
         _retire_sections(run)
+        _update_placeholders(run)
         handles.after_shares(run)
 
     def apply(self, run: Run) -> None:
@@ -121,6 +123,18 @@ def _retire_sections(run: Run) -> None:
         with run.host.cluster.locked():
             stored = map(canonical, run.host.registry.read())
             run.host.samba.retire_sections(adopted.intersection(stored))
+
+
+def _update_placeholders(run: Run) -> None:
+    """Keep a later user's home, for example, from taking the name of an adopted share."""
+    if run.is_starting or not samba_setup.is_set_up(run):
+        return
+    try:
+        for warning in run.host.samba.update_placeholders():
+            run.host.log.warning(warning)
+    except OSError as error:
+        # An smb.conf that cannot be written must not hold up the changes of shares.
+        run.conditions.append(codes.NOT_APPLIED(what="the placeholders in smb.conf", error=error))
 
 
 def _reload(run: Run, configuration: SambaConfiguration, due: list[Share], gone: list[Share]) -> None:
