@@ -117,7 +117,7 @@ def make_standalone(main: Path) -> None:
     text = without_blocks(main.read_bytes())
     if not has_registry_globals(text):
         text += b"\n\n# 'net conf list' shows these shares and settings.\n[global]\n\tinclude = registry\n"
-    rewrite_file(main, text)
+    rewrite_file(main, with_placeholders(text, placeholders(text)))
 
 
 def without_blocks(text: bytes) -> bytes:

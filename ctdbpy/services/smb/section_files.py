@@ -22,6 +22,7 @@ from typing import Final
 
 from ctdbpy.host.files.atomic import rewrite_file
 from ctdbpy.services.smb import conf_files
+from ctdbpy.services.smb.smb_conf import RESERVED
 
 _GLOBAL: Final = "global"
 #: A comment, a header, or a parameter, which goes on after a backslash.
@@ -99,7 +100,7 @@ class SectionFiles:
         original = conf_files.original_of(self.main)
         if original.is_file():
             found.update(SectionFiles(original).sections)
-        return found.difference(self.sections)
+        return found.difference(self.sections, RESERVED)
 
     def spellings(self, section: str) -> set[str]:
         """The names of a present or adopted section in lower case. To smbd, each is a share of its own."""
@@ -121,7 +122,7 @@ class SectionFiles:
 
     def client_includes(self) -> dict[str, str]:
         """For each section that some clients get with other parameters, a name that brings these in."""
-        found = {}
+        found: dict[str, str] = {}
         for files in (self, *self.variants().values()):
             for line in files._lines:
                 if line.includes_variants:

@@ -82,3 +82,10 @@ def test_placeholders_stay_last_and_leave_no_trace():
     assert conf_files.with_placeholders(text + b"guest ok = yes\n", ["a"]).startswith(
         own + b"\n[global]\nguest ok"
     )
+
+
+def test_placeholders_get_the_defaults_of_the_registry_on_the_way_back(tmp_path):
+    main = tmp_path / "smb.conf"
+    main.write_bytes(conf_files.with_placeholders(b"[global]\n", ["docs"]))
+    conf_files.make_standalone(main)
+    assert "[docs]" in main.read_text().partition("include = registry")[2]
