@@ -201,7 +201,12 @@ def disable(cluster: Cluster, *, user: str, dry_run: bool = False) -> Done:
         raise ClientError(f"{found} can still log in: {outcome.warning or 'see ctdbctl status'}")
     if found.identity not in logins:
         outcome.warnings.append("the cluster has no SMB password of this user, so no login has changed")
-    if document.values(Export):
+    setup = outcome.before.find(SambaSetup())
+    if setup is not None and not setup.is_on:
+        outcome.warnings.append(
+            "a Samba that is not clustered has its own passwords; use 'smbpasswd -d' there"
+        )
+    if outcome.before.values(Export):
         outcome.warnings.append(f"NFS clients do not log in, and can still use the id {found.id}")
     return Done(f"{found} is disabled; the password and all rights stay", warning=outcome.warning)
 
