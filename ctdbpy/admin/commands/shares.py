@@ -76,6 +76,7 @@ class SmbShare(Answer):
         is_read_only: Its settings let nobody write.
         access: What its settings allow: `rw`, `ro`, or the exceptions. The files' permissions count, too.
         deny: The users and @groups who may not connect, even if another list has them.
+        admits_all: Users who are in none of its lists may connect.
     """
 
     share: str
@@ -104,6 +105,7 @@ class SmbShare(Answer):
     hosts_allow: tuple[str, ...] = ()
     access: str = ""
     deny: tuple[str, ...] = ()
+    admits_all: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -164,6 +166,7 @@ def list_(cluster: Cluster) -> SmbShares:
                 comment=each["comment"],
                 is_read_only=is_read_only,
                 access=access,
+                admits_all=not each["allow"],
                 deny=tuple(each.get("invalid_users", ())),
                 is_browseable=each["is_browseable"],
                 allow=tuple(wanted.allow if wanted.valid_users == each["allow"] else each["allow"]),

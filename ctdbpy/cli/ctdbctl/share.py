@@ -92,6 +92,8 @@ def _listed_names(row: Answer) -> list[str]:
         elif name in row["read"] and name not in row["write"]:
             name += " (reads)"
         names.append(name)
+    if names and row["admits_all"]:
+        names.insert(0, "all")
     return names
 
 

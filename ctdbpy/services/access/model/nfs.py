@@ -44,7 +44,7 @@ class NfsExport:
         if rule is None:
             return session
         if rule.read_only:
-            session = replace(session, writing=refused(f"the export's rule '{rule}' is read-only"))
+            session = replace(session, writing=refused(f"the export's rule for '{rule.host}' is read-only"))
         identity, credentials = self._identity(person.credentials, rule)
         return replace(session, identity=identity, credentials=replace(credentials, nfs_checks=self.checks))
 
@@ -57,7 +57,7 @@ class NfsExport:
         for rule in self.rules:
             is_match = rule.host == client.label or rule.matches(client.address, client.names)
             if is_match:
-                return allowed(f"the export has the rule '{rule}'"), rule
+                return allowed(f"the export has a rule for '{rule.host}'"), rule
             if is_match is None and not client.is_sample:
                 return unknown(f"the export has a rule for '{rule.host}', whose hosts are not known"), None
         return refused("the export has no rule for the client"), None
