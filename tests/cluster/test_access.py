@@ -11,7 +11,9 @@ import pytest
 from ctdbpy.lab import wait_until
 from ctdbpy.lab.bed import CLIENT_NETWORK, Bed
 from ctdbpy.lab.services import PASSWORD
-from tests.cluster.people import rights
+from ctdbpy.lab.stack import StackSpec
+from ctdbpy.lab.stack.domain import CONTROLLER
+from tests.cluster.people import by_smb, rights
 from tests.cluster.smb_sessions import open_file_in
 
 pytestmark = [pytest.mark.release, pytest.mark.timeout(900)]
@@ -145,3 +147,41 @@ def test_a_dry_run_foresees_the_new_permissions_of_an_empty_folder(bed):
     assert confirmed_rights(bed, "empty") == "r - - r"
     (row,) = (each for each in json.loads(bed.ctl("--json share list"))["shares"] if each["share"] == "empty")
     assert row["is_read_only"]
+
+
+@pytest.mark.long
+@pytest.mark.timeout(1800)
+def test_in_a_domain_clients_get_what_the_model_says_and_only_losers_are_disconnected():
+    people = [rf"LAB\{name}" for name in ("anna", "ben", "erik")]
+
+    def confirmed(share):
+        found = [by_smb(bed, bed.addresses[0], share, user, "file") for user in people]
+        for user, letters in zip(people, found, strict=True):
+            (row,) = json.loads(bed.ctl(f"--json share access {share} '{user}' file"))["rows"]
+            assert [row["read"], row["write"]] == ["yes" if each in letters else "no" for each in "rw"], row
+        return " ".join(found)
+
+    with Bed(StackSpec(1, "4.25", domain=True), ["smb"]) as bed:
+        bed.lab.shell(
+            CONTROLLER,
+            f"""for user in anna ben erik; do samba-tool user add $user {PASSWORD}; done
+            samba-tool group add 'sales team'; samba-tool group addmembers 'sales team' anna,ben
+            samba-tool group add design; samba-tool group addmembers design ben""",
+        )
+        bed.ctl(r"share add windows /cluster/windows --write '@LAB\design'")
+        add_share(bed, "posix", folder="-m 700", file="-m 600")
+        for share in ("windows", "posix"):
+            for name in (r"@LAB\design", r"@LAB\sales team", r"LAB\erik"):
+                said = say(bed, f"share grant {share} '{name}'")
+                assert "may write" in said and "WARNING" not in said
+            login = f"-s /dev/null -U '{people[2]}%{PASSWORD}'"
+            put = "mkdir LAB; put /etc/passwd file"
+            bed.lab.shell("c0", f"smbclient //{bed.addresses[0]}/{share} {login} -c '{put}'")
+            say(bed, f"share access {share} '' file")
+            assert confirmed(share) == "rw rw rw"
+            with ExitStack() as stack:
+                writers = hold_files(stack, bed, share, people)
+                say(bed, rf"share revoke {share} '@LAB\sales team'")
+                wait_until("one is disconnected", lambda left=writers: left() == people[1:], timeout_s=10)
+            say(bed, rf"share grant {share} 'LAB\erik' --read-only")
+            assert confirmed(share) == "- rw r"

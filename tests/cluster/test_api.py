@@ -88,6 +88,7 @@ REFUSED = {
     "Groups.Remove": "cannot find the group",
     "Risks.Mute": "give a --reason",
     "Risks.Unmute": "no such muted risk",
+    "Shares.Access": "give a share",
     "Shares.Add": "a name has",
     "Shares.Continuous": "has no share",
     "Shares.Set": "cannot find the share",

@@ -30,7 +30,7 @@ from ctdbpy.api.web.server import KEY_HEADER
 from ctdbpy.cli.ctdbctl.framework.session import print_note
 from ctdbpy.cli.ctdbctl.program import main
 from ctdbpy.client.nodes import Cluster
-from ctdbpy.errors import HostError, InvalidArgument
+from ctdbpy.errors import ClientError, HostError, InvalidArgument
 from tests.cluster.browser import Browser
 from tests.tidy.tree import ROOT
 from tests.unit.api import test_server
@@ -357,3 +357,8 @@ def test_a_generated_go_client_compiles_and_gets_answers(api, tmp_path):
     go = {"GO111MODULE": "off", "GOPATH": f"{tmp_path}:/usr/share/gocode", "GOCACHE": f"{tmp_path}/cache"}
     argv = ["go", "run", tmp_path / "main.go", api.unix.removeprefix("unix:")]
     assert subprocess.check_output(argv, env=os.environ | go).split() == [b"OK", b"NotFound"]
+
+
+def test_a_dry_run_reaches_a_server_that_has_them(api):
+    with Client(api.unix) as client, pytest.raises(ClientError, match="no setting"):
+        client.users.set(user="nina", dry_run=True)
