@@ -51,7 +51,9 @@ def test_the_folders_that_release_0_4_has_opened_are_named_until_they_are_closed
             login = ["smbclient", "-s/dev/null", f"//{bed.addresses[0]}/firm", f"-Uerik%{PASSWORD}", "-c"]
             folders = ("early", "hr", "late", "open")
             return [
-                e for e in folders if not lab.run("c0", [*login, f"get {e}/file -"], check=False).returncode
+                e
+                for e in folders
+                if not lab.run("c0", [*login, f"get {e}/file -"], check=False, timeout_s=60).returncode
             ]
 
         bed.ctl("group add hr")
@@ -60,9 +62,9 @@ def test_the_folders_that_release_0_4_has_opened_are_named_until_they_are_closed
         lab.shell("n0", TREE)
         bed.ctl("share add firm /cluster/firm")
         bed.wait_balanced()
-        lab.run("n0", [sys.executable, "-c", OLD_GRANT, release, "nina"])
+        lab.run("n0", [sys.executable, "-c", OLD_GRANT, release, "nina"], timeout_s=60)
         lab.shell("n0", "chmod 700 /cluster/firm/late")
-        lab.run("n0", [sys.executable, "-c", OLD_GRANT, release, "erik"])
+        lab.run("n0", [sys.executable, "-c", OLD_GRANT, release, "erik"], timeout_s=60)
         assert readable() == ["hr", "late", "open"]
         assert named() == {"hr": "erik, nina", "late": "erik"}
 
