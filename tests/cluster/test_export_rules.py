@@ -45,7 +45,7 @@ def test_the_file_of_another_server_is_adopted_and_gets_one_version(bed):
 
     make_directory(bed.shell, "/cluster/file")
     text = '\ufeff# old\r\n\r\n"/cluster/file/"\t-async ' + " \\\r\n\t".join(RULES) + " # end\r\n"
-    bed.lab.path("n0", "/tmp/exports").write_text(f"{text}/cluster/more one (rw)")
+    bed.lab.path("n0", "/tmp/exports").write_text(f"{text}/cluster/more 10.78.0.1 (rw)")
     assert "exports:10', nothing was changed: the blank" in bed.ctl(
         "export adopt --file /tmp/exports", check=False
     )

@@ -108,14 +108,14 @@ def test_a_whole_etc_exports_is_adopted_and_means_the_same(lab, shell):
     rules.make_directory(shell, "/cluster/rules")
     shell("mkdir -p '/cluster/tree/a b' /cluster/tree/c#d")
     text = f"{BY_HAND}/cluster/rules -fsid=7 {' '.join(rules.RULES)}\n"
-    for wrong, cause in (
-        (text.replace("10.78.0.9", "10.78.0.9 (rw)"), "the blank before"),
-        (text.replace("async", "nordirplus"), "'nordirplus'"),
-        (text.replace("\n", "\r\n"), "CRLF"),
-        ("\ufeff" + text, "byte-order mark"),
+    for wrong, name, cause in (
+        (text.replace("10.78.0.9", "10.78.0.9 (rw)"), "tree", "the blank before"),
+        (text.replace("async", "replicas=/a@b"), "tree/a b", "'replicas="),
+        (text.replace("\n", "\r\n"), "rules", "CRLF"),
+        ("\ufeff" + text, "tree", "byte-order mark"),
     ):
         write(wrong)
-        assert cause in shell("ctdbctl export adopt --all || :")
+        assert cause in shell(f"ctdbctl export adopt '/cluster/{name}' || :")
     write(text)
     before = table()
     assert "4 exports are adopted" in shell("ctdbctl export adopt --all")

@@ -34,6 +34,7 @@ from ctdbpy.services.nas import export_adoption, previous_versions
 from ctdbpy.services.nas.core.refusal import EntryError
 from ctdbpy.services.nas.document import Document
 from ctdbpy.services.nas.entries import NFS, Export, select
+from ctdbpy.services.nas.kinds.export import tree
 from ctdbpy.services.nfs import export_table, managed_exports
 from ctdbpy.services.nfs.client_rules import normalize_clients, normalize_sec
 from ctdbpy.services.runtime.node_actions import run_on_node
@@ -56,6 +57,7 @@ class NfsExport(Answer):
         versions: Those of NFS. Empty for all that the server has.
         manage_gids: The nodes look up a user's groups.
         snapshots: How many snapshots it keeps.
+        v4_path: What NFSv4 clients mount, if an export is their root. Empty if this one lies outside that.
     """
 
     path: str
@@ -74,6 +76,7 @@ class NfsExport(Answer):
     manage_gids: bool | None = None
     quota_bytes: int | None = None
     snapshots: str = ""
+    v4_path: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -118,6 +121,7 @@ def list_(cluster: Cluster) -> NfsExports:
             manage_gids=each.get("manage_gids", state.get("manages_gids")),
             quota_bytes=each.get("quota"),
             snapshots=each.get("snapshots", ""),
+            v4_path=each.get("v4_path"),
         )
         for each in state["managed"]
     ]
@@ -141,6 +145,7 @@ def add(
     manage_gids: bool | None = None,
     quota: str = "",
     snapshots: str = "",
+    nested: bool = False,
 ) -> Done:
     """Export a directory by NFS on all nodes. The first export enables 60.nfs.
 
@@ -162,9 +167,11 @@ def add(
             server still serves users that the nodes do not know.
         quota: The most that it may hold, as 500G. Needs CephFS or GlusterFS.
         snapshots: How many to keep, as hourly=24,daily=7. Needs CephFS.
+        nested: It may lie inside another export, or around one. The clients of the outer one have their
+            rights in the inner one, too.
     """
     new = Export(normalize(path), normalize_clients(clients), read_only, root_squash, owner, group)
-    new = replace(new, privileged_port=privileged_port, manage_gids=manage_gids)
+    new = replace(new, privileged_port=privileged_port, manage_gids=manage_gids, nested=nested)
     new = replace(new, **_parse(sec=sec, versions=versions, quota=quota, snapshots=snapshots))
 
     def edit(current: Current) -> Changes:
@@ -248,7 +255,8 @@ def adopt(
     """Take over exports that were made by hand, so that ctdbctl can change them.
 
     Their settings and their clients' mounts stay as they are. Their lines in the server's files become
-    comments. If one cannot be adopted, none is.
+    comments. One that cannot be adopted goes on as it is, and is named. Of another server's file, all exports
+    are added or none.
 
     Args:
         path: The directory of one, on the nodes.
@@ -263,9 +271,15 @@ def adopt(
     require_ready(cluster)
     outcome, path = Outcome(Document()), path and normalize(path)
     try:
-        revision, paths = run_here(cluster, export_adoption.commit, path=path)
+        revision, paths, obstacles = run_here(cluster, export_adoption.commit, path=path)
     except ClientError as error:
         raise ClientError(f"cannot adopt {repr(path) if path else 'the exports'}: {error}") from None
+    reasons = "".join(f"\n  {each!r}: {reason}" for each, reason in obstacles.items())
+    left = f"these exports stay in the server's files; keep them there, or edit and adopt them:{reasons}"
+    if not paths:
+        raise ClientError(f"cannot adopt, nothing was changed: {left}")
+    if obstacles:
+        outcome.warnings.append(left)
     watch(cluster, revision, outcome)
     for each, refusal in run_here(cluster, managed_exports.inspect)["refused"].items():
         if each in paths:
@@ -286,31 +300,55 @@ def remove(cluster: Cluster, *, path: str) -> Done:
     """Remove an export from all nodes. No file is deleted."""
     path = str(Path(path))
     outcome = change(cluster, lambda current: drop(_find_managed(cluster, current, path)))
+    outcome.warnings += tree.after_removal(outcome.before.values(Export), path)
     return Done(f"{path!r} is no longer exported; its files stay", warning=outcome.warning)
 
 
 def _import(cluster: Cluster, text: str, source: str) -> Done:
-    file, left_out = export_import.parse(text, source)
+    found = export_import.parse(text, source)
+    is_invalid = bool(found.obstacles)
+    require_ready(cluster)
+    export_import.fit(found, run_here(cluster, export_adoption.surroundings, names=found.host_names))
+    outcome = _add_all(cluster, found)
+    if outcome is None:
+        raise (InvalidArgument if is_invalid else ClientError)(found.refusal())
+    if outcome.failures:
+        # Without a refused export, the others could have other paths or rights.
+        added = select(Export, outcome.changes).values()
+        change(cluster, lambda current: drop(*filter(current.document.find, added)))
+        for key, failure in outcome.failures.items():
+            found.refuse(key, failure)
+        raise ClientError(found.refusal("its exports were removed again"))
+    if found.left_out:
+        outcome.notes.append(f"the cluster decides these options itself: {', '.join(sorted(found.left_out))}")
+    count = len(found.exports)
+    warnings = dict.fromkeys([*found.warnings, *outcome.warnings])
+    return Done(
+        "; ".join([f"adopted {count} export{'s' * (count != 1)}", *outcome.notes]),
+        warning="; ".join(warnings) or None,
+    )
+
+
+def _add_all(cluster: Cluster, found: export_import.Import) -> Outcome | None:
+    """Add the exports. If there are obstacles, only find the others, and return None."""
+    new = export_import.additions(found, read(cluster).document)
 
     def edit(current: Current) -> Changes:
-        for key, new in select(Export, file.values).items():
-            old = current.document.find(new)
-            if old is not None and old.rules != new.rules:
-                raise EntryError(key, f"{old} exists, with other rules")
-        return {key: new for key, new in file.values.items() if not current.document.value(key)}
+        for key in filter(current.document.value, new):
+            raise EntryError(key, "another command has just exported it")
+        return new
 
-    try:
-        outcome = change(cluster, edit, scripts=[NFS])
-    except (EntryError, EntryRefused) as error:
-        raise ClientError(f"cannot adopt '{file.place(error.key)}', nothing was changed: {error}") from None
-    for key, failure in outcome.failures.items():
-        raise ClientError(f"cannot adopt '{file.place(key)}': {failure}; 'ctdbctl export list' has the rest")
-    if left_out:
-        outcome.notes.append(f"the cluster decides these options itself: {', '.join(left_out)}")
-    count = len(file.values)
-    return Done(
-        "; ".join([f"adopted {count} export{'s' * (count != 1)}", *outcome.notes]), warning=outcome.warning
-    )
+    while len(found.obstacles) < export_import.OBSTACLES_MAX and (new or not found.obstacles):
+        try:
+            outcome = change(cluster, edit, scripts=[NFS], is_dry_run=bool(found.obstacles))
+        except (EntryError, EntryRefused) as error:
+            # A plan ends at its first refusal.
+            found.refuse(error.key, error)
+            if new.pop(error.key, None) is None:
+                break
+        else:
+            return None if found.obstacles else outcome
+    return None
 
 
 def _parse(**given: Any) -> dict[str, Any]:

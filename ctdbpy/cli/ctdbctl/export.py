@@ -22,7 +22,12 @@ export = group("NFS exports.")
 
 
 def _format_list(answer: Answer) -> str:
-    return format_rows(answer["exports"], "path", "clients") or "no exports; see 'ctdbctl export add'\n"
+    text = format_rows(answer["exports"], "path", "clients")
+    for each in answer["exports"]:
+        if each.get("v4_path") is not None:
+            how = f"mount it as {each['v4_path']}" if each["v4_path"] else "cannot reach it"
+            text += f"{each['path']}: NFSv4 clients {how}\n"
+    return text or "no exports; see 'ctdbctl export add'\n"
 
 
 derive(export, exports.list_, show=partial(show_list, _format_list))
@@ -42,7 +47,8 @@ def adopt(session: Session, path: str, is_all: bool, file: BinaryIO | None) -> N
     """Take over exports that were made by hand, so that ctdbctl can change them.
 
     Their settings and their clients' mounts stay as they are. Their lines in the server's files become
-    comments. If one cannot be adopted, none is.
+    comments. One that cannot be adopted goes on as it is, and is named. Of another server's file, all exports
+    are added or none.
 
     PATH: The directory of one, on the nodes.
     """

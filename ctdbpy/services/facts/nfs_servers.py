@@ -19,7 +19,7 @@ GLUSTER_CRASHES: Final = codes.NFS_SERVER_FAULTY(
 class ManagedExport(TypedDict):
     """An export. export_id: part of each file handle, so it is the same on all nodes and never reused.
 
-    The other fields are as in `nas.entries.Export`.
+    inherited, v4_path: see `nesting.place`. The other fields are as in `nas.entries.Export`.
     """
 
     path: str
@@ -35,6 +35,10 @@ class ManagedExport(TypedDict):
     manage_gids: NotRequired[bool]
     quota: NotRequired[int]
     snapshots: NotRequired[str]
+    nested: NotRequired[bool]
+    v4_root: NotRequired[bool]
+    inherited: NotRequired[list[str]]
+    v4_path: NotRequired[str]
 
 
 class ConfiguredExport(TypedDict):
@@ -60,7 +64,7 @@ class NfsState(TypedDict):
     why_not_forward: why 61.nlm-forward must not be enabled without being asked for, or "".
     acl_faults: see `ganesha_acls.faults`. versions: of NFS. has_kerberos: it has keys, or can get them.
     keeps_unknown_users: with `Manage_Gids`, a user that the node does not know keeps the client's groups.
-    manages_gids: the setting of the kernel's server.
+    manages_gids: the setting of the kernel's server. can_nest: the node runs a release after 0.4.
     """
 
     is_ganesha: bool
@@ -80,6 +84,7 @@ class NfsState(TypedDict):
     has_kerberos: NotRequired[bool]
     keeps_unknown_users: bool
     manages_gids: bool | None
+    can_nest: NotRequired[bool]
     refused: dict[str, str]
     managed: list[ManagedExport]
     by_hand: list[ConfiguredExport]

@@ -19,6 +19,7 @@ from typing import Final
 
 from ctdbpy.services.nas.core.state import DesiredState, Entry
 from ctdbpy.services.nas.core.value import NFS, SAMBA, Fields, Value
+from ctdbpy.services.nas.kinds.export import release_0_4
 from ctdbpy.services.nas.kinds.export.model import GLUSTER, Export
 from ctdbpy.services.nas.kinds.samba_setup import SambaSetup
 from ctdbpy.services.nas.kinds.service import Service
@@ -29,8 +30,6 @@ from ctdbpy.services.nfs.client_rules import Rule
 _SETUP_KEY: Final = b"samba-setup"
 #: The records beside the document.
 KEYS: Final = (_SETUP_KEY, export_table.KEY, export_table.PORTS_KEY)
-#: The IPv4 dummy address (RFC 7600). Older releases need a client in each export.
-_NO_HOST: Final = "192.0.0.8"
 
 
 # -- fields --------------------------------------------------------------------------------------
@@ -38,7 +37,7 @@ _NO_HOST: Final = "192.0.0.8"
 
 def present_fields(stored: Fields) -> Fields:
     """A stored value, with what the administrator gave in place of `older_fields`."""
-    return {**stored, **stored.get("given", {}), **stored.get("exact", {})}
+    return {**stored, **stored.get("given", {}), **stored.get("exact", {}), **stored.get("unreduced", {})}
 
 
 @singledispatch
@@ -61,12 +60,18 @@ def _older_share(share: Share) -> Fields:
 
 @older_fields.register
 def _older_export(export: Export) -> Fields:
-    """An older release has the same rights for all clients of an export."""
-    older = older_access(export)
-    if older == _exact_access(export):
-        return {}
-    # Not under "given", which release 0.3 reads.
-    return older | {"exact": _exact_access(export)}
+    """Release 0.4 knows fewer kinds of clients. Those before it have the same rights for all clients."""
+    reduced = release_0_4.reduced(export)
+    stored: Fields = {}
+    for name in ("clients", "options"):
+        if getattr(reduced, name) != getattr(export, name):
+            stored[name] = getattr(reduced, name)
+            stored.setdefault("unreduced", {})[name] = getattr(export, name)
+    older = older_access(reduced)
+    if older != _exact_access(reduced):
+        # Not under "given", which release 0.3 reads.
+        stored |= older | {"exact": _exact_access(reduced)}
+    return stored
 
 
 def older_access(export: Export) -> Fields:
@@ -78,7 +83,7 @@ def older_access(export: Export) -> Fields:
     has_all_versions = len(export.versions) != 1 or export.fsal_name == GLUSTER
     if has_all_versions:
         rules = client_rules.expressible_without_options(export.rules)
-    rules = rules or [Rule(_NO_HOST)]
+    rules = rules or [Rule(release_0_4.NO_HOST)]
     return {
         "clients": [each.host for each in rules],
         "read_only": any(each.read_only for each in rules),
@@ -130,7 +135,7 @@ def _older_rows(document: DesiredState) -> list[export_table.Export]:
     """
     rows = []
     for export in sorted(document.prepared().values(Export), key=lambda each: each.id):
-        access = older_access(export)
+        access = older_access(release_0_4.reduced(export))
         row = export_table.Export(
             path=export.path,
             export_id=export.id,

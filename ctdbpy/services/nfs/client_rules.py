@@ -13,6 +13,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from fnmatch import fnmatchcase
+from functools import lru_cache
 from ipaddress import IPv4Network, IPv6Network, ip_address, ip_network
 from typing import Final, Self
 
@@ -24,7 +25,7 @@ NOBODY: Final = 65534
 #: The options that only the kernel's server has. None of these says who is admitted.
 KERNEL_OPTIONS: Final = (
     *("fsid", "async", "subtree_check", "no_wdelay", "nohide", "crossmnt", "no_acl", "insecure_locks"),
-    "mountpoint",
+    *("mountpoint", "nordirplus", "pnfs", "security_label"),
 )
 #: For each switch: its field of a rule, and the value.
 _RIGHTS: Final = {
@@ -50,7 +51,11 @@ _DEFAULTS: Final = {
 }
 _ALIASES: Final = {"mp": "mountpoint", "auth_nlm": "secure_locks", "no_auth_nlm": "insecure_locks"}
 #: A host name, also with wildcards, or a netgroup.
-_NAME: Final = re.compile(r"[A-Za-z*?][\w.*?-]{0,252}|@[A-Za-z][\w.-]{0,252}", re.ASCII)
+_NAME: Final = re.compile(
+    r"(?![.-])(?:[\w.*?-]|\[\^?[\w.-]{1,64}\]){1,253}|@[A-Za-z_][\w.-]{0,252}", re.ASCII
+)
+#: Such a name is a mistyped address, or a pattern for addresses.
+_LIKE_AN_ADDRESS: Final = re.compile(r"[\d\[][^A-Za-z]*|(?:\d+\.){3}[^.]*")
 #: Servers try the rules one by one for each request.
 _RULES_MAX: Final = 500
 
@@ -92,7 +97,29 @@ class Rule:
         """Of the rules that match a client, the first one with the lowest number applies."""
         if self.host == "*":
             return 4
-        return 3 if "@" in self.host else 2 if set(self.host) & set("*?") else int("/" in self.host)
+        if self.host.startswith("@"):
+            return 3
+        if set(self.host) & set("*?["):
+            return 2
+        return int("/" in self.host)
+
+    @property
+    def is_host_name(self) -> bool:
+        """Whether its host is one name, which a server has to resolve."""
+        return self.precedence == 0 and not _network(self.host)
+
+    @property
+    def is_pattern(self) -> bool:
+        return self.precedence == 2
+
+    def covers(self, host: str) -> bool:
+        """Whether it certainly matches all clients that the host of another rule stands for."""
+        if self.host.lower() in ("*", host.lower()):
+            return True
+        own, other = _network(self.host), _network(host)
+        if own and other:
+            return own.prefixlen <= other.prefixlen and other.network_address in own
+        return self.is_pattern and Rule(host).is_host_name and bool(self.matches("", [host]))
 
     def matches(self, address: str, names: Sequence[str]) -> bool | None:
         """Whether its host stands for the client with this address and these host names.
@@ -107,7 +134,7 @@ class Rule:
         if self.host.startswith("@") or not names:
             return None
         known = [each.lower().removesuffix(".") for each in names]
-        if self.precedence == 0:
+        if self.is_host_name:
             # The resolver completes a short name.
             known += [each.partition(".")[0] for each in known]
         pattern = self.host.lower().removesuffix(".").replace("[^", "[!")
@@ -126,9 +153,22 @@ class Rule:
 
     def with_options(self, text: str) -> Self:
         """The last of two opposite options wins."""
+        first, *later = re.split(",(?=sec=)", text)
+        rule = self._with_words(first)
+        has_flavors = first.startswith("sec=")
+        for part in later:
+            following = rule._with_words(part)
+            if has_flavors:
+                if replace(following, sec=rule.sec, further=rule.further) != rule:
+                    raise InvalidArgument(
+                        "cannot use 'sec=' twice with different rights; give all flavors the same"
+                    )
+                following = replace(following, sec=normalize_sec(f"{rule.sec}:{following.sec}"))
+            rule, has_flavors = following, True
+        return rule
+
+    def _with_words(self, text: str) -> Self:
         rule = self
-        if text.count("sec=") > 1:
-            raise InvalidArgument("cannot use 'sec=' twice for a client: its flavors get the same rights")
         for word in filter(None, text.split(",")):
             name, _, value = word.partition("=")
             name = _ALIASES.get(name, name)
@@ -141,10 +181,12 @@ class Rule:
             elif name in _DEFAULTS and not value:
                 rule = replace(rule, further={n: v for n, v in rule.further.items() if n != _DEFAULTS[name]})
             elif name in KERNEL_OPTIONS and re.fullmatch(r"[\w./:-]*", value):
-                further = rule.further | {name: "0" if word == "fsid=root" else value}
+                further = rule.further | {name: "0" if re.fullmatch("fsid=(root|(0x)?0+)", word) else value}
                 rule = replace(rule, further=dict(sorted(further.items())))
             else:
-                raise InvalidArgument(f"a managed export cannot have the option {word!r}")
+                raise InvalidArgument(
+                    f"a managed export cannot have the option {word!r}; correct or remove it"
+                )
         return rule
 
 
@@ -186,6 +228,25 @@ def resolve(clients: Iterable[str], export: Rule) -> list[Rule]:
     return sorted(found, key=lambda each: each.precedence)
 
 
+def in_force(rules: Sequence[Rule]) -> tuple[list[Rule], list[Rule]]:
+    """Split the rules of /etc/exports into those that can apply, and those that an earlier one overrules."""
+    _require_few(len(rules))
+    kept: list[Rule] = []
+    overruled: list[Rule] = []
+    for rule in rules:
+        # A network of one address comes after that address, wherever it stands.
+        earlier = [each for each in rules if (each.precedence, rule.precedence) == (0, 1)]
+        earlier += [each for each in kept if each.precedence == rule.precedence]
+        winner = next((each for each in earlier if each.covers(rule.host)), None)
+        if winner is None:
+            kept.append(rule)
+        elif winner.options != rule.options:
+            overruled.append(rule)
+        elif not rule.covers(winner.host):
+            kept.append(rule)
+    return kept, overruled
+
+
 def lift_sec(rules: list[Rule]) -> tuple[str, list[Rule]]:
     """Move flavors that all rules have to their export, so that a client that is added needs them, too."""
     if len({each.sec for each in rules}) != 1:
@@ -208,8 +269,7 @@ def normalize_clients(clients: Iterable[str]) -> list[str]:
     if not found:
         raise InvalidArgument("cannot export to no client: give a network such as 192.0.2.0/24")
     if any(found.values()):
-        if (count := max(len(found), len(networks))) > _RULES_MAX:
-            raise InvalidArgument(f"cannot have {count} rules in an export: the most is {_RULES_MAX}")
+        _require_few(max(len(found), len(networks)))
         _require_reachable(networks)
     return [host + options for host, options in found.items()]
 
@@ -248,6 +308,11 @@ def expressible_without_options(rules: Iterable[Rule]) -> list[Rule]:
     return kept
 
 
+def _require_few(count: int) -> None:
+    if count > _RULES_MAX:
+        raise InvalidArgument(f"cannot have {count} rules in an export: the most is {_RULES_MAX}")
+
+
 def _require_reachable(networks: list[tuple[IPv4Network | IPv6Network, str]]) -> None:
     for index, (inner, options) in enumerate(networks):
         for outer, others in networks[:index]:
@@ -271,16 +336,26 @@ def _rejoined(clients: Iterable[str]) -> Iterator[str]:
 
 
 def _normalize_host(host: str) -> str:
-    if (network := _network(host)) and "%" not in host and not network.network_address.is_unspecified:
-        return str(network.network_address if network.num_addresses == 1 else network)
-    if _NAME.fullmatch(host):
+    network = _network(host)
+    if network and "%" not in host:
+        if network.num_addresses > 1:
+            return str(network)
+        if not network.network_address.is_unspecified:
+            return str(network.network_address)
+    if _NAME.fullmatch(host) and not _LIKE_AN_ADDRESS.fullmatch(host):
         return host
+    if meant := network_for_pattern(host):
+        raise InvalidArgument(
+            f"cannot export to {host!r}: the kernel's server compares a pattern only with names, so that "
+            f"admits no host; write {meant}, or remove it"
+        )
     raise InvalidArgument(
         f"cannot export to {host!r}: give an address, a network such as 192.0.2.0/24, "
         "a host name, @NETGROUP, or '*' for all"
     )
 
 
+@lru_cache(maxsize=4 * _RULES_MAX)
 def _network(host: str) -> IPv4Network | IPv6Network | None:
     with suppress(ValueError):
         return ip_network(host)

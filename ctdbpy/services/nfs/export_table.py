@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The exports of `ctdbctl export`: their record for older releases, and their text for each NFS server."""
+"""The exports of `ctdbctl export`: their rules, their record for older releases, and the kernel's text."""
 
 from __future__ import annotations
 
@@ -7,8 +7,6 @@ import json
 import re
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
-from functools import partial
-from itertools import groupby
 from typing import Final, TypedDict
 
 from ctdbpy.errors import CheckError, InvalidArgument
@@ -21,6 +19,7 @@ from ctdbpy.services.nfs.client_rules import (
     lift_sec,
     normalize_clients,
     resolve,
+    split,
 )
 
 KEY: Final = b"exports"
@@ -28,16 +27,17 @@ KEY: Final = b"exports"
 PORTS_KEY: Final = b"export-ports"
 #: Lower ids are left to exports that are made by hand. NFS-Ganesha's ids have 16 bits.
 IDS: Final = range(1000, 1 << 16)
-_HEADER: Final = (
-    "# Written from the cluster's database. Use 'ctdbctl export': changes here are overwritten.\n"
-)
+HEADER: Final = "# Written from the cluster's database. Use 'ctdbctl export': changes here are overwritten.\n"
 FSAL_PARAMETERS: Final = ("Name", "Path", "User_Id", "Filesystem", "Hostname", "Volume")
 #: What an adopted export can keep beside its fields. None of these says who is admitted.
-_GANESHA_OPTIONS: Final = (
+GANESHA_OPTIONS: Final = (
     *("pseudo", "tag", "filesystem_id", "protocols", "transports", "disable_acl", "delegations"),
-    *("maxread", "maxwrite", "prefread", "prefwrite"),
+    *("maxread", "maxwrite", "prefread", "prefwrite", "prefreaddir", "maxoffsetread", "maxoffsetwrite"),
+    *("usecookieverifier", "disablereaddirplus", "trust_readdir_negative_cache", "nfs_commit"),
+    "security_label",
 )
-
+#: An entry's own id is never 0. So an adopted export with `Export_Id = 0` has this option, with that value.
+ZERO_ID: Final = "export_id"
 
 Export = ManagedExport
 
@@ -70,7 +70,8 @@ def decode(record: bytes, ports_record: bytes = b"") -> ExportTable:
 
 def rules_of(export: Export) -> list[Rule]:
     """In the order in which they apply."""
-    options = export.get("options", {"fsid": str(export["export_id"])})
+    fsid = 0 if export.get("v4_root") else export["export_id"]
+    options = export.get("options", {"fsid": str(fsid)})
     common = Rule(
         read_only=export["read_only"],
         root_squash=export["root_squash"],
@@ -118,67 +119,41 @@ def check_fsal(parameters: Mapping[str, str]) -> None:
 
 def check_options(options: Mapping[str, str]) -> None:
     """Raises InvalidArgument."""
+    refused = []
     for name, value in options.items():
         pattern = r"[\w./:-]*" if name in KERNEL_OPTIONS else r"[\w./,-]+"
-        if name not in (*_GANESHA_OPTIONS, *KERNEL_OPTIONS) or not re.fullmatch(pattern, value):
-            raise InvalidArgument(f"a managed export cannot have {f'{name}={value}'.rstrip('=')!r}")
-
-
-def format_for_ganesha(exports: Iterable[Export], *, default_port: bool | None = None) -> str:
-    """EXPORT blocks. default_port: for those without `privileged_port`. Source: ganesha-export-config(8)."""
-    text = _HEADER
-    for each in exports:
-        number, path = each["export_id"], each["path"]
-        squash = "Root_Squash" if each["root_squash"] else "No_Root_Squash"
-        fsal = dict(each.get("fsal") or {"Name": "VFS", "Path": path})
-        name, inner_path = fsal.pop("Name"), fsal.pop("Path")
-        lines = [
-            f"Export_Id = {number}; Filesystem_Id = {number}.0;",
-            f'Path = "{inner_path}"; Pseudo = "{path}";',
-        ]
-        if "options" in each:
-            lines = [f'Export_Id = {number}; Path = "{inner_path}";']
-            for key, value in each["options"].items():
-                spelled = f'"{value}"' if key in ("pseudo", "tag") else value
-                lines += [f"{key} = {spelled};"] * (key not in KERNEL_OPTIONS)
-        lines += [
-            f"Access_Type = None; Squash = {squash};",
-            # With a cached size, a client appends over what a client of another node has written.
-            "Attr_Expiration_Time = 0;",
-        ]
-        if (is_privileged := each.get("privileged_port", default_port)) is not None:
-            lines.append(f"PrivilegedPort = {str(is_privileged).lower()};")
-        if name == "GLUSTER":
-            # With NFSv4, clients of two nodes could get the same lock.
-            lines.append("Protocols = 3;")
-            fsal["Volpath"] = inner_path
-        if admits_own_node(each):
-            # Of the node's own users, only root has such a port.
-            rights = "Access_Type = RW; Squash = No_Root_Squash; PrivilegedPort = true;"
-            rights += " Protocols = 3;" * ("versions" in each)
-            lines.append(f"CLIENT {{ Clients = 127.0.0.1; {rights} }}")
-        parameters = "".join(f' {key} = "{value}";' for key, value in fsal.items())
-        # The server tells only the options that a block CLIENT has itself.
-        for rights, rules in groupby(ganesha_rules(each), partial(_ganesha_rights, each)):
-            lines.append(f"CLIENT {{ Clients = {', '.join(rule.host for rule in rules)}; {rights} }}")
-        lines.append(f"FSAL {{ Name = {name};{parameters} }}")
-        text += "EXPORT {\n" + "".join(f"    {line}\n" for line in lines) + "}\n"
-    return text
+        is_known = name in (*GANESHA_OPTIONS, *KERNEL_OPTIONS) or (name, value) == (ZERO_ID, "0")
+        if not is_known or not re.fullmatch(pattern, value):
+            refused.append(repr(f"{name}={value}".rstrip("=")))
+    if refused:
+        raise InvalidArgument(f"a managed export cannot have {', '.join(refused)}")
 
 
 def format_for_kernel(exports: Iterable[Export]) -> str:
     """Lines of exports(5)."""
-    text = _HEADER
+    text = HEADER
     for each in exports:
         path = re.sub(rb"[^\w/.-]", lambda found: b"\\%03o" % found[0][0], each["path"].encode()).decode()
-        text += " ".join([path, *(f"{e.host}({','.join(kernel_options(e))})" for e in rules_of(each))]) + "\n"
+        words = [path]
+        for rule in rules_of(each):
+            # See `exports_file.Line.has_empty_prefix`.
+            host = "0.0.0.0/0.0.0.0" if rule.host == "0.0.0.0/0" else rule.host
+            words.append(f"{host}({','.join(kernel_options(rule))})")
+        text += " ".join(words) + "\n"
     return text
 
 
 def admits_own_node(export: Export) -> bool:
     """Whether NFS-Ganesha needs a rule for the sentinel lock and `qualify`."""
+    if names_own_node(export["clients"]) and not export.get("fsal"):
+        return False  # That rule would hide the administrator's, and the node locks through its mount.
     is_writable = not all(each.read_only for each in rules_of(export))
     return bool(export.get("fsal") or export.get("privileged_port")) and is_writable
+
+
+def names_own_node(clients: Iterable[str]) -> bool:
+    """Whether the loopback address has options of its own."""
+    return any(each.startswith(("127.0.0.1(", "localhost(")) for each in clients)
 
 
 def kernel_options(rule: Rule) -> list[str]:
@@ -194,33 +169,13 @@ def kernel_options(rule: Rule) -> list[str]:
 
 
 def ganesha_rules(export: Export) -> list[Rule]:
-    """Its rules with the anonymous ids that NFS-Ganesha is told."""
+    """Its own rules and then the inherited ones, with the anonymous ids that NFS-Ganesha is told."""
     nobody = Rule(privileged_port=None, anonuid=NOBODY, anongid=NOBODY)
     found = []
     for rule in rules_of(export):
         # The server's own default is -2. Files of adopted exports, and of plain clients, may belong to that.
         keeps_default = "options" in export or rule.host in export["clients"]
         found.append(rule if keeps_default else rule.completed(nobody))
+    for host, options in map(split, export.get("inherited", ())):
+        found.append(Rule(host).with_options(options))
     return found
-
-
-def _ganesha_rights(export: Export, rule: Rule) -> str:
-    values = {
-        "Access_Type": "RO" if rule.read_only else "RW",
-        "Squash": "All_Squash"
-        if rule.all_squash
-        else "Root_Squash"
-        if rule.root_squash
-        else "No_Root_Squash",
-        "Anonymous_Uid": rule.anonuid,
-        "Anonymous_Gid": rule.anongid,
-        "PrivilegedPort": rule.privileged_port,
-        "SecType": rule.sec.replace(":", ", ") or None,
-        "Protocols": ", ".join(map(str, export.get("versions", ()))) or None,
-        "Manage_Gids": export.get("manage_gids"),
-    }
-    return " ".join(
-        f"{name} = {str(value).lower() if isinstance(value, bool) else value};"
-        for name, value in values.items()
-        if value is not None
-    )

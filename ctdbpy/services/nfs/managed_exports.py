@@ -76,6 +76,7 @@ def inspect(event: ScriptEvent, *, cached: bool = False) -> NfsState:
         versions=[3] if is_new and not ganesha else list(server.profile().versions if is_installed else ()),
         keeps_unknown_users=bool(ganesha and setup.keeps_unknown_users(ganesha, is_new=is_new)),
         manages_gids=server.manages_gids if isinstance(server, KernelServer) else None,
+        can_nest=True,
         refused=_REFUSED.read(event) or {},
         managed=managed,
         by_hand=server.exports_by_hand() if is_installed else [],

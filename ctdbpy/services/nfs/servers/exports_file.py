@@ -20,7 +20,9 @@ from ctdbpy.services.nfs.client_rules import Rule
 from ctdbpy.services.nfs.servers.hand_made import commented
 
 #: A '#' inside a word begins no comment, and a backslash does not continue a comment.
-_TOKEN: Final = re.compile(r'\\\r?\n|#.*|(?P<end>\n|\Z)|(?P<word>(?:"[^"\n]*"|(?!\\\r?\n)\S)++)', re.ASCII)
+_TOKEN: Final = re.compile(
+    r'\\\r?\n|#.*|(?P<end>\n|\Z)|(?P<word>(?:"[^"\n]*"|[^\s\\"]+|"|\\(?!\r?\n))+)', re.ASCII
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,29 +34,42 @@ class Line:
     words: list[str]
     span: tuple[int, int]
 
+    @property
+    def has_empty_prefix(self) -> bool:
+        """Whether it has the client 0.0.0.0/0.
+
+        By exports(5) that is each IPv4 host. But rpc.mountd 2.6 shifts a mask by all its 32 bits for it, and
+        so admits none on x86.
+        """
+        return any(re.match(r"[\d.]+/0+(\(|$)", word) for word in self.words)
+
     def rules(self) -> list[Rule]:
         """Raises InvalidArgument, which names what a managed export cannot say."""
-        has_defaults = bool(self.words) and self.words[0].startswith("-")
-        defaults = Rule().with_options(self.words[0][1:] if has_defaults else "")
-        found: list[Rule] = []
-        # A line without a client admits all.
-        for word in self.words[has_defaults:] or ["*"]:
-            host, options = client_rules.split(word)
-            if found and not host:
-                raise InvalidArgument(
-                    f"the blank before {word!r} gives these options to all hosts, and not to "
-                    f"{found[-1].host!r}; remove it, or write '*{word}'"
-                )
-            rule = defaults.with_options(options)
-            if defaults.sec and replace(rule, further=defaults.further) != defaults:
-                raise InvalidArgument(
-                    f"{word!r} does not change the rights for the default 'sec={defaults.sec}'; "
-                    "move that option into the parentheses"
-                )
-            with suppress(ValueError):  # exportfs ignores the bits beyond a mask.
-                host = str(ip_network(host, strict=False)) if "/" in host else host
-            found.append(replace(rule, host=host or "*"))
-        return found
+        rules, obstacles = self.read()
+        if obstacles:
+            raise InvalidArgument("; ".join(obstacles))
+        return rules
+
+    def read(self) -> tuple[list[Rule], list[str]]:
+        """The rules that a managed export can have, and why it cannot have the others."""
+        defaults = Rule()
+        rules: list[Rule] = []
+        obstacles = []
+        words = list(self.words)
+        # A line that ends without a client admits all.
+        if not words or words[-1].startswith("-"):
+            words.append("*")
+        for word in words:
+            try:
+                if word.startswith("-"):
+                    defaults = _with_options(defaults, word[1:], word)
+                else:
+                    rules.append(_read_client(word, defaults, rules))
+            except InvalidArgument as error:
+                obstacles.append(str(error))
+                if word.count("(") != word.count(")"):
+                    break  # The next words are the rest of its options.
+        return rules, list(dict.fromkeys(obstacles))
 
 
 def lines(text: str) -> Iterator[Line]:
@@ -81,3 +96,32 @@ def unescape(path: str) -> str:
     return os.fsdecode(
         re.sub(rb"\\([0-3][0-7]{2})", lambda found: bytes([int(found[1], 8)]), os.fsencode(path))
     )
+
+
+def _read_client(word: str, defaults: Rule, earlier: list[Rule]) -> Rule:
+    host, options = client_rules.split(word)
+    if earlier and not host:
+        previous = earlier[-1].host
+        effect = f"gives these options to all hosts, and not to {previous!r}; remove it, or write '*{word}'"
+        if previous == "*":
+            effect = "makes exportfs ignore these options; remove it, or remove them"
+        raise InvalidArgument(f"the blank before {word!r} {effect}")
+    if "/" in host:
+        with suppress(ValueError):  # exportfs ignores the bits beyond a mask.
+            network = ip_network(host, strict=False)
+            mask = host.partition("/")[2]
+            # Python would read 0.0.0.255 as its inverse.
+            if "." in mask and mask != str(network.netmask):
+                raise InvalidArgument(f"the mask of {host!r} is not that of a network; write {network}")
+            host = str(network)
+    return replace(_with_options(defaults, options, word), host=host or "*")
+
+
+def _with_options(defaults: Rule, options: str, word: str) -> Rule:
+    rule = defaults.with_options(options)
+    if defaults.sec and replace(rule, further=defaults.further) != defaults:
+        raise InvalidArgument(
+            f"{word!r} does not change the rights for the default 'sec={defaults.sec}'; "
+            "move that option into the parentheses"
+        )
+    return rule

@@ -6,7 +6,7 @@ from __future__ import annotations
 import random
 import re
 import socket
-from collections.abc import Collection, Set
+from collections.abc import Callable, Collection, Iterator, Set
 from contextlib import suppress
 from dataclasses import replace
 from functools import cached_property, partial
@@ -20,10 +20,19 @@ from ctdbpy.net.rpc import oncrpc
 from ctdbpy.net.rpc.oncrpc import RpcService
 from ctdbpy.services.facts.locations import Share
 from ctdbpy.services.facts.nfs_servers import ConfiguredExport
+from ctdbpy.services.nfs import host_names
 from ctdbpy.services.nfs.client_names import host_of, owner_of
-from ctdbpy.services.nfs.export_table import Export, format_for_ganesha, rules_of
+from ctdbpy.services.nfs.export_table import Export, rules_of
 from ctdbpy.services.nfs.local_state import is_forwarding
-from ctdbpy.services.nfs.servers import base, ganesha_errors, ganesha_risks, hand_made, read_back
+from ctdbpy.services.nfs.nesting import second_id
+from ctdbpy.services.nfs.servers import (
+    base,
+    ganesha_errors,
+    ganesha_exports,
+    ganesha_risks,
+    hand_made,
+    read_back,
+)
 from ctdbpy.services.nfs.servers.base import LOCALHOST, NLM_SM_NOTIFY, Holder, NfsServer, ServerProfile
 from ctdbpy.services.nfs.servers.ganesha_clients import TAKEOVER_ADDRESS, ClientList
 from ctdbpy.services.nfs.servers.ganesha_configuration import GaneshaConfiguration, with_port_default
@@ -32,6 +41,7 @@ from ctdbpy.services.nfs.servers.ganesha_syntax import FALSE_WORDS
 from ctdbpy.services.runtime import commands, service_control
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.service_control import Daemon
+from ctdbpy.services.runtime.state import StateFile
 from ctdbpy.waiting import attempts
 from ctdbpy.wire.xdr import opaque, uint
 
@@ -57,6 +67,11 @@ _CLIENTS_WITHOUT_PAUSE: Final = 15
 _PAUSE_PER_CLIENT_S: Final = 1.0
 #: The settings of ports that rpc.statd may have taken, with their defaults.
 _UDP_PORTS: Final = {"Rquota_Port": "875", "NLM_Port": "", "MNT_Port": ""}
+
+#: The addresses of the clients whose names the server cannot parse.
+_ADDRESSES: Final = StateFile("60.nfs/exports.addresses", dict[str, list[str]])
+#: Exists while the file of exports has a change that the server can only load by a start.
+_RESTART_DUE: Final = StateFile("60.nfs/exports.restart", bool)
 
 
 class Ganesha(NfsServer):
@@ -89,6 +104,7 @@ class Ganesha(NfsServer):
         unmounted = self.unmounted_exports()
         if unmounted:
             self._check_removable(unmounted)
+        _RESTART_DUE.delete(self.event)
         service_control.start(self.event, self.daemon)
         try:
             self.close_exports(unmounted)
@@ -425,9 +441,10 @@ class Ganesha(NfsServer):
         return self.configuration_by_hand().describe_exports()
 
     def read_by_hand(self, export: ConfiguredExport, path: str) -> Export:
-        if not export["export_id"]:
-            raise InvalidArgument("it needs an Export_Id above 0")
-        return hand_made.read_ganesha(self.configuration_by_hand().text, export["export_id"], path)
+        number = export["export_id"]
+        if number is None:
+            raise InvalidArgument("it has no Export_Id")
+        return hand_made.read_ganesha(self.configuration_by_hand().text, number, path)
 
     def all_exports(self) -> list[ConfiguredExport]:
         return self.configuration().describe_exports()
@@ -444,12 +461,17 @@ class Ganesha(NfsServer):
         return {each.stem.removeprefix("libfsal").upper(): each for each in found}
 
     def write_exports(self, exports: list[Export]) -> None:
-        cache_block = self.configuration_by_hand().turn_directory_cache_off()
-        base.write_if_changed(self._exports_file, self._format(exports) + cache_block)
+        self._resolve_names(exports)
+        by_hand = self.configuration_by_hand()
+        cache_block = by_hand.turn_directory_cache_off()
+        old, new = base.read_optional(self._exports_file), self._format(exports) + cache_block
+        if old != new and ganesha_exports.needs_restart(f"{by_hand.text}\n{old}", f"{by_hand.text}\n{new}"):
+            _RESTART_DUE.write(self.event, True)
+        base.write_if_changed(self._exports_file, new)
         if not self.configuration().includes(self._exports_file):
             include = f'\n%include "{self._exports_file}"\n'.encode()
             rewrite_file(self.config_file.resolve(), self.config_file.read_bytes() + include)
-        if adopted := {each["export_id"] for each in exports if "options" in each}:
+        if adopted := {each.id for each in ganesha_exports.blocks(exports) if "options" in each.export}:
             files = self.configuration_by_hand().files
             base.edit_files(files, lambda text: hand_made.retire_ganesha(text, adopted))
         is_wanted = self._needs_port_default(exports)
@@ -467,7 +489,16 @@ class Ganesha(NfsServer):
     def _format(self, exports: list[Export]) -> str:
         # A running server keeps the default of `with_port_default` after it has left the file.
         is_by_hand = self.configuration_by_hand().has_export_settings
-        return format_for_ganesha(exports, default_port=None if is_by_hand else False)
+        addresses = _ADDRESSES.read(self.event) or {}
+        return ganesha_exports.format_blocks(exports, addresses, default_port=None if is_by_hand else False)
+
+    def _resolve_names(self, exports: list[Export]) -> None:
+        """Resolve a name once, as the server does with those that it can parse."""
+        known = _ADDRESSES.read(self.event) or {}
+        names = {name for each in exports for name in ganesha_exports.unparsable_names(each)}
+        addresses = {name: known.get(name) or host_names.resolve(name) for name in names}
+        if addresses != known:
+            _ADDRESSES.write(self.event, addresses)
 
     def _needs_port_default(self, exports: list[Export]) -> bool:
         """See `with_port_default`. What was configured by hand is left to `nfs.downgrade`."""
@@ -477,52 +508,85 @@ class Ganesha(NfsServer):
     def read_back(self, exports: list[Export]) -> dict[int, str]:
         """The server must have loaded the present rules of these exports; see `_unsafe_to_display`."""
         found = {}
-        unsafe = self._unsafe_to_display(exports)
+        by_id = {each.id: each.export for each in ganesha_exports.blocks(exports)}
+        unsafe = self._unsafe_to_display(set(by_id))
         with GaneshaBus(base.COMMAND_TIMEOUT_S) as bus:
-            for export in exports:
-                number = export["export_id"]
+            for number, export in by_id.items():
                 if number not in unsafe:
                     with suppress(CallRefused):
                         found[number] = read_back.compare_ganesha(export, bus.display_export(number))
-            if not_displayed := {each["export_id"] for each in exports} - found.keys():
+            if not_displayed := by_id.keys() - found.keys():
                 for number in not_displayed - bus.export_ids():
                     found[number] = f"the server does not have it; see '{self._log}'"
-        return {number: how for number, how in found.items() if how}
+        addresses = _ADDRESSES.read(self.event) or {}
+        for number, export in by_id.items():
+            for name in ganesha_exports.unparsable_names(export):
+                if not addresses.get(name):
+                    found[number] = f"cannot resolve its client {name!r}"
+        return {by_id[number]["export_id"]: how for number, how in found.items() if how}
 
     def read_back_pause_s(self, exports: list[Export]) -> float:
-        clients = sum(len(each["clients"]) for each in exports)
+        listed = [each.export for each in ganesha_exports.blocks(exports)]
+        clients = sum(len(each["clients"]) + len(each.get("inherited", ())) for each in listed)
         if clients > _CLIENTS_WITHOUT_PAUSE and ganesha_risks.leaks_listed_clients(self.major_version):
             return clients * _PAUSE_PER_CLIENT_S
         return 0.0
 
-    def _unsafe_to_display(self, exports: list[Export]) -> set[int]:
+    def _unsafe_to_display(self, ids: set[int]) -> set[int]:
         """The ids for which DisplayExport would crash the server, because a client is a host name.
 
         An export by hand counts, too: with the id of a managed one, the server may have loaded it instead.
         """
-        if not exports:
+        if not ids:
             return set()
-        unsafe = self.configuration().ids_with_host_names() & {each["export_id"] for each in exports}
+        unsafe = self.configuration().ids_with_host_names() & ids
         if unsafe and ganesha_risks.can_list_host_names(self.major_version):
             return set()
         return unsafe
 
     def update_exports(self, exports: list[Export], changed: dict[int, str]) -> dict[str, str]:
+        if _RESTART_DUE.exists(self.event):
+            try:
+                self._restart_for_exports()
+            except ServiceError as error:
+                return dict.fromkeys(changed.values(), str(error))
         # Not SIGHUP: that reports no errors, and drops the exports that others have added over D-Bus.
-        wanted = {each["export_id"]: each["path"] for each in exports}
         refused = {}
         with GaneshaBus(base.COMMAND_TIMEOUT_S) as bus:
-            served = bus.export_ids()
-            # Removals come first, because a new export may have the path of an old one.
-            for number, path in sorted((changed | wanted).items(), key=lambda each: each[0] in wanted):
+            for path, call in self._updates(bus, exports, changed):
                 try:
-                    if number in wanted and (number in changed or number not in served):
-                        bus.load_export(self._exports_file, number, is_new=number not in served)
-                    elif number in served and number not in wanted:
-                        bus.remove_export(number)
+                    call()
                 except CallRefused as error:
                     refused[path] = ganesha_errors.explain(error.reason, path, self._log)
         return refused
+
+    def _updates(
+        self, bus: GaneshaBus, exports: list[Export], changed: dict[int, str]
+    ) -> Iterator[tuple[str, Callable[[], object]]]:
+        """The calls that the server needs, each with the path of its export."""
+        served = bus.export_ids()
+        # Removals come first, because a new export may have the path of an old one.
+        has_root = any("v4_path" in each for each in exports)
+        for number in sorted(changed.keys() - {each["export_id"] for each in exports}):
+            ids = {number, second_id(number)} if has_root else {number}
+            for each in ids & served:
+                yield changed[number], partial(bus.remove_export, each)
+        # An export would hide those that were added below its place before.
+        for block in sorted(ganesha_exports.blocks(exports), key=lambda each: each.pseudo):
+            is_new = block.id not in served
+            if is_new or block.export["export_id"] in changed:
+                yield (
+                    block.export["path"],
+                    partial(bus.load_export, self._exports_file, block.id, is_new=is_new),
+                )
+
+    def _restart_for_exports(self) -> None:
+        """Its clients wait, and reclaim their locks. Raises ServiceError."""
+        self.event.warnings.append("NFS-Ganesha is restarted: an export above others has come or gone")
+        self._restart_nfs()
+        with GaneshaBus(base.COMMAND_TIMEOUT_S) as bus:
+            if self._wait_for_export_ids(bus) is None:
+                raise ServiceError(f"NFS-Ganesha does not start with these exports; see '{self._log}'")
 
     def check_ready(self) -> None:
         """Raise ServiceError unless it answers on D-Bus."""

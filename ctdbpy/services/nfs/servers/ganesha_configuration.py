@@ -142,7 +142,12 @@ class GaneshaConfiguration:
 
     def remote_pseudo_paths(self) -> list[str]:
         """`Pseudo` of each export that does not use a mount. `%url` can hide any export, and counts as ""."""
-        found = [each.find("pseudo") for each in self._exports if _is_remote(each)]
+        first_blocks: dict[tuple[str, ...], str] = {}
+        for export in filter(_is_remote, self._exports):
+            # A managed export's second block has its NFSv4 path, which is no directory of this host.
+            directory = (*sorted(_fsals(export)), *export.find_all("path", "filesystem", "volume", "volpath"))
+            first_blocks.setdefault(directory, export.find("pseudo"))
+        found = list(first_blocks.values())
         if "%url" in self._text:
             found.append("")
         return found

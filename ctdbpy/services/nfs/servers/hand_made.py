@@ -17,7 +17,7 @@ from typing import Final
 
 from ctdbpy.errors import InvalidArgument
 from ctdbpy.services.nfs.client_rules import Rule, ServedExport, network_for_pattern, parse_id
-from ctdbpy.services.nfs.export_table import FSAL_PARAMETERS, Export, from_rules, ganesha_rules
+from ctdbpy.services.nfs.export_table import FSAL_PARAMETERS, ZERO_ID, Export, from_rules, ganesha_rules
 from ctdbpy.services.nfs.servers import ganesha_syntax
 from ctdbpy.services.nfs.servers.ganesha_syntax import TRUE_WORDS, Block, parse
 
@@ -39,7 +39,9 @@ _SERVER_DEFAULTS: Final = Rule(privileged_port=False, anonuid=parse_id("-2"), an
 def read_ganesha(text: str, export_id: int, path: str) -> Export:
     """text: the configuration with its includes. path: where the nodes have the export's files."""
     top = parse(text)
-    block = next(_exports(top, [export_id]))
+    block, *others = _exports(top, [export_id])
+    if others:
+        raise InvalidArgument(f"several exports have the id {export_id}")
     if blocks := [each.name for each in block.blocks if each.name not in ("client", "fsal")]:
         raise InvalidArgument(f"it has the block {blocks[0].upper()}")
     clients = _clients(top, block)
@@ -55,6 +57,12 @@ def read_ganesha(text: str, export_id: int, path: str) -> Export:
         found["versions"] = versions
     elif protocols:
         options["protocols"] = protocols
+    if versions == [3] and "pseudo" in options and "4" not in block.values.get("protocols", "4"):
+        options["protocols"] = "3"  # Only the export's own parameter keeps it out of the NFSv4 tree.
+    if export_id == 0:
+        if options.get("pseudo") != "/" or "4" not in block.values.get("protocols", ""):
+            raise InvalidArgument("the server takes the id 0 only with 'Pseudo = /' and 4 in 'Protocols'")
+        options[ZERO_ID] = "0"
     if "manage_gids" in options:
         found["manage_gids"] = options.pop("manage_gids").lower() in TRUE_WORDS
     found["options"] = options

@@ -271,8 +271,10 @@ class KernelServer(NfsServer):
 
     def rules_by_hand(self, path: str) -> list[Rule]:
         """Those of a directory, in the order of the files. Raises InvalidArgument."""
-        lines = exports_file.lines(self._text_by_hand())
-        return [rule for each in lines if each.path == path for rule in each.rules()]
+        lines = [each for each in exports_file.lines(self._text_by_hand()) if each.path == path]
+        if any(each.has_empty_prefix for each in lines):
+            raise InvalidArgument("0.0.0.0/0 admits all hosts or none, depending on rpc.mountd; write '*'")
+        return [rule for each in lines for rule in each.rules()]
 
     def read_by_hand(self, export: ConfiguredExport, path: str) -> Export:
         found = from_rules(path, self.rules_by_hand(path))
@@ -310,9 +312,9 @@ class KernelServer(NfsServer):
             return {}
         # Its exit status covers all files, so the table and the messages must show which export has failed.
         result = self._reload(check=False)
-        # An adopted export has its earlier fsid, or none.
-        adopted = {each["path"]: each["export_id"] for each in exports if "options" in each}
-        served = {adopted.get(e["path"], e["export_id"]) for e in _parse(read_optional(self._ETAB))}
+        # An adopted export has its earlier fsid, or none. The NFSv4 root has 0.
+        ids = {e["path"]: e["export_id"] for e in exports if "options" in e or e.get("v4_root")}
+        served = {ids.get(e["path"], e["export_id"]) for e in _parse(read_optional(self._ETAB))}
         wanted = {each["export_id"] for each in exports}
         refused = {}
         for number, path in changed.items():

@@ -17,6 +17,7 @@ from typing import Final, TypeVar
 
 from ctdbpy.services.nfs.client_rules import NOBODY, Rule
 from ctdbpy.services.nfs.export_table import Export, admits_own_node, kernel_options, rules_of
+from ctdbpy.services.nfs.servers.ganesha_exports import spelled_rules
 
 #: Bits of a client's options. Source: nfs-ganesha's src/include/nfs_exports.h.
 _SQUASH_KINDS, _ROOT_SQUASH, _ALL_SQUASH, _READ, _WRITE = 0x7, 0x2, 0x4, 0x20, 0x40
@@ -54,11 +55,14 @@ def compare_ganesha(export: Export, served: ServedExport) -> str:
     clients = [(_plain(each.name), each) for each in served.clients]
     if admits_own_node(export) and [name for name, _ in clients[:1]] == ["127.0.0.1"]:
         del clients[0]
+    if "<unknown>" in dict(clients):
+        return "the server cannot resolve the name of one of its clients"
+    rules = spelled_rules(export)
     # Release 4 cannot parse a prefix of three digits, and skips the other clients of that list, too.
-    for rule in rules_of(export):
+    for rule in rules:
         if re.search(r":.*/\d{3}$", rule.host) and _plain(rule.host) not in dict(clients):
             return f"the server cannot parse {rule.host!r}; use a prefix of at most 99 bits, or addresses"
-    return _compare(export, clients, partial(_ganesha_follows, export), r"[\d.]+|[\da-f]*:[\da-f:.]+")
+    return _compare(rules, clients, partial(_ganesha_follows, export), r"[\d.]+|[\da-f]*:[\da-f:.]+")
 
 
 def compare_kernel(export: Export, options: Mapping[str, str]) -> str:
@@ -66,17 +70,17 @@ def compare_kernel(export: Export, options: Mapping[str, str]) -> str:
     if len(options) > len(export["clients"]):
         return "the server admits further clients"
     clients = [(_plain(name), text) for name, text in options.items()]
-    return _compare(export, clients, _kernel_follows, r"[\w.:-]+")
+    return _compare(rules_of(export), clients, _kernel_follows, r"[\w.:-]+")
 
 
 def _compare(
-    export: Export,
+    wanted: list[Rule],
     served: list[tuple[str, _Rights]],
     follows: Callable[[Rule, _Rights], bool],
     host_pattern: str,
 ) -> str:
-    rules = {_plain(each.host): each for each in rules_of(export)}
-    hosts = {name: each for name, each in rules.items() if re.fullmatch(r"[A-Za-z][\w.-]*", each.host)}
+    rules = {_plain(each.host): each for each in wanted}
+    hosts = {name: each for name, each in rules.items() if each.is_host_name}
     if missing := rules.keys() - {name for name, _ in served} - set(hosts if served else ()):
         return f"the server does not admit {', '.join(map(repr, sorted(missing)))}"
     for name, rights in served:

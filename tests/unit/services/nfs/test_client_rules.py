@@ -59,3 +59,18 @@ def test_an_older_release_gives_no_host_more():
             assert old.get("read_only", False) >= rule.read_only
             assert old.get("root_squash", True) >= rule.root_squash
     assert served > 400
+
+
+@pytest.mark.parametrize(
+    "host", ["0.0.0.0/0", "::/0", "3dprinter", "ws[0-9].lab.test", "[^a]*.test", "@_lab"]
+)
+def test_each_spelling_of_etc_exports_is_a_client(host):
+    assert normalize_clients([host]) == [host]
+
+
+@pytest.mark.parametrize(
+    "host", ["10.0.0.256", "10.0.0.l", "10.0.*", "7", "::", "[::1]", "ws[0-9", "w[;]", "-rw"]
+)
+def test_a_mistyped_address_or_pattern_is_no_host_name(host):
+    with pytest.raises(InvalidArgument):
+        normalize_clients([host])

@@ -8,6 +8,7 @@ import pytest
 from ctdbpy.errors import InvalidArgument
 from ctdbpy.services.nfs import export_table
 from ctdbpy.services.nfs.servers import hand_made
+from ctdbpy.services.nfs.servers.ganesha_exports import format_blocks, needs_restart
 
 OTHER = "EXPORT { Export_Id = 70; Path = /srv/b; }"
 
@@ -35,7 +36,7 @@ def test_a_block_inherits_its_defaults_and_only_it_becomes_a_comment():
         False,
     )
     assert found["options"] == {"pseudo": "/a", "protocols": "3,4"}
-    assert hand_made.read_ganesha(export_table.format_for_ganesha([found]), 7, "/srv/a") == found
+    assert hand_made.read_ganesha(format_blocks([found], {}), 7, "/srv/a") == found
     assert [e.strip() for e in hand_made.retire_ganesha(text, [7]).splitlines() if e[0] != "#"] == [OTHER]
 
 
@@ -56,3 +57,20 @@ def test_a_block_inherits_its_defaults_and_only_it_becomes_a_comment():
 def test_a_block_that_says_more_is_refused(text, named):
     with pytest.raises(InvalidArgument, match=named):
         export_table.check_options(hand_made.read_ganesha(text, 7, "/srv/a")["options"])
+
+
+@pytest.mark.parametrize(
+    ("number", "settings"),
+    [
+        (0, "Pseudo = /; Protocols = 4;"),
+        (7, "Pseudo = /a; Protocols = 3;"),
+        (7, "Pseudo = /a; MaxOffsetRead = 18446744073709551615; Security_Label = true; NFS_Commit = false;"),
+    ],
+)
+def test_a_block_keeps_its_id_its_place_and_its_options(number, settings):
+    text = block(f"Access_Type = RO; {settings}").replace("ID = 7", f"ID = {number}")
+    found = hand_made.read_ganesha(text, number, "/srv/a")
+    export_table.check_options(found["options"])
+    written = format_blocks([found | {"export_id": number or 1000}], {})
+    assert hand_made.read_ganesha(written, number, "/srv/a") == found
+    assert not needs_restart(text, text + written)

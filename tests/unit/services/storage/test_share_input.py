@@ -40,7 +40,7 @@ def settings(given):
                 {"modules": ["/tmp/x.so"]},
             ],
         ),
-        (export_table.normalize_clients, [[], [""], ["a(rw;)"], ["a;"], ["192.0.2.1/24"], ["0.0.0.0/0"]]),
+        (export_table.normalize_clients, [[], [""], ["a(rw;)"], ["a;"], ["192.0.2.1/24"], ["0.0.0.0"]]),
     ],
 )
 def test_text_that_a_server_would_misread_is_refused_in_one_line(check, values) -> None:

@@ -8,7 +8,6 @@ from contextlib import suppress
 from dataclasses import replace
 
 from ctdbpy.errors import CheckError, ServiceError
-from ctdbpy.services.facts.directories import at_and_above
 from ctdbpy.services.nas.core.facts import Questions
 from ctdbpy.services.nas.core.kind import Conflict, Kind
 from ctdbpy.services.nas.core.observation import Observation
@@ -18,6 +17,7 @@ from ctdbpy.services.nas.core.refusal import EntryError, blaming
 from ctdbpy.services.nas.core.run import Run
 from ctdbpy.services.nas.core.state import DesiredState
 from ctdbpy.services.nas.core.value import NFS, Changes, select
+from ctdbpy.services.nas.kinds.export import tree
 from ctdbpy.services.nas.kinds.export.model import Export, to_rows
 from ctdbpy.services.nas.kinds.export.planning import plan_exports
 from ctdbpy.services.nfs.export_table import IDS
@@ -46,6 +46,7 @@ class ExportKind(Kind):
     def admit(self, document: DesiredState, changes: Changes, used_ids: Collection[int]) -> Changes:
         """Give each new export an id that no client has in a file handle."""
         exports = select(Export, changes)
+        tree.require_apart(document, changes)
         asked = {export.id for export in exports.values()}
         taken = {export.id for export in document.values(Export) if export.key not in changes}
         taken.update(used_ids)
@@ -60,13 +61,7 @@ class ExportKind(Kind):
         return exports
 
     def conflicts(self, document: DesiredState, removed: Changes) -> Iterator[Conflict]:
-        """Find nested exports. The clients of the outer one would reach the inner one's files."""
-        exports = {each.path: each for each in document.values(Export)}
-        for inner in exports.values():
-            for outer in filter(None, map(exports.get, at_and_above(inner.path))):
-                if outer is not inner and not (_may_nest(inner) and _may_nest(outer)):
-                    yield inner.key, f"cannot export {inner.path!r}: it overlaps {outer}"
-                    yield outer.key, f"cannot export {outer.path!r}: it overlaps {inner}"
+        return tree.root_conflicts(document.values(Export))
 
     def render(self, run: Run) -> None:
         hand_over(run.host.nfs, run.document)
@@ -124,11 +119,6 @@ def _free_id(document: DesiredState, export: Export, taken: Collection[int]) -> 
         if number not in taken:
             return number
     raise EntryError(export.key, f"cannot export {export.path!r}: all export ids have been used")
-
-
-def _may_nest(export: Export) -> bool:
-    """Many an /etc/exports has its exports below one with `fsid=0`, and keeps its meaning."""
-    return export.adopted and "pseudo" not in (export.options or ())
 
 
 def _load(run: Run, *, has_changed: bool) -> dict[str, str]:

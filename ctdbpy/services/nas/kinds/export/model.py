@@ -11,7 +11,7 @@ from ctdbpy.errors import InvalidArgument
 from ctdbpy.services.facts.directories import normalize
 from ctdbpy.services.nas.core.needs import Needs
 from ctdbpy.services.nas.core.value import NFS, Fields, ServedDirectory
-from ctdbpy.services.nfs import client_rules, export_table
+from ctdbpy.services.nfs import client_rules, export_table, nesting
 from ctdbpy.services.nfs.client_rules import Rule, normalize_clients, normalize_sec
 from ctdbpy.services.nfs.export_table import IDS, check_fsal, check_options
 from ctdbpy.services.storage import snapshot_schedule
@@ -20,6 +20,8 @@ from ctdbpy.services.storage import snapshot_schedule
 VFS: Final = "VFS"
 CEPH: Final = "CEPH"
 GLUSTER: Final = "GLUSTER"
+#: The options of the kernel's server that a client of any export can have. They keep the file handles.
+CLIENT_OPTIONS: Final = ("crossmnt", "insecure_locks", "nohide", "nordirplus", "security_label")
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,6 +38,8 @@ class Export(ServedDirectory):
         adopted: It replaces one that was made by hand, and has that one's `options`, and so its file handles.
         versions: Of NFS; empty for all that the server has.
         manage_gids: The server looks up a user's groups. For a new export, None leaves that to the plan.
+        nested: It may lie inside other exports, or around them.
+        v4_root: NFSv4 clients mount it as "/", like one with `fsid=0`, and reach only what lies inside it.
     """
 
     KIND = "export"
@@ -59,6 +63,8 @@ class Export(ServedDirectory):
     manage_gids: bool | None = None
     quota: int = 0
     snapshots: str = ""
+    nested: bool = False
+    v4_root: bool = False
 
     @property
     def identity(self) -> str:
@@ -77,6 +83,15 @@ class Export(ServedDirectory):
     @property
     def fsal_name(self) -> str:
         return (self.fsal or {}).get("Name", VFS)
+
+    @property
+    def pseudo(self) -> str:
+        """The place in the NFSv4 tree that it had when it was adopted, if that was chosen. Otherwise ""."""
+        if not self.adopted:
+            return ""
+        if any(each.further.get("fsid") == "0" for each in export_table.rules_of(self.to_row())):
+            return "/"
+        return (self.options or {}).get("pseudo", "")
 
     def __str__(self) -> str:
         return f"the export {self.path!r}"
@@ -154,6 +169,10 @@ class Export(ServedDirectory):
             row["quota"] = self.quota
         if self.snapshots:
             row["snapshots"] = self.snapshots
+        if self.nested:
+            row["nested"] = True
+        if self.v4_root:
+            row["v4_root"] = True
         return row
 
     @classmethod
@@ -165,10 +184,12 @@ class Export(ServedDirectory):
     def _check_options(self) -> None:
         """Only an adopted export has options that no field stands for."""
         check_options(self.options or {})
+        if self.adopted and self.v4_root:
+            raise InvalidArgument(f"cannot make {self} the NFSv4 root: an adopted one keeps its place")
         if self.adopted:
             return
         for rule in self.rules:
-            for name in rule.further:
+            for name in sorted(rule.further.keys() - CLIENT_OPTIONS):
                 raise InvalidArgument(f"cannot give {self} the option {name!r}: only an adopted one keeps it")
         if self.options:
             raise InvalidArgument(f"cannot give {self} options: only an adopted export has some")
@@ -176,4 +197,4 @@ class Export(ServedDirectory):
 
 def to_rows(exports: Iterable[Export]) -> list[export_table.Export]:
     """All exports of a document, as 60.nfs gets them."""
-    return [each.to_row() for each in sorted(exports, key=lambda each: each.id)]
+    return nesting.place([each.to_row() for each in sorted(exports, key=lambda each: each.id)])

@@ -24,11 +24,13 @@ from ctdbpy.services.nas.core.plan import Plan
 from ctdbpy.services.nas.core.refusal import blaming
 from ctdbpy.services.nas.core.steps import Operation
 from ctdbpy.services.nas.core.value import LOCK_FORWARDING, NFS
+from ctdbpy.services.nas.kinds.export import release_0_4, tree
 from ctdbpy.services.nas.kinds.export.model import CEPH, GLUSTER, VFS, Export
 from ctdbpy.services.nas.kinds.service import Service
+from ctdbpy.services.nfs.export_table import admits_own_node, names_own_node
 from ctdbpy.wire.script_reports import format_advice
 
-_FSALS: Final = {CEPHFS: CEPH, GLUSTERFS: GLUSTER}
+FSALS: Final = {CEPHFS: CEPH, GLUSTERFS: GLUSTER}
 
 #: By node, the server of each that has to run one.
 _States = Mapping[int, NfsState]
@@ -53,6 +55,7 @@ def plan_exports(plan: Plan) -> None:
     for key, export in plan.wanted(Export).items():
         with blaming(key):
             plan.put(_plan_settings(plan, export, states))
+    tree.plan_tree(plan, states.values())
 
 
 def why_not_export(path: str, pnn: int, state: NfsState, kind: str = "") -> str:
@@ -128,6 +131,10 @@ def _plan_new(plan: Plan, export: Export, states: Collection[NfsState]) -> Expor
             plan.warn(format_advice(GLUSTER_CRASHES))
         # That FSAL grants locks that GlusterFS denies, so one node has to grant all of them.
         _forward_locks(plan)
+    if names_own_node(export.clients) and admits_own_node(export.to_row()):
+        plan.warn(
+            "127.0.0.1 gets 'rw,no_root_squash,secure', because each node locks a file through its server"
+        )
     if export.fsal and not _all_have(states, "mounts_by_pseudo"):
         plan.note(f"NFSv3 clients mount it as {export.fsal['Path']!r}; see 'mount_path_pseudo'")
 
@@ -139,7 +146,7 @@ def _plan_new(plan: Plan, export: Export, states: Collection[NfsState]) -> Expor
 
 def _choose_fsal(directory: DirectoryFacts, states: Collection[NfsState]) -> dict[str, str] | None:
     """The parameters with which the servers reach the file system. None if they have to use the mount."""
-    name = _FSALS.get(directory.kind)
+    name = FSALS.get(directory.kind)
     if name is None or not states or not all(name in each["fsals"] for each in states):
         return None
     place = directory.location
@@ -214,6 +221,12 @@ def _plan_settings(plan: Plan, export: Export, states: _States) -> Export:
 
 def _why_not_set(export: Export, old: Export | None, state: NfsState) -> str:
     """Why a server cannot have a setting that is new to an export, or ""."""
+    if not state.get("can_nest") and release_0_4.reduced(export) != export:
+        return "an older release runs; upgrade it first"
+    if state["is_ganesha"] and not export.adopted:
+        for rule in export.rules:
+            for name in rule.further:
+                return f"NFS-Ganesha has no option {name!r}"
     had_kerberos = old is not None and old.uses_kerberos
     if export.uses_kerberos and not had_kerberos and not state.get("has_kerberos"):
         return "Kerberos needs a domain; see 'ctdbctl domain join'"
@@ -279,4 +292,4 @@ def _all_have(states: Collection[NfsState | None], fact: str) -> bool:
 
 def _package(kind: str) -> str:
     """The package with NFS-Ganesha's FSAL for this kind of file system."""
-    return f"nfs-ganesha-{_FSALS.get(kind, VFS).lower()}"
+    return f"nfs-ganesha-{FSALS.get(kind, VFS).lower()}"
