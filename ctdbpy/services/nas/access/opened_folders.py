@@ -97,7 +97,7 @@ def _search_all(shares: Sequence[str], search: Search, path: str) -> None:
             for share in shares:
                 with suppress(CtdbpyError):  # The health checks report a directory that is missing.
                     for folder in search(share, depth_max, deadline_s):
-                        print(json.dumps(folder), file=results)
+                        results.write(json.dumps(folder) + "\n")
                 if time.monotonic() > deadline_s:
                     return
-                print(json.dumps(share), file=results)
+                results.write(json.dumps(share) + "\n")
