@@ -171,8 +171,8 @@ def apply(
 
 def _preview_access(cluster: Cluster, planned: Outcome) -> tuple[AccessChange, ...]:
     """A file can change thousands of shares, so only their top folders are compared."""
-    changed = map(planned.before.value, planned.changes)
-    if not any(isinstance(each, entries.Share | entries.Export | entries.Account) for each in changed):
+    kinds = (entries.Share, entries.Export, entries.Account)
+    if all(planned.changes.keys().isdisjoint(planned.before.keys(kind)) for kind in kinds):
         return ()
     try:
         return list_changes(preview(cluster, planned, is_deep=False))

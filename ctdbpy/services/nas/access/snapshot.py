@@ -23,7 +23,7 @@ from ctdbpy.services.facts.nfs_servers import AclFault
 from ctdbpy.services.nas import store
 from ctdbpy.services.nas.access import directories
 from ctdbpy.services.nas.document import Document
-from ctdbpy.services.nas.entries import Changes, Share, User
+from ctdbpy.services.nas.entries import Changes, Share, User, select
 from ctdbpy.services.nas.kinds.share import effective
 from ctdbpy.services.nas.kinds.share.model import canonical
 from ctdbpy.services.nfs.served_rules import served_rules
@@ -105,11 +105,12 @@ class Snapshot:
 
     def _pending(self, changes: Changes) -> PendingChanges:
         pending = PendingChanges()
-        for key, new in changes.items():
-            old = self.document.at(User, key)
+        users = select(User, changes)
+        for key in changes:
+            old, new = self.document.at(User, key), users.get(key)
             if old is None:
                 continue
-            if not isinstance(new, User):
+            if new is None:
                 pending.logins[old.id] = Login.NO_PASSWORD
                 continue
             pending.joined[old.id] = self._gids(new.all_groups - old.all_groups)
