@@ -45,7 +45,7 @@ ExecStart=sh {BOOT_SCRIPT}
 """
 _AGENT_UNIT: Final = f"[Service]\nExecStart=python3 -IS {guest.AGENT} serve\nKillMode=process\n"
 #: If networkd can write to /sys, it waits for udev, which no node has.
-_WITHOUT_UDEV: Final = "[Service]\nReadOnlyPaths=/sys\n"
+_WITHOUT_UDEV: Final = "[Service]\nBindReadOnlyPaths=/sys\n"
 
 
 def install(disk: Path, image: Path, addresses: Mapping[str, str], *, is_guest: bool) -> None:
