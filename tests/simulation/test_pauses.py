@@ -275,6 +275,24 @@ def test_tolerated_pauses_ban_a_node_only_when_they_have_gone_on_for_minutes(tro
 
 
 @pytest.mark.release
+@pytest.mark.parametrize("is_leader", [False, True])
+@pytest.mark.parametrize("has_ended", [False, True])
+def test_a_loss_of_packets_bans_a_node_only_while_it_goes_on(is_leader: bool, has_ended: bool) -> None:
+    cluster = running(3, parts=True)
+    cluster.world.run(16)
+    leader = cluster.nodes[0].node.state.leader
+    lossy = leader if is_leader else (leader + 1) % 3
+    for peer in sorted({0, 1, 2} - {lossy}):
+        cluster.network.make_flaky(lossy, peer)
+    cluster.world.run(13)
+    if has_ended:
+        cluster.network.heal()
+    cluster.world.run(16)
+    is_banned = any("its link fails" in line for line in cluster.world.trace)
+    assert is_banned != has_ended
+
+
+@pytest.mark.release
 def test_one_link_that_is_silent_within_the_tolerance_bans_neither_end() -> None:
     cluster = running(3)
     known = len(cluster.world.trace)

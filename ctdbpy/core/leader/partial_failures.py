@@ -218,9 +218,16 @@ class PartialFailures:
         if part not in _HARMS_OTHERS:
             return False
         action = actions.BAN_FOR_PART
-        if part is Part.LINK and (self._has_seen_pause(pnn) or HOST_PAUSED in self._reports[pnn]):
+        if part is Part.LINK and not self._is_losing_packets(pnn):
             action = actions.BAN_FOR_PAUSES
         return state.action_policy.is_due(action, self._worse_for_s(pnn, part))
+
+    def _is_losing_packets(self, pnn: int) -> bool:
+        """Whether a slow node's answers are late even now, and no pause explains that."""
+        if self._has_seen_pause(pnn) or HOST_PAUSED in self._reports[pnn]:
+            return False
+        # The reports cover a whole window, so they outlast a loss that the second path has ended.
+        return self._promptness.is_still_late(pnn)
 
     def _has_seen_pause(self, pnn: int) -> bool:
         state = self._state

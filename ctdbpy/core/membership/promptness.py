@@ -22,6 +22,8 @@ LATE_S: Final = 0.15
 WINDOW, PROMPT_MAX, SLOW_MIN = 30, 1, 7
 #: One pause makes many answers in a row late. So a slow node has been late at this many separate times.
 TIMES_MIN: Final = 3
+#: A node is still late if one of so many last answers was.
+RECENT: Final = 4
 
 
 @dataclass(slots=True)
@@ -46,14 +48,24 @@ class Promptness:
             self._routing.call(pnn, Control.GET_PNN).when_done(partial(self._on_answer, ping))
         return self._is_prompt
 
+    def is_still_late(self, pnn: int) -> bool:
+        """Whether a node's last answers show lateness. For this node itself, those of any peer count."""
+        peers = list(self._pings) if pnn == self._state.pnn else [pnn]
+        return any(self._late_answers(each, RECENT) for each in peers)
+
+    def _late_answers(self, pnn: int, count: int) -> list[float]:
+        """Return when the late ones of the last `count` pings were answered; now, if they still wait."""
+        last = list(self._pings.get(pnn, ()))[-count:]
+        pings = [(each.sent_s, each.answered_s or self._state.now_s) for each in last]
+        return [answered_s for sent_s, answered_s in pings if answered_s - sent_s > LATE_S]
+
     def _on_answer(self, ping: _Ping) -> None:
         ping.answered_s = self._state.now_s
 
     def _evaluate(self, pnn: int) -> bool | None:
-        pings = [(each.sent_s, each.answered_s or self._state.now_s) for each in self._pings[pnn]]
-        if len(pings) < WINDOW:
+        if len(self._pings[pnn]) < WINDOW:
             return None
-        late = [answered_s for sent_s, answered_s in pings if answered_s - sent_s > LATE_S]
+        late = self._late_answers(pnn, WINDOW)
         if len(late) <= PROMPT_MAX:
             return True
         times = 1 + sum(later - earlier > LATE_S for earlier, later in pairwise(late))
