@@ -203,7 +203,7 @@ def _plan_settings(plan: Plan, export: Export, states: _States) -> Export:
     """Check the fields that change against the servers and the file system."""
     old = plan.document.find(export)
     for pnn, state in states.items():
-        reason = _why_not_set(export, old, state)
+        reason = _why_not_understood(export, state) or _why_not_set(export, old, state)
         if reason:
             raise ServiceError(f"cannot export {export.path!r} in this way: on node {pnn}, {reason}")
     directories.require_supported(plan, export, "export")
@@ -219,14 +219,19 @@ def _plan_settings(plan: Plan, export: Export, states: _States) -> Export:
     return export
 
 
-def _why_not_set(export: Export, old: Export | None, state: NfsState) -> str:
-    """Why a server cannot have a setting that is new to an export, or ""."""
+def _why_not_understood(export: Export, state: NfsState) -> str:
+    """Why a node would ignore a part of an export, or ""."""
     if not state.get("can_nest") and release_0_4.reduced(export) != export:
         return "an older release runs; upgrade it first"
     if state["is_ganesha"] and not export.adopted:
         for rule in export.rules:
             for name in rule.further:
                 return f"NFS-Ganesha has no option {name!r}"
+    return ""
+
+
+def _why_not_set(export: Export, old: Export | None, state: NfsState) -> str:
+    """Why a server cannot have a setting that is new to an export, or ""."""
     had_kerberos = old is not None and old.uses_kerberos
     if export.uses_kerberos and not had_kerberos and not state.get("has_kerberos"):
         return "Kerberos needs a domain; see 'ctdbctl domain join'"

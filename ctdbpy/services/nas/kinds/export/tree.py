@@ -39,22 +39,7 @@ def root_conflicts(exports: list[Export]) -> Iterator[Conflict]:
     root = next((each for each in exports if each.v4_root), None)
     if root is None:
         return
-    by_path = {each.path: each for each in exports}
-    by_id = {each.id: each for each in exports}
-    above = {path: each for each in exports for path in at_and_above(each.path) if path != "/"}
-    for export in exports:
-        place = nesting.v4_path(export.path, root.path)
-        other = above.get(place) or next(filter(None, map(by_path.get, at_and_above(place))), None)
-        if export is not root and (export.v4_root or export.pseudo):
-            why = f"{export} has a place of its own in that tree; keep only one of the two"
-        elif not place and export.versions == [4]:
-            why = f"{export} lies outside it, and has no NFSv3"
-        elif other:
-            why = f"the NFSv4 path {place!r} of {export} overlaps {other}; rename one directory"
-        elif place and (other := by_id.get(nesting.second_id(export.id))):
-            why = f"{export} then also needs the id of {other}"
-        else:
-            continue
+    for export, other, why in _misfits(root, exports):
         for each in (export, other or export, root):
             yield each.key, f"cannot have {root.path!r} as the NFSv4 root: {why}"
 
@@ -102,6 +87,27 @@ def _nested_pairs(exports: list[Export]) -> Iterator[tuple[Export, Export]]:
         for outer in filter(None, map(by_path.get, at_and_above(inner.path))):
             if outer is not inner:
                 yield inner, outer
+
+
+def _misfits(root: Export, exports: list[Export]) -> Iterator[tuple[Export, Export | None, str]]:
+    """Each export that does not fit, with another one that is in its way, and the reason."""
+    by_path = {each.path: each for each in exports}
+    by_id = {each.id: each for each in exports}
+    above = {path: each for each in exports for path in at_and_above(each.path) if path != "/"}
+    for export in exports:
+        place = nesting.v4_path(export.path, root.path)
+        other = above.get(place) or next(filter(None, map(by_path.get, at_and_above(place))), None)
+        if export is not root and (export.v4_root or export.pseudo):
+            why = f"{export} has a place of its own in that tree; keep only one of the two"
+        elif not place and export.versions == [4]:
+            why = f"{export} lies outside it, and has no NFSv3"
+        elif other:
+            why = f"the NFSv4 path {place!r} of {export} overlaps {other}; rename one directory"
+        elif place and (other := by_id.get(nesting.second_id(export.id))):
+            why = f"{export} then also needs the id of {other}"
+        else:
+            continue
+        yield export, other, why
 
 
 def _require_free_root(plan: Plan, root: Export, exports: list[Export], states: Collection[NfsState]) -> None:
