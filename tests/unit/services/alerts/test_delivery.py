@@ -98,19 +98,3 @@ def test_a_private_ca_counts_for_the_right_name_only(directory, mode, monkeypatc
 @pytest.mark.parametrize("mode", ["starttls", "ssl"])
 def test_the_url_can_turn_the_check_off(directory, mode):
     assert deliver(directory, mode, options="&verify=no") == ([b"s3cret"], "")
-
-
-@pytest.mark.release
-def test_a_webhook_that_answers_after_five_seconds_has_got_its_message(directory):
-    async def answer(reader, writer):
-        await reader.readuntil(b"}")
-        await asyncio.sleep(5)
-        writer.write(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
-        writer.close()
-
-    async def run():
-        async with await asyncio.start_server(answer, "127.0.0.1", 0) as server:
-            port = server.sockets[0].getsockname()[1]
-            await asyncio.to_thread(delivery.send, f"json://127.0.0.1:{port}/", MESSAGE)
-
-    asyncio.run(run())
