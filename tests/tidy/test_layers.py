@@ -175,7 +175,6 @@ def test_code_waits_for_events_or_polls_with_the_one_helper() -> None:
 
     may_sleep = (
         *("ctdbpy/waiting.py", "ctdbpy/lab/", "tests/cluster/", "tests/interop/"),
-        "tests/unit/services/alerts/test_delivery.py",  # It plays a slow receiver.
         # These sample, or keep a pace. They wait for nothing.
         *(
             "ctdbpy/services/clients/actions.py",
