@@ -40,7 +40,9 @@ END_OF_FILE = 0xC0000011
 SHARING_VIOLATION = 0xC0000043
 LOCK_CONFLICT, LOCK_NOT_GRANTED, RANGE_NOT_LOCKED = 0xC0000054, 0xC0000055, 0xC000007E
 
+READ_DATA, WRITE_DATA = 0x1, 0x2
 READ_ATTRIBUTES = 0x80
+WRITE_DAC = 0x40000
 READ, READ_AND_WRITE = 0x120089, 0x12019F
 DELETE = 0x10000
 OPEN, CREATE_NEW, OPEN_IF, OVERWRITE_IF = 1, 2, 3, 5
@@ -54,6 +56,7 @@ _ID_BOTH_DIRECTORY = 37
 _RESTART = 1
 _QUERY_NETWORK_INTERFACE_INFO, _INTERFACE_BYTES = 0x1401FC, 152
 _NAMES_CHANGE = 3
+_INFO_SECURITY, _DACL = 3, 4
 
 
 class SmbCommand(IntEnum):
@@ -71,6 +74,7 @@ class SmbCommand(IntEnum):
     IOCTL = 11
     QUERY_DIRECTORY = 14
     CHANGE_NOTIFY = 15
+    SET_INFO = 17
 
 
 Request = tuple[SmbCommand, bytes]
@@ -129,6 +133,7 @@ class SmbConnection:
 
     A client that reconnects names its `previous` session, and the server ends that one. With a `guid`
     it is that Windows machine: it speaks SMB 3.1.1, and signs. With `kerberos` it logs in by a ticket.
+    `source` is the client's own address. Without a `share` it only logs in; see `connect_tree`.
     """
 
     def __init__(
@@ -143,16 +148,20 @@ class SmbConnection:
         previous: int = 0,
         guid: bytes = b"",
         kerberos: Kerberos | None = None,
+        source: str = "",
     ) -> None:
+        self._address = address
         self._signing = Signing() if guid else None
-        self._socket = socket.create_connection((address, PORT), connect_timeout_s)
+        self._socket = socket.create_connection(
+            (address, PORT), connect_timeout_s, (source, 0) if source else None
+        )
         self._socket.settimeout(timeout_s)
         self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self._buffer = b""
         self._next_id = 0
         self.session = 0
-        self._tree = 0
-        path = f"\\\\{address}\\{share}".encode("utf-16-le")
+        #: The id of the tree connect that requests go to.
+        self.tree = 0
         try:
             self._negotiate(guid)
             key = (
@@ -162,9 +171,8 @@ class SmbConnection:
             )
             if self._signing:
                 self._signing.start(key)
-            self.call(
-                (SmbCommand.TREE_CONNECT, struct.pack("<HHHH", 9, 0, _HEADER.size + 8, len(path)) + path)
-            )
+            if share:
+                self.connect_tree(share)
         except BaseException:
             self.close()
             raise
@@ -179,6 +187,13 @@ class SmbConnection:
 
     def close(self) -> None:
         self._socket.close()
+
+    def connect_tree(self, share: str) -> int:
+        """Make a further share the session's `tree`, and return its maximal access. Raises as `call` does."""
+        path = f"\\\\{self._address}\\{share}".encode("utf-16-le")
+        self.tree = 0
+        request = struct.pack("<HHHH", 9, 0, _HEADER.size + 8, len(path)) + path
+        return int.from_bytes(self.call((SmbCommand.TREE_CONNECT, request)).body[12:16], "little")
 
     def send(self, request: Request, *, is_replay: bool = False) -> int:
         """Send a request and return its message id."""
@@ -195,7 +210,7 @@ class SmbConnection:
             0,
             message_id,
             0,
-            self._tree,
+            self.tree,
             self.session,
             b"",
         )
@@ -219,7 +234,7 @@ class SmbConnection:
             if end > len(data):
                 break
             fields = _HEADER.unpack_from(data, at + 4)
-            self._tree, self.session = self._tree or fields[10], self.session or fields[11]
+            self.tree, self.session = self.tree or fields[10], self.session or fields[11]
             if self._signing and fields[3] != PENDING:
                 is_last_of_login = fields[4] == SmbCommand.SESSION_SETUP and fields[3] == OK
                 self._signing.incoming(data[at + 4 : end], is_last_of_login=is_last_of_login)
@@ -381,6 +396,12 @@ def list_directory(handle: bytes, *, first: bool) -> Request:
     offset = _HEADER.size + 32
     head = struct.pack("<HBBI16sHHI", 33, _ID_BOTH_DIRECTORY, flags, 0, handle, offset, len(pattern), 65536)
     return SmbCommand.QUERY_DIRECTORY, head + pattern
+
+
+def set_acl(handle: bytes, descriptor: bytes) -> Request:
+    """Give a file the DACL of a self-relative security descriptor."""
+    head = struct.pack("<HBxIH2xI16s", 33, _INFO_SECURITY, len(descriptor), _HEADER.size + 32, _DACL, handle)
+    return SmbCommand.SET_INFO, head + descriptor
 
 
 def watch(handle: bytes) -> Request:

@@ -21,6 +21,7 @@ from ctdbpy.wire.xdr import XdrReader
 NFS_PORT: Final = 2049
 #: A write with this flag is on stable storage when it is answered.
 FILE_SYNC: Final = 2
+LISTING_BYTES: Final = 4096
 #: Linux's `timeo` for TCP.
 _TIMEOUT_S: Final = 60.0
 _RETRY_S: Final = 0.25
@@ -136,6 +137,14 @@ class NfsMount(ABC):
     @abstractmethod
     def size(self, file: NfsFile) -> int:
         """Ask the server for a file's size, as Linux does before it appends under a new lock."""
+
+    @abstractmethod
+    def look_up(self, name: str) -> NfsFile:
+        """Find a file without opening it. The server then checks its permissions at each read and write."""
+
+    @abstractmethod
+    def check_listing(self, directory: str) -> None:
+        """Ask for the first entries of a directory, to see whether the server refuses that."""
 
     def close(self, file: NfsFile) -> None:
         """Release a file's locks, and close it."""

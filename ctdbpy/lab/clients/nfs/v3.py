@@ -14,6 +14,7 @@ from ctdbpy.errors import LabError
 from ctdbpy.lab.clients.nfs.callbacks import Notice
 from ctdbpy.lab.clients.nfs.mount import (
     FILE_SYNC,
+    LISTING_BYTES,
     NFS_PORT,
     NfsError,
     NfsFile,
@@ -29,7 +30,7 @@ from ctdbpy.wire.xdr import XdrReader, opaque, uint
 
 _MOUNTD: Final = RpcService("mountd", oncrpc.MOUNT, 3)
 _MNT, _UMNT = 1, 3
-_GETATTR, _LOOKUP, _READ, _WRITE, _CREATE = 1, 3, 6, 7, 8
+_GETATTR, _LOOKUP, _READ, _WRITE, _CREATE, _READDIR = 1, 3, 6, 7, 8, 16
 _LOCK, _UNLOCK = 2, 4
 _UNCHECKED: Final = 0
 #: The sizes of fattr3 and wcc_attr, and where the former has the file's size.
@@ -57,11 +58,8 @@ class Nfs3Mount(NfsMount):
     """It reclaims its locks when its machine gets an SM_NOTIFY about this server, with a new state number."""
 
     def open(self, name: str, *, create: bool = True, mode: int = 0o666, write: bool = True) -> NfsFile:
-        *directories, last = name.encode().split(b"/")
-        directory = self._root
-        for each in directories:
-            directory = self._request(self._nfs, _LOOKUP, opaque(directory) + opaque(each)).opaque()
-        place = opaque(directory) + opaque(last)
+        directory, _slash, last = name.rpartition("/")
+        place = opaque(self.look_up(directory).handle) + opaque(last.encode())
         try:
             found = self._request(self._nfs, _LOOKUP, place)
         except NfsError as error:
@@ -114,6 +112,17 @@ class Nfs3Mount(NfsMount):
         reply = self._request(self._nfs, _GETATTR, opaque(file.handle))
         reply.read(_SIZE_OFFSET)
         return int.from_bytes(reply.read(8), "big")
+
+    def check_listing(self, directory: str) -> None:
+        self._request(
+            self._nfs, _READDIR, opaque(self.look_up(directory).handle) + hypers(0, 0) + uint(LISTING_BYTES)
+        )
+
+    def look_up(self, name: str) -> NfsFile:
+        handle = self._root
+        for part in filter(None, name.split("/")):
+            handle = self._request(self._nfs, _LOOKUP, opaque(handle) + opaque(part.encode())).opaque()
+        return NfsFile(name, handle)
 
     def _mount(self, path: str) -> None:
         self._path = opaque(path.encode())

@@ -14,6 +14,7 @@ from typing import Final, TypeVar
 from ctdbpy.errors import LabError
 from ctdbpy.lab.clients.nfs.mount import (
     FILE_SYNC,
+    LISTING_BYTES,
     NFS_PORT,
     NfsError,
     NfsFile,
@@ -29,7 +30,7 @@ from ctdbpy.wire.xdr import XdrReader, opaque, uint
 
 _COMPOUND, _MINOR_VERSION = 1, 1
 _CLOSE, _GETATTR, _GETFH, _LOCK, _LOCKU, _LOOKUP, _OPEN = 4, 9, 10, 12, 14, 15, 18
-_PUTFH, _PUTROOTFH, _READ, _WRITE = 22, 24, 25, 38
+_PUTFH, _PUTROOTFH, _READ, _READDIR, _WRITE = 22, 24, 25, 26, 38
 _EXCHANGE_ID, _CREATE_SESSION, _DESTROY_SESSION = 42, 43, 44
 _SEQUENCE, _DESTROY_CLIENTID, _RECLAIM_COMPLETE = 53, 57, 58
 #: Attributes.
@@ -37,6 +38,7 @@ _SIZE, _LEASE_TIME, _MODE = 4, 10, 33
 _CLAIM_NULL, _CLAIM_PREVIOUS, _CLAIM_FH = 0, 1, 4
 _NO_CREATE, _CREATE_UNCHECKED = uint(0), uints(1, 0)
 _ACCESS_READ, _ACCESS_BOTH = 1, 3
+_ANONYMOUS_STATEID: Final = bytes(16)
 _WRITE_LOCK: Final = 2
 _TO_THE_END: Final = (1 << 64) - 1
 #: EXCHGID4_FLAG_SUPP_MOVED_REFER and BIND_PRINC_STATEID.
@@ -108,6 +110,14 @@ class Nfs4Mount(NfsMount):
 
     def size(self, file: NfsFile) -> int:
         return self._persist(lambda: self._attribute(_put(file.handle), _SIZE))
+
+    def look_up(self, name: str) -> NfsFile:
+        found = self._persist(lambda: self._in_session(_put(self._root), *_lookups(name), uint(_GETFH)))
+        return NfsFile(name, found.opaque(), open_stateid=_ANONYMOUS_STATEID)
+
+    def check_listing(self, directory: str) -> None:
+        listing = uint(_READDIR) + hypers(0, 0) + uints(LISTING_BYTES, LISTING_BYTES, 0)
+        self._persist(lambda: self._in_session(_put(self._root), *_lookups(directory), listing))
 
     def _mount(self, path: str) -> None:
         self._nfs = self._connect(RpcService("nfs", oncrpc.NFS, 4, NFS_PORT))
