@@ -55,6 +55,8 @@ def test_in_a_browser_a_new_user_gets_a_share_with_files_and_is_the_busiest(lab)
         see(browser, "#tasks", "is added")
         browser.click("[data-form=share-grant][data-subject=plans]")
         submit(browser, account="nina")
+        see(browser, "#ask-preview", "gains write")
+        submit(browser)
         see(browser, "#tasks", "'nina' may write")
         lab.client.shell(f"{put} nina%{PASSWORD}")
         with open_file("clerk"), writing(open_file("nina")):

@@ -76,6 +76,8 @@ ACTIONS: Final[Mapping[str, Action]] = {
     "user-add": Action(users.add, "Add user", "'{user}'"),
     "user-set": Action(users.set_, "Change user", "'{user}'"),
     "user-password": Action(users.set_password, "Set password", "of '{user}'"),
+    "user-disable": Action(users.disable, "Disable user", "'{user}'"),
+    "user-enable": Action(users.enable, "Enable user", "'{user}'"),
     "user-remove": Action(users.remove, "Remove user", "'{user}'"),
     "group-add": Action(users.add_group, "Add group", "'{group}'"),
     "group-remove": Action(users.remove_group, "Remove group", "'{group}'"),

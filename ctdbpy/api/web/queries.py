@@ -11,13 +11,15 @@ from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, Final
 
-from ctdbpy.admin.commands import alerts, clients, domain, exports, luns, shares, users
+from ctdbpy.admin.commands import access, alerts, clients, domain, exports, luns, shares, users
 from ctdbpy.admin.commands.answers import to_json_data
 from ctdbpy.admin.commands.definition import Command
 from ctdbpy.api.command_runner import CommandRunner, cache_key
 from ctdbpy.client.tasks import spawn
 from ctdbpy.errors import CtdbpyError
 
+#: Each is named after its action. As a query it is a dry run, whatever the request says.
+_DRY_RUNS: Final[Mapping[str, Command]] = {"share-grant": shares.grant, "share-revoke": shares.revoke}
 QUERIES: Final[Mapping[str, Command]] = {
     "shares": shares.list_,
     "exports": exports.list_,
@@ -32,9 +34,11 @@ QUERIES: Final[Mapping[str, Command]] = {
     "why-file": clients.why_file,
     "plan-close": clients.plan_close,
     "domain": domain.status,
+    "access": access.access,
+    **_DRY_RUNS,
 }
 #: These are for administrators. Any role may run the others.
-ADMIN_QUERIES: Final = ("directories", "groups")
+ADMIN_QUERIES: Final = ("directories", "groups", "access", *_DRY_RUNS)
 #: Further queries are refused, not queued.
 RUNNING_MAX: Final = 9
 
@@ -49,6 +53,8 @@ class SlowQueries:
 
     async def ask(self, name: str, arguments: Mapping[str, Any]) -> dict[str, Any]:
         """The answer as JSON data, or `{"error": why}`. The query goes on if the caller is cancelled."""
+        if name in _DRY_RUNS:
+            arguments = {**arguments, "dry_run": True}
         key = cache_key(name, (), arguments)
         if key not in self._running:
             if len(self._running) >= RUNNING_MAX:

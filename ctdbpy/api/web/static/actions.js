@@ -5,7 +5,7 @@
 import { byId, formatClock, pluralize, h, formatLatency, timeElement, withNodeNames, nodeName, now, show } from "./dom.js";
 import { mayAct } from "./cluster.js";
 import { dialog, loadDialog, readFields, renderFields } from "./dialog.js";
-import { LoggedOut, Refusal, actionOf, post, session } from "./session.js";
+import { LoggedOut, Refusal, actionOf, post, query, session } from "./session.js";
 
 const BANS = [["5 minutes", 300], ["1 hour", 3600], ["1 day", 86400]];
 
@@ -86,7 +86,8 @@ export function confirmClusterAction(name) {
 
 // Shows an action's question and `fields`, and runs it with `values` and what `convert` makes of the entries.
 // With `staysOpen`, the form waits for the result, so that a refusal loses no input.
-export async function openForm(name, { subject, values = {}, fields = [], hint, question, staysOpen, convert = (entries) => entries, onDone }) {
+// With `preview`, which renders the answer of a dry run, the action runs only with entries whose dry run is shown.
+export async function openForm(name, { subject, values = {}, fields = [], hint, question, staysOpen, preview, convert = (entries) => entries, onDone }) {
   const action = actionOf(name);
   const title = subject ? `${action.title}: ${subject}` : action.title;
   const ask = () => post("question", { ...values, action: name });
@@ -104,7 +105,37 @@ export async function openForm(name, { subject, values = {}, fields = [], hint, 
     button.textContent = asked.warning ? `${action.title} anyway` : action.title;
   };
   showQuestion();
-  dialog(title, [consequence, hint && h("p", { class: "note" }, hint), renderFields(fields), result], [button], async () => {
+
+  const effects = h("div", { id: "ask-preview", "aria-live": "polite" });
+  const inputs = h("div", {}, renderFields(fields));
+  let previewed = null;
+  const dropPreview = () => {
+    previewed = null;
+    effects.replaceChildren();
+    button.textContent = "Show what changes";
+  };
+  const showPreview = async (entries) => {
+    const waiting = h("progress", { "aria-label": "checking the files" });
+    result.textContent = "";
+    effects.replaceChildren(waiting);
+    const answer = await query(name, { ...values, ...entries });
+    // The user may have changed an entry meanwhile.
+    if (!waiting.isConnected) return;
+    if (answer.error) {
+      dropPreview();
+      result.textContent = withNodeNames(answer.error);
+    } else {
+      previewed = JSON.stringify(entries);
+      show(effects, preview(answer));
+      button.textContent = action.title;
+    }
+  };
+  if (preview) {
+    inputs.oninput = dropPreview;
+    dropPreview();
+  }
+
+  dialog(title, [consequence, hint && h("p", { class: "note" }, hint), inputs, effects, result], [button], async () => {
     const entries = convert(readFields(fields));
     button.disabled = true;
     // Another node may have failed while the question was open.
@@ -113,6 +144,8 @@ export async function openForm(name, { subject, values = {}, fields = [], hint, 
     if (!button.isConnected || !byId("ask").open) return;
     if (asked.warning && asked.warning !== before) {
       showQuestion();
+    } else if (preview && previewed !== JSON.stringify(entries)) {
+      await showPreview(entries);
     } else {
       if (staysOpen) result.replaceChildren(h("progress", { "aria-label": "running" }));
       else byId("ask").close();

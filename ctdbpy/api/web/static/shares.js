@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-3.0-or-later
 // SMB shares and NFS exports: whether they are served, how full they are, and the forms that change them.
 
+import { accessButton, openAccess, renderChanges } from "./access.js";
 import { formButton, openForm } from "./actions.js";
 import { byId, cardTable, formatBytes, h, note, pluralize, show, stateLabel, svg, timeElement, withNodeNames } from "./dom.js";
 import { query } from "./session.js";
@@ -83,8 +84,8 @@ function renderRow(row, status) {
       ? [(row.quota_bytes || spaceLevel(row) !== "OK") && svg("svg", { class: "usage", "aria-hidden": "true" }, svg("rect", { class: spaceLevel(row), width: `${percentUsed(row)}%`, height: "100%" })),
         h("small", {}, `${row.quota_bytes ? "Quota" : "File system"}: ${percentUsed(row)} % used, ${freeSpace(row)}`)]
       : "–",
-    [accessOf(row), row.share && row.is_managed && !row.purposes.includes("homes")
-      && h("div", {}, formButton("share-grant", "Grant…", name), " ", formButton("share-revoke", "Revoke…", name))],
+    [accessOf(row), row.share && h("div", {}, accessButton(name), " ", row.is_managed && !row.purposes.includes("homes")
+      && [formButton("share-grant", "Grant…", name), " ", formButton("share-revoke", "Revoke…", name)])],
     row.is_managed
       ? [formButton(`${kind}-set`, "Change…", name), " ", row.snapshots ? formButton(`${kind}-snapshot`, "Snapshot…", name) : null, " ",
         row.share ? formButton("share-continuous", "Availability…", name) : null, " ", formButton(`${kind}-remove`, "Remove…", name)]
@@ -98,10 +99,19 @@ const featuresOf = (row) => [row.admits_guests && "guests", row.is_continuous &&
 const nameIn = (row) => (name) => name.replace("%S", row.share.toLowerCase() === "homes" ? "its owner" : row.share);
 
 function accessOf(row) {
-  const access = row.is_read_only ? "read-only" : row.clients?.some((each) => each.includes("(")) ? "by client" : "read, write";
-  const lines = [["may connect", row.allow], [row.is_read_only ? "read" : "write", row.write], ["read", row.read]].filter(([, names]) => names?.length);
-  if (!row.read?.length && !row.write?.length) return [access, h("small", {}, (row.allow?.map(nameIn(row)) ?? row.clients).join(", ") || (row.share ? "all users" : ""))];
-  return lines.map(([what, names]) => h("small", {}, `${what}: ${names.map(nameIn(row)).join(", ")}`));
+  if (!row.share) {
+    const hasOwnOptions = row.clients.some((each) => each.includes("("));
+    return [row.is_read_only ? "read-only" : hasOwnOptions ? "by client" : "read, write", h("small", {}, row.clients.join(", "))];
+  }
+  const lines = [
+    ["may connect", row.allow.length || row.read.length || row.write.length ? row.allow : ["all users"]],
+    [row.is_read_only ? "read" : "write", row.write],
+    ["read", row.read],
+    ["refused", row.deny],
+    ["only from", row.hosts_allow],
+  ].filter(([, names]) => names.length);
+  const summary = row.access.replace(/^ro$/, "read-only").replace(/^rw only/, "read; write only").replace(/^rw/, "read, write");
+  return [summary, lines.map(([what, names]) => h("small", {}, `${what}: ${names.map(nameIn(row)).join(", ")}`))];
 }
 
 // -- forms ----------------------------------------------------------------------------------------------
@@ -117,6 +127,7 @@ const OWNERS = [
   { name: "group", label: "Group that can write (optional)", suggest: suggestGroups, help: "Owner and group apply to a new or empty directory." },
 ];
 const ACCOUNT = { name: "account", label: "User or @group", required: true };
+const INCLUDE_OTHERS = { name: "include_others", label: "Go on if other users gain or lose, too (--include-others)", value: false };
 const NEW_SHARE = { admits_guests: false, hosts_allow: [], allow: [], read: [], write: [], purposes: [], is_read_only: false, is_browseable: true, has_acls: true, snapshots: "" };
 const storageFields = (row) => [
   { name: "quota", label: "Quota", value: row.quota_bytes ? formatBytes(row.quota_bytes) : "", help: "Such as 500G. Needs CephFS or GlusterFS." },
@@ -172,13 +183,19 @@ export const FORMS = {
     convert: (entries) => ({ ...shareEntries(entries), allow_all: entries.allow?.length === 0, no_readers: entries.read?.length === 0, no_writers: entries.write?.length === 0 }),
   }),
   "share-adopt": (share) => openForm("share-adopt", { staysOpen: true, subject: share, values: { shares: [share] } }),
+  "share-access": (share) => openAccess(share, suggestNames),
   "share-grant": (share) => openForm("share-grant", {
-    staysOpen: true, subject: share, values: { share },
-    fields: [{ ...ACCOUNT, suggest: suggestNames }, { name: "read_only", label: "Only let them read", value: false }],
+    staysOpen: true, preview: renderChanges, subject: share, values: { share },
+    fields: [
+      { ...ACCOUNT, suggest: suggestNames },
+      { name: "read_only", label: "Only let them read", value: false },
+      { name: "include_closed", label: "Also let them into closed folders (--include-closed)", value: false },
+      INCLUDE_OTHERS,
+    ],
   }),
   "share-revoke": (share) => openForm("share-revoke", {
-    staysOpen: true, subject: share, values: { share },
-    fields: [{ ...ACCOUNT, suggest: () => ["write", "read", "allow"].flatMap((each) => shareOf(share)[each]) }],
+    staysOpen: true, preview: renderChanges, subject: share, values: { share },
+    fields: [{ ...ACCOUNT, suggest: () => ["write", "read", "allow"].flatMap((each) => shareOf(share)[each]) }, INCLUDE_OTHERS],
   }),
   "share-snapshot": (share) => openForm("share-snapshot", { subject: share, values: { share } }),
   "share-continuous": (share) => openForm("share-continuous", {

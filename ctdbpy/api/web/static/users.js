@@ -32,11 +32,12 @@ export function showUsers() {
     list.error ? note(withNodeNames(list.error)) : !users.length && note(list.at ? "No local user found." : "Asking for the users…"));
 }
 
-const renderUser = ({ user, description, groups, can_log_in, is_managed }) => ({ key: user, cells: [
-  [user, !can_log_in && h("span", { class: "badge" }, "cannot log in"), description && h("small", {}, description)],
+const renderUser = ({ user, description, groups, can_log_in, is_disabled, is_managed }) => ({ key: user, cells: [
+  [user, !can_log_in && h("span", { class: "badge" }, is_disabled ? "disabled" : "cannot log in"), description && h("small", {}, description)],
   groups.join(", "),
   is_managed
-    ? [formButton("user-set", "Change…", user), " ", formButton("user-password", "Password…", user), " ", formButton("user-remove", "Remove…", user)]
+    ? [formButton("user-set", "Change…", user), " ", formButton("user-password", "Password…", user), " ",
+      is_disabled ? formButton("user-enable", "Enable…", user) : formButton("user-disable", "Disable…", user), " ", formButton("user-remove", "Remove…", user)]
     : h("small", { title: "See 'ctdbctl user adopt'" }, "made by hand"),
 ] });
 
@@ -57,6 +58,8 @@ export const FORMS = {
     });
   },
   "user-password": (user) => openForm("user-password", { staysOpen: true, subject: user, values: { user }, fields: [PASSWORD] }),
+  "user-disable": (user) => openForm("user-disable", { subject: user, values: { user } }),
+  "user-enable": (user) => openForm("user-enable", { subject: user, values: { user } }),
   "user-remove": (user) => openForm("user-remove", { subject: user, values: { user } }),
   "group-add": () => openForm("group-add", { staysOpen: true, fields: [{ name: "group", label: "Name", required: true }] }),
   "group-remove": (group) => openForm("group-remove", { subject: group, values: { group } }),

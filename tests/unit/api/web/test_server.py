@@ -17,7 +17,7 @@ import aiohttp
 import pytest
 
 from ctdbpy.admin.access.login_links import PAGE_SOCKET, make_link
-from ctdbpy.admin.commands.definition import Role
+from ctdbpy.admin.commands.definition import DEFINITIONS, Role
 from ctdbpy.admin.commands.table import ROLES
 from ctdbpy.api.command_runner import CommandRunner
 from ctdbpy.api.web import live, queries
@@ -186,6 +186,17 @@ def test_wrong_orders_are_refused(daemon: Daemon) -> None:
 def test_each_query_needs_the_role_of_its_command() -> None:
     for name, query in queries.QUERIES.items():
         assert ROLES[query] == (Role.ADMINISTER if name in queries.ADMIN_QUERIES else Role.VIEW)
+
+
+def test_a_change_that_is_asked_as_a_query_is_only_a_dry_run() -> None:
+    class Runner:
+        async def run_uncached(self, command, *, pool, **arguments):
+            return arguments
+
+    changes = [name for name, query in queries.QUERIES.items() if DEFINITIONS[query].is_change]
+    assert changes
+    for name in changes:
+        assert asyncio.run(queries.SlowQueries(Runner()).ask(name, {"dry_run": False})) == {"dry_run": True}
 
 
 def test_queries_that_hang_are_limited_and_do_not_block_the_verdict(daemon: Daemon, monkeypatch) -> None:
