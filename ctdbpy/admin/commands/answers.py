@@ -39,6 +39,7 @@ class AccessChange(Answer):
         count: The number of files and folders.
         paths: The first 20 of them, relative to the share.
         creator: If set, the change is about the files that this user makes later in these folders, by SMB.
+            If the user makes them through another share, `via SHARE` follows.
     """
 
     share: str

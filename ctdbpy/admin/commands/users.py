@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
+from collections.abc import Callable, Collection
 from dataclasses import dataclass, replace
 from typing import TypeVar
 
@@ -23,6 +24,7 @@ from ctdbpy.admin.nas.change import (
     require_ready,
     run_here,
 )
+from ctdbpy.admin.nas.preview import Preview, disconnect_losers, preview
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.errors import ClientError, InvalidArgument, NotFound
 from ctdbpy.services.nas.document import Document
@@ -163,7 +165,7 @@ def set_(
         text = old.description if description is None else description.strip()
         return put(replace(old, groups=sorted({*old.groups, *joined} - left), description=text))
 
-    outcome = change(cluster, edit, is_dry_run=dry_run)
+    outcome = _change_accounts(cluster, edit, is_dry_run=dry_run)
     if dry_run:
         return dry_run_of(cluster, outcome)
     outcome.require_success(f"cannot change {User(user)}")
@@ -318,7 +320,7 @@ def _remove(cluster: Cluster, asked: User | Group, *, is_dry_run: bool) -> Done:
 
     require_ready(cluster)
     keys = [share.key for share in naming(read(cluster).document)]
-    outcome = change(cluster, edit, with_shares=bool(keys), keep=keys, is_dry_run=is_dry_run)
+    outcome = _change_accounts(cluster, edit, shares=keys, is_dry_run=is_dry_run)
     if is_dry_run:
         return dry_run_of(cluster, outcome)
     old = _find(outcome.before, asked)
@@ -330,6 +332,33 @@ def _remove(cluster: Cluster, asked: User | Group, *, is_dry_run: bool) -> Done:
         )
     note = "; hosts that had the account before its adoption keep it" * old.adopted
     return Done(f"{old} is removed; its files keep the id {old.id}{note}", warning=outcome.warning)
+
+
+def _change_accounts(
+    cluster: Cluster, edit: Callable[[Current], Changes], *, is_dry_run: bool, shares: Collection[str] = ()
+) -> Outcome:
+    """Make a change, and disconnect those who lose by it. shares: the keys of those that it changes, too.
+
+    The nodes end the sessions of a user who leaves a group. But a share may also refuse a group that the user
+    joins, or force the account on other users.
+    """
+    found = Preview()
+
+    def review(planned: Outcome) -> None:
+        nonlocal found
+        if is_dry_run or not planned.before.is_on(SambaSetup()):
+            return
+        try:
+            found = preview(cluster, planned, is_deep=False)
+        except ClientError as error:
+            planned.warnings.append(f"its effect on SMB connections was not checked: {error}")
+
+    outcome = change(
+        cluster, edit, with_shares=bool(shares), keep=shares, is_dry_run=is_dry_run, review=review
+    )
+    if not outcome.failures:
+        disconnect_losers(cluster, found, outcome)
+    return outcome
 
 
 def _read_accounts(cluster: Cluster) -> tuple[Document, dict[str, bool]]:

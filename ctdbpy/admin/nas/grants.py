@@ -9,8 +9,8 @@ from dataclasses import dataclass, field, replace
 
 from ctdbpy.admin.nas import actions
 from ctdbpy.admin.nas.change import Changes, Current, Outcome, change, put, require_ready, run_here
-from ctdbpy.admin.nas.preview import Preview, describe_effects, preview
-from ctdbpy.client.nodes import Cluster, active
+from ctdbpy.admin.nas.preview import Preview, describe_effects, disconnect_losers, preview
+from ctdbpy.client.nodes import Cluster
 from ctdbpy.errors import ClientError, InvalidArgument
 from ctdbpy.services.access.model.decisions import Right, Verdict
 from ctdbpy.services.access.model.effects import Effect, Goal, Paths
@@ -19,8 +19,6 @@ from ctdbpy.services.nas.access.messages import Grant
 from ctdbpy.services.nas.entries import Share
 from ctdbpy.services.nas.kinds.share import lists
 from ctdbpy.services.nas.kinds.share.planning import needs_grant
-from ctdbpy.services.runtime import typed_json
-from ctdbpy.services.runtime.node_actions import run_on_nodes
 from ctdbpy.services.storage.acls import Access
 
 
@@ -40,6 +38,7 @@ class ShareChange:
     includes_closed: bool = False
     includes_others: bool = False
     preview: Preview = field(default_factory=Preview)
+    _needs_walk: bool = False
     _grant: Grant | None = None
     _unchecked: str = ""
     _goals: list[Goal] = field(default_factory=list)
@@ -78,6 +77,7 @@ class ShareChange:
         def edit(current: Current) -> Changes:
             new = update(current)
             self._goals = _goals_of_settings(current.managed_share(self.name), new, current)
+            self._needs_walk = _may_close_files(current.managed_share(self.name), new, current)
             if guest is None:
                 return put(new)
             access = Access.READ if new.read_only else Access.MODIFY
@@ -129,13 +129,15 @@ class ShareChange:
                 try:
                     outcome.notes.append(_pass_down(self.cluster, self._grant))
                 finally:
-                    self._disconnect_losers(outcome)
+                    disconnect_losers(self.cluster, self.preview, outcome)
+        elif self._needs_walk and not self.is_dry_run:
+            disconnect_losers(self.cluster, self.preview, outcome)
         return outcome
 
     def _review(self, planned: Outcome) -> None:
         grant, goals = self._grant, self._goals
         if grant is None and not self.is_dry_run:
-            if goals:
+            if goals or self._needs_walk:
                 self._check_goals(planned)
             return
         if grant is not None:
@@ -155,9 +157,9 @@ class ShareChange:
             )
 
     def _check_goals(self, planned: Outcome) -> None:
-        """Check new settings at the share's top. A failure does not stop them: they may be its repair."""
+        """Check new settings, mostly at the top. A failure does not stop them: they may be its repair."""
         try:
-            self.preview = preview(self.cluster, planned, goals=self._goals, is_deep=False)
+            self.preview = preview(self.cluster, planned, goals=self._goals, is_deep=self._needs_walk)
         except ClientError as error:
             planned.warnings.append(f"its effect on access was not checked: {error}")
 
@@ -184,17 +186,6 @@ class ShareChange:
                 planned.warnings.append(text)
             else:
                 self.cluster.announce(text)
-
-    def _disconnect_losers(self, outcome: Outcome) -> None:
-        """A file that is open keeps the rights that it was opened with."""
-        losers = typed_json.encode(list(self.preview.losers))
-        if losers:
-            nodes = active(self.cluster.nodes())
-            _, errors = run_on_nodes(self.cluster.connection, nodes, actions.DISCONNECT, losers=losers)
-            for pnn, error in errors.items():
-                outcome.warnings.append(
-                    f"clients of node {pnn} may keep the files that they have open: {error}"
-                )
 
 
 def describe_reach(cluster: Cluster, share: str) -> list[str]:
@@ -223,6 +214,12 @@ def _goals_of_settings(old: Share, new: Share, current: Current) -> list[Goal]:
     if after.has_no_writers and not before.has_no_writers:
         goals.append(Goal("", Right.WRITE, Verdict.NO))
     return goals
+
+
+def _may_close_files(old: Share, new: Share, current: Current) -> bool:
+    """Whether only the files can tell who loses by new settings. A group may have less than the others."""
+    before, after = ({**current.defaults, **(each.options or {})} for each in (old, new))
+    return any(after.get(name) and after[name] != before.get(name) for name in ("veto files", "force group"))
 
 
 def _pass_down(cluster: Cluster, grant: Grant) -> str:

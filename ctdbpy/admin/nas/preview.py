@@ -10,12 +10,13 @@ from typing import Final
 
 from ctdbpy.admin.nas import actions
 from ctdbpy.admin.nas.change import Outcome, run_here
-from ctdbpy.client.nodes import Cluster
+from ctdbpy.client.nodes import Cluster, active
 from ctdbpy.services.access.model.decisions import Right, Verdict
 from ctdbpy.services.access.model.effects import Effect, Goal, Miss, Paths, Report
 from ctdbpy.services.nas import entries
 from ctdbpy.services.nas.access.messages import Cursor, Grant, Loser, PreviewBatch, Proposal
 from ctdbpy.services.runtime import typed_json
+from ctdbpy.services.runtime.node_actions import run_on_nodes
 
 #: A sentence names so many users, and a warning has so many sentences.
 _NAMED_MAX: Final = 3
@@ -82,6 +83,16 @@ def preview(
         result.add(batch)
         cursor = batch.cursor
     return result
+
+
+def disconnect_losers(cluster: Cluster, found: Preview, outcome: Outcome) -> None:
+    """End the connections that would keep a lost right, as on a file that they have open."""
+    losers = typed_json.encode(list(found.losers))
+    if losers:
+        nodes = active(cluster.nodes())
+        _, errors = run_on_nodes(cluster.connection, nodes, actions.DISCONNECT, losers=losers)
+        for pnn, error in errors.items():
+            outcome.warnings.append(f"clients of node {pnn} may keep the files that they have open: {error}")
 
 
 def describe_effects(effects: Mapping[Effect, Paths]) -> str:

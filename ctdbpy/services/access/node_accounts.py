@@ -32,6 +32,8 @@ class PendingChanges:
     logins: dict[int, Login] = field(default_factory=dict)
     joined: dict[int, set[int]] = field(default_factory=dict)
     left: dict[int, set[int]] = field(default_factory=dict)
+    #: The users and groups that the node will no longer know.
+    removed: set[Trustee] = field(default_factory=set)
 
 
 class NodeAccounts:
@@ -70,7 +72,9 @@ class NodeAccounts:
 
     def group(self, name: str) -> Account | None:
         entry = _look_up(grp.getgrnam, self._local_name(name))
-        return entry and self.by_gid(entry.gr_gid)
+        if entry is None or Trustee(is_group=True, id=entry.gr_gid) in self._pending.removed:
+            return None
+        return self.by_gid(entry.gr_gid)
 
     def by_gid(self, gid: int) -> Account:
         sid = self.samba.group_sids.get(gid) or accounts.by_id(gid, is_group=True).sid
@@ -91,8 +95,10 @@ class NodeAccounts:
     def is_opaque(self, entry: str) -> bool:
         if entry.startswith("&") and not entry.startswith("&+"):
             return accounts.is_netgroup(entry[1:])
-        if entry == entry.lstrip("@+&") and self.group(entry):
-            return False  # smbd ignores a group without its sign.
+        name = self._local_name(entry.lstrip("@+&"))
+        if _look_up(grp.getgrnam, name) or _look_up(pwd.getpwnam, name):
+            # The Unix account is being removed, or the entry has the wrong sign for it.
+            return entry.startswith(("@", "&+", "+&")) and accounts.is_netgroup(name)
         return accounts.is_known(entry)
 
     def name_of(self, trustee: Trustee | str) -> str:
@@ -142,13 +148,14 @@ class NodeAccounts:
         else:
             # Only a user of a domain has a SID without a password in this Samba.
             login = Login.NO_PASSWORD if own_sid.startswith("S-1-22-") else Login.ENABLED
-        if login is Login.ENABLED and not self.username_map.reaches(entry.pw_name):
+        if login is not Login.NO_PASSWORD and not self.username_map.reaches(entry.pw_name):
             login = Login.RENAMED
 
         group_sid = local.sids[1] if local and len(local.sids) > 1 else self.by_gid(entry.pw_gid).sid
         credentials = credentials_of(uid, entry.pw_gid, gids, sids)
         token = frozenset(self.samba.with_aliases(credentials.sids))
-        return Person(entry.pw_name, replace(credentials, sids=token, group_sid=group_sid), login)
+        is_removed = Trustee(is_group=False, id=uid) in self._pending.removed
+        return Person(entry.pw_name, replace(credentials, sids=token, group_sid=group_sid), login, is_removed)
 
 
 def _look_up(find: Callable[[str], _T], name: str) -> _T | None:

@@ -80,7 +80,8 @@ class NodePopulation:
     def _find(self, name: str) -> Pair[Person] | None:
         if name not in self._people:
             before, after = _find_person(self._before, name), _find_person(self._after, name)
-            self._people[name] = Pair(before, after) if before and after else None
+            # The members of a group that is being removed become like all others.
+            self._people[name] = Pair(before, after or self._after.stand_in(before.name)) if before else None
         return self._people[name]
 
 

@@ -120,6 +120,8 @@ def bystanders_stay_connected(step: Step) -> Iterator[str]:
 
 def losers_cannot_go_on(step: Step) -> Iterator[str]:
     for each in step.losses():
+        if "add_group" in step.command.arguments and each.path != ".":
+            continue  # As the command says, a file's own entry for a new group counts from the next login.
         if each.protocol == "SMB" and step.before.can_repeat(each):
             yield f"{each}: still works on the old connection"
 
@@ -168,4 +170,7 @@ def _changes_identity(step: Step, user: str) -> bool:
     name, arguments = step.command.name, step.command.arguments
     if name == "share set":
         return arguments.get("option", [""])[0].startswith(("force user", "force group", "admin users"))
-    return user in step.subjects and (name.endswith("remove") or "remove_group" in arguments)
+    is_concerned = user in step.subjects or any(
+        step.case.mentions(f"force user = {e}") for e in step.subjects
+    )
+    return is_concerned and (name.endswith("remove") or "remove_group" in arguments)

@@ -50,6 +50,11 @@ def samples(patterns: Iterable[str]) -> list[Client]:
     return [*found, Client(ALL_OTHERS, _UNNAMED_ADDRESS, is_sample=True)]
 
 
+def has_names(patterns: Iterable[str]) -> bool:
+    """Whether some of these rules go by a host's name."""
+    return any(each.names for each in samples(patterns))
+
+
 def check_hosts(client: Client, allow: Sequence[str], deny: Sequence[str]) -> Decision:
     """Whether smbd admits a client by these two lists."""
     is_allowed = _is_listed(client, allow)

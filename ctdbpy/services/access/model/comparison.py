@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
-from itertools import islice, product
+from itertools import chain, islice, product
 from typing import Final, Generic, NamedTuple, Protocol, TypeVar
 
 from ctdbpy.services.access.model import new_files
@@ -91,7 +91,7 @@ def smb_routes(before: SmbShare, after: SmbShare, client: Client | None = None) 
     """The routes of a share. Its clients are told apart only if the change concerns them."""
     clients: Sequence[Client | None] = [client]
     if before.host_lists != after.host_lists:
-        clients = samples(entry for listed in before.host_lists + after.host_lists for entry in listed)
+        clients = samples(chain(*before.host_lists, *after.host_lists, *before.global_host_lists))
     return [Route(Pair(before, after), each, before.name, before.top) for each in clients]
 
 
@@ -152,6 +152,14 @@ class Comparison:
         for route, finding in findings:
             self.report.add(finding, route.relative(parts))
 
+    def outdated_sessions(self) -> Iterator[Person]:
+        """The users whose connection to the share would keep a right or an id that a new one lacks."""
+        own = [each for each in self.routes if each.share == self.share and each.client is None]
+        for route, name in product(own, self.population.names(())):
+            before, after = self._connect(route, name)
+            if before.has_more_than(after):
+                yield self.population.find(name).before
+
     def find_obstacle(self, top: Location, goal: Goal) -> str:
         """Why none of a goal's users would get its result at the top of the share, or ""."""
         causes = []
@@ -201,8 +209,7 @@ class Comparison:
             if not (is_left_alone and goal.wanted is Verdict.YES):
                 yield from self._check_goal(file, routes, names, goal)
         if file.before.chain and file.before.chain[-1].is_directory:
-            for creator, new_file in islice(self._new_files(file, routes, names), _CREATORS_MAX):
-                yield from self._compare(new_file, routes, names, creator)
+            yield from self._compare_new_files(file, routes, names)
 
     def _compare(
         self, file: Pair[Location], routes: list[Route], names: list[str], creator: str = ""
@@ -236,16 +243,26 @@ class Comparison:
                     Miss(route.share, name, route.protocol, goal.right, decision.verdict, decision.cause),
                 )
 
+    def _compare_new_files(
+        self, folder: Pair[Location], routes: list[Route], names: list[str]
+    ) -> Iterator[tuple[Route, Effect]]:
+        """Compare what is made through each share that has the folder, because each has its own masks."""
+        smb = [each for each in routes if each.protocol == SmbShare.PROTOCOL]
+        for share in dict.fromkeys(each.share for each in smb):
+            ways = [each for each in smb if each.share == share]
+            for name, file in islice(self._new_files(folder, ways, names), _CREATORS_MAX):
+                for route in routes:
+                    creator = name if route.share == share else f"{name} via {share}"
+                    yield from self._compare(file, [route], names, creator)
+
     def _new_files(
         self, folder: Pair[Location], routes: list[Route], names: list[str]
     ) -> Iterator[tuple[str, Pair[Location]]]:
         """For each user who can create a file in a folder before and after: that file."""
-        own = [each for each in routes if each.share == self.share and each.protocol == SmbShare.PROTOCOL]
         for name in names:
-            for route in own:
-                if all(
-                    each.verdict is Verdict.YES for each in self._decide(route, name, folder, Right.WRITE)
-                ):
+            for route in routes:
+                decisions = self._decide(route, name, folder, Right.WRITE)
+                if all(each.verdict is Verdict.YES for each in decisions):
                     yield name, Pair(*map(self._new_file, folder, self._connect(route, name)))
                     break
 

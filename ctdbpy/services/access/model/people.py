@@ -40,6 +40,8 @@ class Person:
     name: str
     credentials: Credentials
     login: Login = Login.ENABLED
+    #: A command is about to delete the account. NFS clients can go on using its uid.
+    is_removed: bool = False
 
     @property
     def is_stand_in(self) -> bool:

@@ -48,6 +48,14 @@ class Session:
         """Whether the server's settings give a right."""
         return all_of(self.admission, self.reading if right is Right.READ else self.writing)
 
+    def has_more_than(self, other: Session) -> bool:
+        """Whether it has a right by the server's settings, or a group, that the other one lacks."""
+        for right in Right:
+            own, others = (all_of(each.setting(right), each.identity).verdict for each in (self, other))
+            if own is not Verdict.NO and others is Verdict.NO:
+                return True
+        return not self.credentials.gids <= other.credentials.gids
+
     def decide(self, location: Location, right: Right, name_of: Namer) -> Decision:
         """Whether the user has a right on a file. A refusal names the first obstacle on the way to it."""
         setting = self.setting(right)

@@ -13,7 +13,7 @@ from functools import cached_property
 from typing import ClassVar, Final
 
 from ctdbpy.services.access.model import share_acl
-from ctdbpy.services.access.model.clients import Client, check_hosts
+from ctdbpy.services.access.model.clients import Client, check_hosts, has_names
 from ctdbpy.services.access.model.decisions import Decision, Right, Verdict, all_of, allowed, refused, unknown
 from ctdbpy.services.access.model.people import Accounts, Login, Person
 from ctdbpy.services.access.model.permissions import Credentials
@@ -40,6 +40,11 @@ _LOGIN_REFUSALS: Final = {
     Login.DISABLED: "the account is disabled",
     Login.NO_PASSWORD: "the user has no SMB password",
     Login.RENAMED: "'username map' gives the user's name to another account",
+}
+#: By the value of `map to guest`. To smbd, a renamed user gives a wrong password for the other account.
+_MAPPED_TO_GUEST: Final = {
+    "bad user": [Login.NO_PASSWORD],
+    "bad password": [Login.NO_PASSWORD, Login.RENAMED],
 }
 _NO_OBJECTION: Final = allowed("")
 
@@ -80,10 +85,14 @@ class SmbShare:
     def host_lists(self) -> list[list[str]]:
         return [split_list(self._text(name)) for name in _HOST_LISTS]
 
+    @property
+    def global_host_lists(self) -> list[list[str]]:
+        return [split_list(self.defaults.get(name, "")) for name in _HOST_LISTS]
+
     def connect(self, person: Person, client: Client | None, accounts: Accounts) -> Session:
         """The session that a user gets. client: None for any that the share admits."""
-        if person.login is Login.NO_PASSWORD and self._text("map to guest").lower() != "never":
-            return self._connect_as_guest(client, accounts)
+        if person.login in _MAPPED_TO_GUEST.get(self._text("map to guest").lower(), ()):
+            return self._connect_as_guest(person.login, client, accounts)
         listed = ListCheck(self.lists, self.name, person, accounts)
         identity, credentials = self._identity(person, listed, accounts)
         token = person.credentials.sids
@@ -151,9 +160,9 @@ class SmbShare:
 
     # -- admission -------------------------------------------------------------------------------
 
-    def _connect_as_guest(self, client: Client | None, accounts: Accounts) -> Session:
+    def _connect_as_guest(self, login: Login, client: Client | None, accounts: Accounts) -> Session:
         session = self.connect(accounts.guest(), client, accounts)
-        cause = _LOGIN_REFUSALS[Login.NO_PASSWORD]
+        cause = _LOGIN_REFUSALS[login]
         if session.admission.verdict is not Verdict.NO:
             cause += ", so 'map to guest' makes the user a guest"
         return replace(session, admission=Decision(session.admission.verdict, cause))
@@ -187,10 +196,13 @@ class SmbShare:
 
     def _check_client(self, client: Client) -> Iterator[Decision]:
         """The lists of [global] count for the connection, even if the share has its own."""
+        allow, deny = self.global_host_lists
+        # A sample has either an address or a name, so a list of the other kind says nothing about it.
+        is_comparable = not (client.is_sample and (client.names or has_names(allow + deny)))
         if not self._is_set("hostname lookups"):
             client = replace(client, names=())
-        if not client.is_sample:
-            yield check_hosts(client, *(split_list(self.defaults.get(name, "")) for name in _HOST_LISTS))
+        if is_comparable:
+            yield check_hosts(client, allow, deny)
         yield check_hosts(client, *self.host_lists)
 
     # -- identity --------------------------------------------------------------------------------
@@ -219,7 +231,7 @@ class SmbShare:
         name = self._text("force user").replace("%S", self.name)
         if name and name != "%U":
             user = accounts.user(name)
-            if user is None:
+            if user is None or user.is_removed:
                 return _missing("force user", name, name, accounts), person.credentials
             return allowed(f"'force user' is '{name}'"), user.credentials
         if self._is_set("guest only"):

@@ -62,7 +62,8 @@ class PreviewBatch:
         kept: By reason, the files that a grant leaves alone.
         obstacles: Why a grant cannot have its effect.
         doubts: Why some files were not compared.
-        losers: Those who lose a right on a file by SMB, although the settings still give it.
+        losers: Those who lose a right on a file by SMB, although the settings still give it; and those
+            whose connection would keep what a change of accounts takes.
         unknown: Why some access is unknown both before and after, or "".
         audience: A sentence that says who can reach the share of a grant afterwards.
         cursor: None at the end.

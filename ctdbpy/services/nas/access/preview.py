@@ -14,7 +14,7 @@ from typing import Any
 from ctdbpy.errors import CtdbpyError
 from ctdbpy.services.access import tree_permissions
 from ctdbpy.services.access.model.comparison import Comparison, Pair, Route, nfs_routes, smb_routes
-from ctdbpy.services.access.model.decisions import Verdict
+from ctdbpy.services.access.model.decisions import Right, Verdict
 from ctdbpy.services.access.model.effects import Effect, Miss, Paths, Report
 from ctdbpy.services.access.model.nfs import NfsExport
 from ctdbpy.services.access.model.permissions import Permissions
@@ -206,11 +206,14 @@ class _Preview:
         self.batch.effects += comparison.report.effects.items()
         self.batch.misses += comparison.report.misses.items()
         self.batch.unknown = self.batch.unknown or comparison.unknown
-        if self.proposal.grant is not None:
-            self.batch.losers += self._find_losers(comparison)
+        self.batch.losers += self._find_losers(comparison)
+        if self._changed_accounts():
+            for person in comparison.outdated_sessions():
+                if not person.is_stand_in:
+                    self.batch.losers.append(Loser(comparison.share, person.name, Right.WRITE))
 
     def _find_losers(self, comparison: Comparison) -> Iterator[Loser]:
-        """Those whom a grant has to disconnect. For a loss by the settings, the nodes do that themselves."""
+        """Those whom the command has to disconnect. For a loss by the settings, the nodes do that."""
         report = comparison.report
         taken = {goal.right for goal in self.proposal.goals if goal.wanted is Verdict.NO}
         losses: list[Effect | Miss] = [each for each in report.effects if not (each.is_gain or each.creator)]

@@ -23,7 +23,7 @@ from ctdbpy.services.facts.nfs_servers import AclFault
 from ctdbpy.services.nas import store
 from ctdbpy.services.nas.access import directories
 from ctdbpy.services.nas.document import Document
-from ctdbpy.services.nas.entries import Changes, Share, User, select
+from ctdbpy.services.nas.entries import Account, Changes, Share, User, select
 from ctdbpy.services.nas.kinds.share import effective
 from ctdbpy.services.nas.kinds.share.model import canonical
 from ctdbpy.services.nfs.served_rules import served_rules
@@ -37,6 +37,7 @@ from ctdbpy.services.smb.installation import main_file
 from ctdbpy.services.smb.section_files import SectionFiles
 from ctdbpy.services.smb.smb_conf import SambaConfiguration
 from ctdbpy.services.storage import locations
+from ctdbpy.services.storage.acls import Trustee
 
 _FSALS: Final = {CEPHFS: "CEPH", GLUSTERFS: "GLUSTER"}
 
@@ -106,12 +107,16 @@ class Snapshot:
     def _pending(self, changes: Changes) -> PendingChanges:
         pending = PendingChanges()
         users = select(User, changes)
-        for key in changes:
+        for key, value in changes.items():
+            account = self.document.at(Account, key)
+            if account is not None and value is None and not account.adopted:
+                pending.removed.add(Trustee(is_group=bool(account.SIGN), id=account.id))
             old, new = self.document.at(User, key), users.get(key)
             if old is None:
                 continue
             if new is None:
                 pending.logins[old.id] = Login.NO_PASSWORD
+                pending.left[old.id] = self._gids(set(old.groups))
                 continue
             pending.joined[old.id] = self._gids(new.all_groups - old.all_groups)
             pending.left[old.id] = self._gids(old.all_groups - new.all_groups)

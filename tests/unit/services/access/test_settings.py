@@ -4,18 +4,25 @@
 from __future__ import annotations
 
 import random
+import stat
 import struct
 from contextlib import suppress
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 
 from ctdbpy.errors import InvalidArgument
 from ctdbpy.services.access.model import share_acl
 from ctdbpy.services.access.model.clients import Client, check_hosts, samples
+from ctdbpy.services.access.model.comparison import Comparison, Pair, smb_routes
 from ctdbpy.services.access.model.decisions import Right, all_of
+from ctdbpy.services.access.model.effects import Report
 from ctdbpy.services.access.model.nfs import NfsExport
 from ctdbpy.services.access.model.people import GUESTS, Login, Person, credentials_of
+from ctdbpy.services.access.model.permissions import Permissions
+from ctdbpy.services.access.model.posix_acl import PosixAcl
+from ctdbpy.services.access.model.sessions import Location
 from ctdbpy.services.access.model.smb import SmbShare
 from ctdbpy.services.access.model.user_lists import PARAMETERS
 from ctdbpy.services.access.model.username_map import UsernameMap
@@ -45,6 +52,9 @@ class Accounts:
 
     def guest(self):
         return GUEST
+
+    def name_of(self, trustee):
+        return str(trustee)
 
     def is_opaque(self, entry):
         return entry == "&hosts"
@@ -156,6 +166,52 @@ def test_only_a_client_that_loses_a_right_is_disconnected(old, new, losers):
 def test_a_session_that_a_former_group_has_admitted_ends_with_that_groups_grant():
     old, new = share_of("valid users=@sales ben"), share_of("valid users=ben")
     assert new.takes_from(PEOPLE["dan"], CLIENT, Accounts(), old)
+
+
+def test_a_connection_is_outdated_when_its_user_joins_a_group_that_the_share_limits():
+    dan = PEOPLE["dan"]
+    joined = replace(dan, credentials=credentials_of(dan.credentials.uid, 100, [11], ()))
+    for parameter, is_outdated in (("invalid users", True), ("read list", True), ("write list", False)):
+        before, after = (share_of(f"{parameter}=@sales").connect(e, None, Accounts()) for e in (dan, joined))
+        assert before.has_more_than(after) == is_outdated
+
+
+def test_a_share_refuses_all_once_its_forced_user_is_removed(monkeypatch):
+    monkeypatch.setitem(PEOPLE, "dan", replace(PEOPLE["dan"], is_removed=True))
+    assert everybody(share_of("force user=dan")) == "-- -- -- -- --"
+
+
+@pytest.mark.parametrize(("mapping", "rights"), [("Bad User", "--"), ("Bad Password", "rw")])
+def test_a_renamed_user_is_one_with_a_wrong_password(mapping, rights):
+    renamed = replace(PEOPLE["dan"], login=Login.RENAMED)
+    assert rights_of(share_of(f"guest ok=yes;map to guest={mapping}"), renamed) == rights
+
+
+def test_a_share_does_not_open_to_hosts_that_the_server_refuses():
+    defaults = {"hosts deny": "192.0.2.7"}
+    old, new = (replace(share_of(f"hosts allow={e}"), defaults=defaults) for e in ("192.0.2.1", "192.0.2."))
+    sessions = {
+        e.client_label: new.connect(PEOPLE["dan"], e.client, Accounts()) for e in smb_routes(old, new)
+    }
+    assert sessions["192.0.2."].admission.verdict == "yes" and sessions["192.0.2.7"].admission.verdict == "no"
+
+
+def test_later_files_are_compared_for_each_share_that_can_make_them():
+    def folder(default):
+        entries = PosixAcl.of_mode(0o777).entries
+        return Location(("srv",), (Permissions(0, 0, stat.S_IFDIR | 0o777, entries, default),) * 2)
+
+    population = SimpleNamespace(
+        accounts=Pair(Accounts(), Accounts()),
+        names=lambda _files: ["anna", "dan"],
+        find=lambda name: Pair(PEOPLE[name], PEOPLE[name]),
+        known_accounts=frozenset,
+    )
+    own, other = share_of("create mask=0644"), replace(share_of("create mask=0666"), name="other")
+    comparison = Comparison(Report(), smb_routes(own, own) + smb_routes(other, other), population, own.name)
+    comparison.add(Pair(folder(()), folder(PosixAcl.of_mode(0o755).entries)))
+    losses = {(each.share, each.creator) for each in comparison.report.effects if each.user == "dan"}
+    assert losses == {("other", "anna"), (own.name, "anna via other")}
 
 
 NAMES = [*PEOPLE, "@sales", "@audit"]
