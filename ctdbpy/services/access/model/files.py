@@ -23,6 +23,9 @@ from ctdbpy.services.access.model.posix_acl import ALL, PosixAcl, spell
 from ctdbpy.services.storage.acls import EXECUTE, READ, WRITE, Trustee
 
 _ROOT: Final = allowed("root may do everything")
+_WITHOUT_EVERYONE: Final = unknown(
+    "with a forced group, Samba may deny anonymous guests what all others have"
+)
 _NFS4_ACL: Final = unknown("it has an NFSv4 ACL")
 
 
@@ -65,12 +68,19 @@ def _check_smb(
     except ValueError as error:
         return all_of(kernel, unknown(f"its Windows ACL is not understood: {error}"))
     if acl is None or not acl.has_dacl:
+        if (
+            who.may_lack_everyone
+            and _matching_entries(PosixAcl.of(file.access), file, who)[0].trustee is None
+        ):
+            return all_of(kernel, _WITHOUT_EVERYONE)
         return kernel
 
     data_right = windows_acl.READ_DATA if right is Right.READ else windows_acl.WRITE_DATA
     entry = acl.deciding_entry(who.sids, data_right)
     if entry is None:
         return refused(f"no entry of its Windows ACL lets this user {right}")
+    if who.may_lack_everyone and entry.sid == windows_acl.EVERYONE:
+        return all_of(kernel, _WITHOUT_EVERYONE)
     if entry.kind == windows_acl.DENY:
         return refused(f"its Windows ACL has a Deny for '{name_of(entry.sid)}'")
     return all_of(kernel, allowed(f"its Windows ACL lets '{name_of(entry.sid)}' {right}"))

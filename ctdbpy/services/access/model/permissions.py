@@ -121,6 +121,7 @@ class Credentials:
         group_sid: The token's primary group, if that is not the SID of `gid`.
         accounts: The ids of all SIDs that matter, other than S-1-22-*. smbd maps a new file's ACL with them.
         nfs_checks: The kind of the NFS server. SMB ignores it.
+        may_lack_everyone: smbd may have overwritten that SID of the token.
     """
 
     uid: int
@@ -130,3 +131,4 @@ class Credentials:
     group_sid: str = ""
     accounts: frozenset[Account] = field(default=frozenset(), repr=False)
     nfs_checks: NfsChecks = NfsChecks.KERNEL
+    may_lack_everyone: bool = False

@@ -213,6 +213,12 @@ class SmbShare:
         """As whom smbd works on files, and why."""
         as_user, credentials = self._forced_user(person, accounts)
         as_group, credentials = self._forced_group(credentials, accounts)
+        is_anonymous = (
+            person.login is Login.GUEST and self._text("map to guest").lower() not in _MAPPED_TO_GUEST
+        )
+        if is_anonymous and as_user == _NO_OBJECTION and as_group != _NO_OBJECTION:
+            # The forced group replaces a token's second SID. In Samba 4.17's anonymous one, that is Everyone.
+            credentials = replace(credentials, may_lack_everyone=True)
         reasons = [as_user, as_group]
         admin = listed.is_admin()
         if admin.verdict is not Verdict.NO:

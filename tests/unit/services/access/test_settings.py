@@ -187,6 +187,16 @@ def test_a_renamed_user_is_one_with_a_wrong_password(mapping, rights):
     assert rights_of(share_of(f"guest ok=yes;map to guest={mapping}"), renamed) == rights
 
 
+@pytest.mark.parametrize(
+    ("text", "gid", "verdict"),
+    [("", 0, "unknown"), ("", 11, "yes"), ("map to guest=Bad User", 0, "yes"), ("force user=dan", 0, "yes")],
+)
+def test_a_forced_group_may_cost_an_anonymous_guest_the_rights_of_the_others(text, gid, verdict):
+    folder = Permissions(0, gid, stat.S_IFDIR | 0o755, PosixAcl.of_mode(0o755).entries)
+    session = share_of(f"guest ok=yes;force group=sales;{text}").connect(GUEST, None, Accounts())
+    assert session.decide(Location(("srv",), (folder, folder)), Right.READ, str).verdict == verdict
+
+
 def test_a_share_does_not_open_to_hosts_that_the_server_refuses():
     defaults = {"hosts deny": "192.0.2.7"}
     old, new = (replace(share_of(f"hosts allow={e}"), defaults=defaults) for e in ("192.0.2.1", "192.0.2."))
