@@ -29,6 +29,7 @@ _LEASES_AND_PERSISTENT_HANDLES = 0x12
 _REPLAY = 0x20000000
 _CONTEXT = struct.Struct("<IHHHHI4s4x")
 _HEADER = struct.Struct("<4sHHIHHIIQIIQ16s")
+_NEGATIVE_SESSION_RESPONSE = 0x83
 _CREDITS = 32
 _READ_BYTES = 1 << 17
 
@@ -233,6 +234,8 @@ class SmbConnection:
             end = at + 4 + int.from_bytes(data[at + 1 : at + 4], "big")
             if end > len(data):
                 break
+            if data[at] == _NEGATIVE_SESSION_RESPONSE:
+                raise Disconnected("cannot go on: the SMB server does not admit this host")
             fields = _HEADER.unpack_from(data, at + 4)
             self.tree, self.session = self.tree or fields[10], self.session or fields[11]
             if self._signing and fields[3] != PENDING:

@@ -77,8 +77,10 @@ class SmbClient:
         self._trees: dict[str, int] = {}
         self._writing: dict[tuple[str, str], bytes] = {}
         self._session = None
+        # Windows sends a name even as a guest. Where that is refused, only anonymous clients are guests.
+        guest = STRANGER if case.mentions("map to guest = bad") else ""
         with suppress(smb.SmbError, ConnectionError):
-            self._session = stage.log_in("" if user == GUESTS else user, address)
+            self._session = stage.log_in(guest if user == GUESTS else user, address)
         for share in case.shares:
             self._connect(share)
 

@@ -26,6 +26,7 @@ from ctdbpy.lab.stack import StackSpec
 from ctdbpy.services.nas.entries import NFS, SAMBA, Export, Share
 from ctdbpy.services.nas.kinds.account.model import Group, User
 from ctdbpy.services.nfs.client_rules import normalize_clients
+from ctdbpy.services.smb import setup
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.records import db_id_of
 from tests.cluster.access_seeds.case import (
@@ -89,6 +90,7 @@ class Stage:
         self._cluster = cluster
         self._sids: dict[str, str] = {}
         self._shares_with_acl: list[str] = []
+        self._has_preloaded_homes = False
 
         self.path(SMB_CONF).write_text(f"[global]\n  load printers = no\n{_PLACE}")
         self._add_accounts_and_exports()
@@ -192,6 +194,11 @@ class Stage:
         outcome = change.change(self._cluster, edit)
         outcome.require_success("cannot reset the stage")
         self._set_passwords([name for name in USERS if not outcome.before.get(User, name)])
+        if self._has_preloaded_homes:
+            # A reload does not make smbd forget these shares.
+            change.run_here(self._cluster, setup.restart, start=True)
+            self._lab.wait_for(_NODE, "ss -Hltn sport = 445 | grep .")
+        self._has_preloaded_homes = case.mentions("auto services") or case.mentions("preload")
 
     def _make_tree(self, case: Case) -> None:
         # The dry run for an export would list the files of earlier cases, too.
