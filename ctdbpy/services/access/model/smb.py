@@ -235,7 +235,13 @@ class SmbShare:
 
     def _forced_user(self, person: Person, accounts: Accounts) -> tuple[Decision, Credentials]:
         name = self._text("force user").replace("%S", self.name)
-        if name and name != "%U":
+        if name == "%U":
+            if person.login is Login.GUEST:
+                return unknown(
+                    "'force user' is '%U', which is whatever name a guest sends"
+                ), person.credentials
+            return _NO_OBJECTION, person.credentials
+        if name:
             user = accounts.user(name)
             if user is None or user.is_removed:
                 return _missing("force user", name, name, accounts), person.credentials

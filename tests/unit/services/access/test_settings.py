@@ -87,6 +87,7 @@ def everybody(server):
         ("read only=yes;write list=@audit;guest ok=yes", "r- rw rw r- r-"),
         ("read list=@sales;write list=@audit", "r- rw rw rw --"),
         ("valid users=&hosts anna;read only=yes", "r- ?- ?- ?- --"),
+        ("force user=%U;guest ok=yes", "rw rw rw rw ??"),
         ("force user=gone", "-- -- -- -- --"),
         ("force user=dan;force group=+sales", "-- -- -- -- --"),
         ("guest ok=yes;server smb encrypt=required", "rw rw rw rw --"),
