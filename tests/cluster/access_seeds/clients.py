@@ -7,6 +7,7 @@ import errno
 import itertools
 from collections.abc import Iterator
 from contextlib import closing, suppress
+from copy import copy
 from pathlib import PurePosixPath
 from random import Random
 from typing import NamedTuple
@@ -166,11 +167,12 @@ class NfsClient:
         self._case = case
         gid, *gids = (GIDS[name] for name in stage.groups_of(user))
         caller = Caller(USERS[user], gid, tuple(gids))
+        # An NFSv4 server ties a client's name to the user who has registered it.
+        machine = copy(stage.machines[address])
+        machine.name += f"-{user}"
         self._mount = None
         with suppress(NfsError):
-            self._mount = MOUNTS[case.nfs_version](
-                stage.machines[address], stage.address, case.export, caller=caller
-            )
+            self._mount = MOUNTS[case.nfs_version](machine, stage.address, case.export, caller=caller)
 
     def close(self) -> None:
         if self._mount:
