@@ -48,7 +48,8 @@ def play(stage, case):
 @pytest.mark.parametrize(
     "seeds",
     [
-        pytest.param(range(3), id="few"),
+        # Together, these have both versions of NFS, a grant, revokes and a disabled user.
+        pytest.param((0, 4), id="few"),
         pytest.param(range(300), id="all", marks=[pytest.mark.long, pytest.mark.timeout(3 * 3600)]),
     ],
 )

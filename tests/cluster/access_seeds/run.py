@@ -84,7 +84,8 @@ class Run:
         for checker in checkers.AFTER_EACH_COMMAND:
             self._check(checker, step)
         before.close()
-        for each in dry_run.changes:
+        # Only those count that a client has tried, which leaves out the homes, for example.
+        for each in {change for attempt in after.results for change in announced.covering(attempt)}:
             self.counts["announcements"] += 1
             self.counts["unknown announcements"] += checkers.UNKNOWN in (each.before, each.after)
         self._ask_model(after, OFFICE)
