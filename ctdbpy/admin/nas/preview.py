@@ -115,7 +115,9 @@ def describe_misses(misses: Mapping[Miss, Paths]) -> str:
         if key not in chosen or (miss.right is Right.WRITE and miss.verdict is Verdict.YES):
             chosen[key] = miss
     users = defaultdict(list)
-    for miss in chosen.values():
+    # The text may be cut, and must still name each protocol by which the goal is missed.
+    firsts = {miss.protocol: miss for miss in reversed(chosen.values())}
+    for miss in sorted(chosen.values(), key=lambda each: each not in firsts.values()):
         text = f"{_CAN[miss.verdict]} {miss.right} {_format_paths(misses[miss])} by {miss.protocol}"
         users[f"{text}, because {miss.cause}"].append(miss.user)
     return _join_sentences(users)
