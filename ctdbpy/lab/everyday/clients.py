@@ -32,6 +32,9 @@ def hold_by_smb(connect: Connect, connect_rival: Connect, is_over: Event) -> Ite
     """Copy to an exclusive open without write-through, and write through a lock. A rival wants both."""
     copy_name, locked_name = _new_name(), _new_name()
     open_copy = smb.create(copy_name, smb.READ_AND_WRITE, smb.OPEN_IF, sharing=0)
+    # For access to the data, smbd would open the file before it refuses. On ceph-fuse, that can hang the
+    # holder's next write without any event (docs/troubleshooting/known-issues.md).
+    contest_copy = smb.create(copy_name, smb.DELETE, smb.OPEN_IF, sharing=0)
     open_locked = smb.create(locked_name, smb.READ_AND_WRITE, smb.OPEN_IF)
     with closing(connect()) as holder, closing(connect_rival()) as rival:
         copy = holder.call(open_copy).handle
@@ -40,7 +43,7 @@ def hold_by_smb(connect: Connect, connect_rival: Connect, is_over: Event) -> Ite
         take_lock = smb.lock(rival.call(open_locked).handle, 0, 1, smb.LOCK_NOW)
         copied = b""
         while not is_over.is_set():
-            has_open = _succeeds(rival, open_copy, (smb.SHARING_VIOLATION,))
+            has_open = _succeeds(rival, contest_copy, (smb.SHARING_VIOLATION,))
             has_lock = _succeeds(rival, take_lock, (smb.LOCK_NOT_GRANTED, smb.LOCK_CONFLICT))
             record = os.urandom(_RECORD_BYTES)
             if _succeeds(holder, smb.write(copy, len(copied), record), _FULL):

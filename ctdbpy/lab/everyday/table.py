@@ -135,7 +135,7 @@ _ROWS: Final = (
         host.full_run,
         Need.BOOTED,
         InSoak.NEVER,
-        Allowance("a part stays broken on one node: its smbd admits no new client"),
+        Allowance("the smbd of one node admits no new client; under ctdbd its sessions end, too"),
     ),
     Event(
         "share-hangs",
