@@ -219,8 +219,12 @@ class Comparison:
                 continue
             decisions = self._decide(route, name, file, right)
             before, after = (each.verdict for each in decisions)
-            if before is after is Verdict.UNKNOWN and not creator:
-                self.unknown = self.unknown or decisions.after.cause
+            if before is after is Verdict.UNKNOWN and not self.unknown:
+                self.unknown = decisions.after.cause
+                if creator and not file.after.chain:
+                    self.unknown = (
+                        f"the permissions of the files that '{creator}' makes later cannot be foreseen"
+                    )
             if before is not after:
                 is_other = bool(self.subject) and not self.population.is_meant(name, self.subject)
                 where = (route.share, name, route.protocol, route.client_label)
@@ -258,15 +262,17 @@ class Comparison:
     def _new_files(
         self, folder: Pair[Location], routes: list[Route], names: list[str]
     ) -> Iterator[tuple[str, Pair[Location]]]:
-        """For each user who can create a file in a folder before and after: that file."""
+        """For each user who can create a file in a folder before and after, or may: that file."""
         for name in names:
             for route in routes:
                 decisions = self._decide(route, name, folder, Right.WRITE)
-                if all(each.verdict is Verdict.YES for each in decisions):
+                if all(each.verdict is not Verdict.NO for each in decisions):
                     yield name, Pair(*map(self._new_file, folder, self._connect(route, name)))
                     break
 
     def _new_file(self, folder: Location, creator: Session) -> Location:
+        if creator.identity.verdict is not Verdict.YES:
+            return Location((*folder.parts, "new"), ())
         who = replace(creator.credentials, accounts=self.population.known_accounts())
         created = new_files.create(folder.chain[-1], who, creator.smb, is_directory=False)
         return Location((*folder.parts, "new"), (*folder.chain, created) if created else ())

@@ -2,7 +2,8 @@
 """What the permissions of one file or folder let a user do, by SMB and by NFS.
 
 smbd checks a Windows ACL, and then acts as the user, so the kernel checks the POSIX ACL, too. A Windows ACL
-that smbd derives from the POSIX ACL adds up all entries of a user, and so never refuses more than the kernel.
+that smbd derives from the POSIX ACL adds up all entries of a user, and so refuses no more than the kernel,
+unless the user's token lacks a SID.
 
 For NFS, the answer is what the server permits. A client's kernel may refuse more by itself.
 
@@ -26,6 +27,10 @@ _ROOT: Final = allowed("root may do everything")
 _WITHOUT_EVERYONE: Final = unknown(
     "with a forced group, Samba may deny anonymous guests what all others have"
 )
+_WITHOUT_OWN_SID: Final = unknown(
+    "only the guest account's own entry allows it, which Samba may reserve for the logins of 'map to guest'"
+)
+_NO_OBJECTION: Final = allowed("")
 _NFS4_ACL: Final = unknown("it has an NFSv4 ACL")
 
 
@@ -68,12 +73,7 @@ def _check_smb(
     except ValueError as error:
         return all_of(kernel, unknown(f"its Windows ACL is not understood: {error}"))
     if acl is None or not acl.has_dacl:
-        if (
-            who.may_lack_everyone
-            and _matching_entries(PosixAcl.of(file.access), file, who)[0].trustee is None
-        ):
-            return all_of(kernel, _WITHOUT_EVERYONE)
-        return kernel
+        return all_of(_check_token(file, who, wanted & ~EXECUTE), kernel)
 
     data_right = windows_acl.READ_DATA if right is Right.READ else windows_acl.WRITE_DATA
     entry = acl.deciding_entry(who.sids, data_right)
@@ -84,6 +84,23 @@ def _check_smb(
     if entry.kind == windows_acl.DENY:
         return refused(f"its Windows ACL has a Deny for '{name_of(entry.sid)}'")
     return all_of(kernel, allowed(f"its Windows ACL lets '{name_of(entry.sid)}' {right}"))
+
+
+def _check_token(file: Permissions, who: Credentials, bit: int) -> Decision:
+    """Whether a guest's token certainly matches an entry that gives a bit, in the ACL that smbd derives."""
+    if not (who.may_lack_everyone or who.may_lack_own_sid):
+        return _NO_OBJECTION
+    doubts = []
+    for entry in _matching_entries(PosixAcl.of(file.access), file, who):
+        if not entry.bits & entry.mask & bit:
+            continue
+        if entry.trustee is None and who.may_lack_everyone:
+            doubts.append(_WITHOUT_EVERYONE)
+        elif entry.trustee is not None and not entry.is_for_group and who.may_lack_own_sid:
+            doubts.append(_WITHOUT_OWN_SID)
+        else:
+            return _NO_OBJECTION
+    return all_of(*doubts, _NO_OBJECTION)
 
 
 def _check_nfs(file: Permissions, who: Credentials, right: Right, name_of: Namer) -> Decision:

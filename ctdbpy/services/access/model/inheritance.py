@@ -42,6 +42,10 @@ def inherit(
     if settings.inherits_windows_owner:
         owner_sid, group_sid = parent_acl.owner, parent_acl.group
         actor = replace(who, uid=0, gid=0)
+    elif who.is_anonymous:
+        if settings.skips_unknown_sids:
+            raise ValueError("Samba 4.17 takes Everyone for the group of an anonymous creator")
+        return file
     else:
         owner_sid = unix_sid(_session_user(who))
         group_sid = who.group_sid or unix_sid(Trustee(is_group=True, id=who.gid))

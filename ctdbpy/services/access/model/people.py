@@ -19,6 +19,8 @@ OTHERS: Final = "(others)"
 _SIDS_OF_ALL: Final = ("S-1-1-0", "S-1-5-2")
 _AUTHENTICATED_USERS: Final = "S-1-5-11"
 _BUILTIN_GUESTS: Final = "S-1-5-32-546"
+#: Stands for the guests' primary group, which is this server's own and has no gid.
+_DOMAIN_GUESTS: Final = "S-1-5-21-0-0-0-514"
 #: No file has this uid or gid.
 _UNUSED_ID: Final = 2**32 - 3
 
@@ -77,7 +79,10 @@ def credentials_of(
     groups = frozenset({gid, *gids})
     token = {*sids, *_SIDS_OF_ALL, f"S-1-22-1-{uid}"}
     token.update(f"S-1-22-2-{each}" for each in groups)
-    token.add(_BUILTIN_GUESTS if is_guest else _AUTHENTICATED_USERS)
+    if is_guest:
+        token.update((_BUILTIN_GUESTS, _DOMAIN_GUESTS))
+        return Credentials(uid, gid, groups, frozenset(token), group_sid=_DOMAIN_GUESTS)
+    token.add(_AUTHENTICATED_USERS)
     return Credentials(uid, gid, groups, frozenset(token))
 
 

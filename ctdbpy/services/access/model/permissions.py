@@ -122,6 +122,9 @@ class Credentials:
         accounts: The ids of all SIDs that matter, other than S-1-22-*. smbd maps a new file's ACL with them.
         nfs_checks: The kind of the NFS server. SMB ignores it.
         may_lack_everyone: smbd may have overwritten that SID of the token.
+        may_lack_own_sid: The uid is the guest account's. While smbd's cache maps that to the SID of Guest,
+            which this token lacks, smbd overlooks the uid's POSIX entries.
+        is_anonymous: The token's user is Anonymous, who has no uid.
     """
 
     uid: int
@@ -132,3 +135,5 @@ class Credentials:
     accounts: frozenset[Account] = field(default=frozenset(), repr=False)
     nfs_checks: NfsChecks = NfsChecks.KERNEL
     may_lack_everyone: bool = False
+    may_lack_own_sid: bool = False
+    is_anonymous: bool = False

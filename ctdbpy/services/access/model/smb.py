@@ -213,10 +213,7 @@ class SmbShare:
         """As whom smbd works on files, and why."""
         as_user, credentials = self._forced_user(person, accounts)
         as_group, credentials = self._forced_group(credentials, accounts)
-        is_anonymous = (
-            person.login is Login.GUEST and self._text("map to guest").lower() not in _MAPPED_TO_GUEST
-        )
-        if is_anonymous and as_user == _NO_OBJECTION and as_group != _NO_OBJECTION:
+        if credentials.is_anonymous and as_group != _NO_OBJECTION:
             # The forced group replaces a token's second SID. In Samba 4.17's anonymous one, that is Everyone.
             credentials = replace(credentials, may_lack_everyone=True)
         reasons = [as_user, as_group]
@@ -240,14 +237,16 @@ class SmbShare:
                 return unknown(
                     "'force user' is '%U', which is whatever name a guest sends"
                 ), person.credentials
-            return _NO_OBJECTION, person.credentials
+            return _NO_OBJECTION, _as_forced(person, accounts)
         if name:
             user = accounts.user(name)
             if user is None or user.is_removed:
                 return _missing("force user", name, name, accounts), person.credentials
-            return allowed(f"'force user' is '{name}'"), user.credentials
+            return allowed(f"'force user' is '{name}'"), _as_forced(user, accounts)
         if self._is_set("guest only"):
             return allowed("'guest only' makes each user a guest"), accounts.guest().credentials
+        if person.login is Login.GUEST and self._text("map to guest").lower() not in _MAPPED_TO_GUEST:
+            return _NO_OBJECTION, replace(person.credentials, is_anonymous=True, may_lack_own_sid=True)
         return _NO_OBJECTION, person.credentials
 
     def _forced_group(self, credentials: Credentials, accounts: Accounts) -> tuple[Decision, Credentials]:
@@ -287,6 +286,15 @@ class SmbShare:
 
     def _is_set(self, name: str) -> bool:
         return self._text(name).lower() == "yes"
+
+
+def _as_forced(user: Person, accounts: Accounts) -> Credentials:
+    """smbd makes a forced user's token from the Unix account, so it has the Unix primary group.
+
+    Source: create_token_from_username() in Samba's source3/auth/token_util.c.
+    """
+    is_guest_account = user.credentials.uid == accounts.guest().credentials.uid
+    return replace(user.credentials, group_sid="", may_lack_own_sid=is_guest_account)
 
 
 def _missing(parameter: str, name: str, entry: str, accounts: Accounts) -> Decision:

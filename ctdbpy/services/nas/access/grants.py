@@ -133,7 +133,11 @@ def disconnect(event: ScriptEvent, *, losers: Any) -> None:
         snapshot, listed = Snapshot.read(event), typed_json.decoder(list[Loser])(losers)
         for name in {each.share for each in listed}:
             own = [each for each in listed if each.share == name]
-            has_lost = partial(_has_lost, snapshot, snapshot.read_top(name), own)
+            # Only the members of a group are judged by the directory. [homes] has none.
+            top = Location(snapshot.share(name).top, ())
+            if any(each.name.startswith("@") for each in own):
+                top = snapshot.read_top(name)
+            has_lost = partial(_has_lost, snapshot, top, own)
             connections.disconnect(sessions, name, has_lost)
 
 

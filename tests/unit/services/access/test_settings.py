@@ -13,7 +13,7 @@ from types import SimpleNamespace
 import pytest
 
 from ctdbpy.errors import InvalidArgument
-from ctdbpy.services.access.model import share_acl
+from ctdbpy.services.access.model import new_files, share_acl
 from ctdbpy.services.access.model.clients import Client, check_hosts, samples
 from ctdbpy.services.access.model.comparison import Comparison, Pair, smb_routes
 from ctdbpy.services.access.model.decisions import Right, all_of
@@ -196,6 +196,26 @@ def test_a_forced_group_may_cost_an_anonymous_guest_the_rights_of_the_others(tex
     folder = Permissions(0, gid, stat.S_IFDIR | 0o755, PosixAcl.of_mode(0o755).entries)
     session = share_of(f"guest ok=yes;force group=sales;{text}").connect(GUEST, None, Accounts())
     assert session.decide(Location(("srv",), (folder, folder)), Right.READ, str).verdict == verdict
+
+
+@pytest.mark.parametrize(
+    ("text", "mode", "verdict"),
+    [("", 0o700, "unknown"), ("", 0o705, "yes"), ("map to guest=Bad User", 0o700, "yes")],
+)
+def test_only_a_mapped_guest_is_sure_of_the_guest_accounts_own_rights(text, mode, verdict):
+    folder = Permissions(GUEST.credentials.uid, 0, stat.S_IFDIR | mode, PosixAcl.of_mode(mode).entries)
+    session = share_of(f"guest ok=yes;{text}").connect(GUEST, None, Accounts())
+    assert session.decide(Location(("srv",), (folder, folder)), Right.READ, str).verdict == verdict
+
+
+@pytest.mark.parametrize(("text", "gid"), [("", 11), ("guest only=yes", 11), ("force user=dan", 100)])
+def test_with_inherited_acls_only_a_forced_users_file_leaves_the_folders_group(monkeypatch, text, gid):
+    dan = Person("dan", replace(PEOPLE["dan"].credentials, group_sid="S-1-5-21-1-2-3-513"))
+    monkeypatch.setitem(PEOPLE, "dan", dan)
+    entries = PosixAcl.of_mode(0o777).entries
+    folder = Permissions(0, 11, stat.S_IFDIR | 0o2777, entries, entries)
+    session = share_of(f"inherit acls=yes;{text}").connect(dan, None, Accounts())
+    assert new_files.create(folder, session.credentials, session.smb, is_directory=False).gid == gid
 
 
 def test_a_share_does_not_open_to_hosts_that_the_server_refuses():
