@@ -18,12 +18,18 @@ UNKNOWN = "unknown"
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """A command that has succeeded. subjects: the user that it names, or the members of its group."""
+    """A command that has succeeded.
+
+    Attributes:
+        subjects: The user that it names, or the members of its group.
+        doubted: The attempts about which the dry run could say nothing, as it has admitted.
+    """
 
     case: Case
     command: Command
     subjects: set[str]
     announced: Announcements
+    doubted: set[Attempt]
     answer: Done
     before: Survey
     after: Survey
@@ -75,7 +81,9 @@ def changes_are_announced(step: Step) -> Iterator[str]:
         # An export's rules hold for all files alike, so its dry run lists only those that exist.
         if before == after or (attempt.creator and step.command.name == "export set"):
             continue
-        if not any(_fits(each, before, after) for each in step.announced.covering(attempt)):
+        if attempt not in step.doubted and not any(
+            _fits(each, before, after) for each in step.announced.covering(attempt)
+        ):
             yield f"{attempt}: {WORDS[before]} -> {WORDS[after]}"
 
 

@@ -26,6 +26,7 @@ class Run:
         self.complaints: dict[str, list[str]] = {}
         self.counts: Counter[str] = Counter()
         self._log: list[str] = []
+        self._unknown: set[Attempt] = set()
         self._surveys = ExitStack()
 
     def play(self) -> None:
@@ -80,7 +81,8 @@ class Run:
 
         after = self._survey()
         announced = Announcements(self._case, dry_run.changes)
-        step = checkers.Step(self._case, command, subjects, announced, answer, before, after)
+        doubted = self._find_doubted(dry_run, announced, before, after)
+        step = checkers.Step(self._case, command, subjects, announced, doubted, answer, before, after)
         for checker in checkers.AFTER_EACH_COMMAND:
             self._check(checker, step)
         before.close()
@@ -90,6 +92,21 @@ class Run:
             self.counts["unknown announcements"] += checkers.UNKNOWN in (each.before, each.after)
         self._ask_model(after, OFFICE)
         return after
+
+    def _find_doubted(
+        self, dry_run: Done, announced: Announcements, before: Survey, after: Survey
+    ) -> set[Attempt]:
+        """The changes that a dry run cannot list, because their result is unknown both before and after."""
+        if "as far as is known" not in dry_run.done:
+            return set()
+        doubted = set()
+        for attempt, result in after.results.items():
+            is_unlisted = before.results.get(attempt, result) != result and not announced.covering(attempt)
+            # `share access` cannot be asked about a file that does not exist yet.
+            if is_unlisted and (attempt.creator or attempt._replace(client=OFFICE) in self._unknown):
+                doubted.add(attempt)
+        self.counts.update({"announcements": len(doubted), "unknown announcements": len(doubted)})
+        return doubted
 
     def _ask_model(self, survey: Survey, client: str) -> None:
         attempts = [each for each in survey.results if each.client == client and not each.creator]
@@ -102,6 +119,7 @@ class Run:
         known = {GUESTS, *filter(self._stage.has_user, USERS)}
         said = {each: rows.get(each, ("nothing", "it has no row")) for each in attempts if each.user in known}
         self._check(checkers.model_is_right, said, survey.results)
+        self._unknown = {each for each, (verdict, _cause) in said.items() if verdict == checkers.UNKNOWN}
         self.counts["answers"] += len(said)
         self.counts.update(f"{verdict} answers" for verdict, _cause in said.values())
 

@@ -166,7 +166,9 @@ class Stage:
         values += [
             User(name, uid, name in _ADOPTED, group=primary_group(name)) for name, uid in USERS.items()
         ]
-        values += [Export(path, normalize_clients(rules), privileged_port=True) for path, rules in EXPORTS.items()]
+        values += [
+            Export(path, normalize_clients(rules), privileged_port=True) for path, rules in EXPORTS.items()
+        ]
         outcome = change.change(self._cluster, lambda _current: change.put(*values), scripts=[SAMBA, NFS])
         outcome.require_success("cannot set up the stage")
 
@@ -174,8 +176,6 @@ class Stage:
         for name in names:
             shown = self.shell(f"printf '%s\\n' {_password(name)} {_password(name)} | pdbedit -at -u {name}")
             self._sids[name] = re.search(r"User SID:\s+(\S+)", shown)[1]
-        if names:
-            self.shell("net cache flush")
 
     def _reset(self, case: Case) -> None:
         """In one change, drop the shares, restore accounts and exports, and give the users their groups."""
@@ -229,7 +229,8 @@ class Stage:
     def _configure(self, texts: dict[str, str]) -> None:
         for name, text in texts.items():
             self.path(name).write_text(self._frame.replace(_PLACE, text) if name == SMB_CONF else text)
-        self.shell("smbcontrol smbd reload-config")
+        # Samba's cache keeps the SIDs of removed users, and the uid of an earlier guest account.
+        self.shell("net cache flush; smbcontrol smbd reload-config")
 
     def _sid(self, trustee: str) -> str:
         if trustee.startswith("@"):
