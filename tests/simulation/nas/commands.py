@@ -141,5 +141,6 @@ def _nfs_state(node):
         "is_installed": True,
         "is_enabled": node.host.scripts.is_enabled(NFS),
         "why_not_forward": "",
+        "versions": [3, 4],
         "by_hand": [],
     }
