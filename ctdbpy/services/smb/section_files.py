@@ -102,6 +102,25 @@ class SectionFiles:
             found.update(SectionFiles(original).sections)
         return found.difference(self.sections, RESERVED)
 
+    @cached_property
+    def early_copies(self) -> dict[str, str]:
+        """The sections that copy another one above some of its parameters, each with that other one.
+
+        testparm shows the copy without those. smbd reads its files again over what it has, and copies them.
+        """
+        last_line = {}
+        for index, line in enumerate(self._lines):
+            if line.name and line.file.name != conf_files.OVERRIDES_FILE:
+                last_line[line.section] = index
+        found: dict[str, str] = {}
+        for index, line in enumerate(self._lines):
+            source = folded(line.value)
+            if folded(line.name) != "copy" or source in (line.section, _GLOBAL):
+                continue
+            if source in found or last_line.get(source, 0) > index:
+                found[line.section] = found.get(source, source)
+        return found
+
     def spellings(self, section: str) -> set[str]:
         """The names of a present or adopted section in lower case. To smbd, each is a share of its own."""
         return self._spellings.get(section, set())
@@ -143,6 +162,8 @@ class SectionFiles:
 
     def obstacle(self, section: str, together: Collection[str]) -> str:
         """Why the lines of a section cannot go together with those of these sections, or ""."""
+        if source := self.early_copies.get(section):
+            return f"it copies [{source}], which goes on further down; move those lines above the copy"
         advice = "if that line is not about this share, write '[global]' above it"
         for line in self._by_section.get(section, []):
             if line.includes_variants:

@@ -166,7 +166,10 @@ def _find_doubts(configuration: SambaConfiguration) -> dict[str, str]:
     """By section, why testparm may not show what a client gets. That of [global] counts for all."""
     if configuration.value("global", "clustering") != "yes":
         return {"global": "this Samba is not clustered; see 'ctdbctl share setup'"}
-    includes = SectionFiles(main_file()).client_includes()
-    return {
-        section: f"smb.conf reads {file!r}, which depends on the client" for section, file in includes.items()
-    }
+    files = SectionFiles(main_file())
+    doubts = {}
+    for section, source in files.early_copies.items():
+        doubts[section] = f"it copies [{source}], which goes on further down, so smbd and testparm differ"
+    for section, file in files.client_includes().items():
+        doubts[section] = f"smb.conf reads {file!r}, which depends on the client"
+    return doubts

@@ -62,6 +62,8 @@ def test_no_share_changes(tmp_path, defaults, newline):
     ("text", "reason"),
     [
         ("[a]\n[b]\ncopy = A\n", "[b] copies it"),
+        ("[b]\n[a]\ncopy = b\n[B]\nread list = anna\n", "[b], which goes on further down"),
+        ("[c]\n[b]\ncopy = c\n[a]\ncopy = b\n[c]\nread list = anna\n", "[c], which goes on"),
         ("[a]\ninclude = /etc/samba/%U.conf\n", "depends on the client"),
         ("[a]\ninclude = MORE\n[b]\ninclude = MORE\n", "[b] includes"),
     ],
