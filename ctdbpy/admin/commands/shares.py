@@ -46,6 +46,7 @@ from ctdbpy.services.nas.entries import (
 from ctdbpy.services.nas.kinds.share import lists
 from ctdbpy.services.nas.kinds.share.model import HOMES, inherit_options, option_name
 from ctdbpy.services.runtime.node_actions import require_all, run_on_node, run_on_nodes
+from ctdbpy.services.smb.smb_conf import SYNCED_WRITES
 from ctdbpy.services.storage import snapshot_schedule
 from ctdbpy.services.storage.acls import Access
 
@@ -77,6 +78,7 @@ class SmbShare(Answer):
         access: What its settings allow: `rw`, `ro`, or the exceptions. The files' permissions count, too.
         deny: The users and @groups who may not connect, even if another list has them.
         admits_all: Users who are in none of its lists may connect.
+        writes_through: smbd acknowledges a write only when the file system has stored it.
     """
 
     share: str
@@ -106,6 +108,7 @@ class SmbShare(Answer):
     access: str = ""
     deny: tuple[str, ...] = ()
     admits_all: bool = False
+    writes_through: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -171,6 +174,7 @@ def list_(cluster: Cluster) -> SmbShares:
                 is_browseable=each["is_browseable"],
                 allow=tuple(wanted.allow if wanted.valid_users == each["allow"] else each["allow"]),
                 is_continuous=each["is_continuous"],
+                writes_through=each.get("writes_through", False),
                 is_managed=each["is_managed"],
                 size_bytes=usage.size_bytes,
                 free_bytes=usage.free_bytes,
@@ -213,6 +217,7 @@ def add(
     macos: bool = False,
     time_machine: bool = False,
     audit: bool = False,
+    write_through: bool = False,
     quota: str = "",
     snapshots: str = "",
     option: tuple[str, ...] = (),
@@ -244,6 +249,7 @@ def add(
         macos: Keep what Macs store beside a file, and list directories faster for them.
         time_machine: Macs can back up to it. Includes --macos.
         audit: Log who opens, creates, renames and deletes files, to each node's syslog.
+        write_through: Store each write before it is acknowledged, so that none is lost with a node. Slower.
         quota: The most that it may hold, as 500G. Needs CephFS or GlusterFS.
         snapshots: How many snapshots to keep as Previous Versions, as 'hourly=24,daily=7'. Needs CephFS.
         option: A further parameter of Samba, as 'hosts allow=192.0.2.0/24'.
@@ -275,6 +281,7 @@ def add(
         macos=macos,
         time_machine=time_machine,
         audit=audit,
+        write_through=write_through,
         quota=parse_quota(quota),
         snapshots=snapshot_schedule.normalize(snapshots),
         options=options,
@@ -324,6 +331,7 @@ def set_(
     macos: bool | None = None,
     time_machine: bool | None = None,
     audit: bool | None = None,
+    write_through: bool | None = None,
     quota: str | None = None,
     snapshots: str | None = None,
     option: tuple[str, ...] = (),
@@ -353,6 +361,7 @@ def set_(
         macos: Keep what Macs store beside a file, and list directories faster for them.
         time_machine: Macs can back up to it. Includes --macos.
         audit: Log who opens, creates, renames and deletes files, to each node's syslog.
+        write_through: Store each write before it is acknowledged, so that none is lost with a node. Slower.
         quota: The most that it may hold, as 500G, or 'off'.
         snapshots: How many snapshots to keep, as 'hourly=24,daily=7', or 'off'. A lower count deletes some.
         option: A further parameter of Samba, as 'hosts allow=192.0.2.0/24'. The other options stay.
@@ -381,6 +390,7 @@ def set_(
         "macos": macos,
         "time_machine": time_machine,
         "audit": audit,
+        "write_through": write_through,
         "quota": None if quota is None else parse_quota(quota),
         "snapshots": snapshots and snapshot_schedule.normalize(snapshots),
     }
@@ -407,7 +417,10 @@ def set_(
                     f"cannot set options of {old} yet: it is being taken over from an older release"
                 )
             return new
-        return replace(new, options={n: text for n, text in new.options.items() if n not in removed} | added)
+        dropped = set(removed)
+        if write_through is not None:
+            dropped.update(SYNCED_WRITES)  # An adopted share has them as options.
+        return replace(new, options={n: text for n, text in new.options.items() if n not in dropped} | added)
 
     request = ShareChange(cluster, share, dry_run)
     outcome = request.set_settings(update, guest=guest)

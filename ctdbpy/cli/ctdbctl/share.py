@@ -55,6 +55,7 @@ def format_rows(entries: list[Answer], *columns: str) -> str:
             "access": describe_access(each)
             + (", guests" if each.get("admits_guests") else "")
             + (", continuous" if each.get("is_continuous") else "")
+            + (", write-through" if each.get("writes_through") and not each["is_continuous"] else "")
             + "".join(f", {name}" for name in each.get("purposes", ()))
             + (", snapshots" if each.get("snapshots") else "")
             + (

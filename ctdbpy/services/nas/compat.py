@@ -26,10 +26,14 @@ from ctdbpy.services.nas.kinds.service import Service
 from ctdbpy.services.nas.kinds.share.model import Share
 from ctdbpy.services.nfs import client_rules, export_table
 from ctdbpy.services.nfs.client_rules import Rule
+from ctdbpy.services.smb.smb_conf import SYNCED_WRITES
 
 _SETUP_KEY: Final = b"samba-setup"
 #: The records beside the document.
 KEYS: Final = (_SETUP_KEY, export_table.KEY, export_table.PORTS_KEY)
+#: Where a stored value keeps what the administrator gave. Each is read from a later release on, and overrides
+#: those before it.
+_KEPT_FIELDS: Final = ("given", "exact", "unreduced", "own")
 
 
 # -- fields --------------------------------------------------------------------------------------
@@ -37,7 +41,10 @@ KEYS: Final = (_SETUP_KEY, export_table.KEY, export_table.PORTS_KEY)
 
 def present_fields(stored: Fields) -> Fields:
     """A stored value, with what the administrator gave in place of `older_fields`."""
-    return {**stored, **stored.get("given", {}), **stored.get("exact", {}), **stored.get("unreduced", {})}
+    present = dict(stored)
+    for name in _KEPT_FIELDS:
+        present |= stored.get(name, {})
+    return present
 
 
 @singledispatch
@@ -55,6 +62,10 @@ def _older_share(share: Share) -> Fields:
         if item != getattr(share, name):
             stored[name] = item
             stored.setdefault("given", {})[name] = getattr(share, name)
+    if share.write_through and share.options is not None:
+        # A release without that field goes on syncing, and does not report the parameters as drift.
+        stored["options"] = SYNCED_WRITES | share.options
+        stored["own"] = {"options": share.options}
     return stored
 
 

@@ -46,15 +46,14 @@ from ctdbpy.services.smb.smb_conf import (
     DURABLE_SHARE,
     EXCLUDES_DURABLE_HANDLES,
     PERSISTENT,
+    PREVIOUS,
     SYNCED_WRITES,
+    UNSET,
     SambaConfiguration,
 )
 
 _ON_DEMAND: Final = "rpc start on demand helpers"
 GLOBAL_SETTINGS: Final = {PERSISTENT: "yes", _ON_DEMAND: "no"}
-#: In the registry, this prefix and a name of SYNCED_WRITES keep the section's own earlier value, or _UNSET.
-_PREVIOUS: Final = "ctdbpy:previous "
-_UNSET: Final = "unset"
 _TIMEOUT_S: Final = 20
 
 _Sections = Mapping[str, Mapping[str, str]]
@@ -252,11 +251,11 @@ def _set_in_registry(section: str, options: Mapping[str, str], undo: ExitStack) 
     old = registry.read().get(section, {})
     changes: dict[str, str | None] = dict(options)
     for name in SYNCED_WRITES:
-        previous = old.get(_PREVIOUS + name)
+        previous = old.get(PREVIOUS + name)
         if name in options:
-            changes[_PREVIOUS + name] = previous or old.get(name, _UNSET)
+            changes[PREVIOUS + name] = previous or old.get(name, UNSET)
         elif previous:
-            changes |= {name: None if previous == _UNSET else previous, _PREVIOUS + name: None}
+            changes |= {name: None if previous == UNSET else previous, PREVIOUS + name: None}
     # One by one: a section that was made by hand may have values that cannot be imported again.
     for name, value in changes.items():
         if value != old.get(name):

@@ -35,6 +35,7 @@ class ShareEntry(TypedDict):
     #: The health check knows a directory for it. Older releases do not say.
     is_checked: NotRequired[bool]
     modules: NotRequired[list[str]]
+    writes_through: NotRequired[bool]
     #: The directory above, if the path depends on the user.
     parent: NotRequired[str]
     #: The VFS module with which smbd reaches it without a mount, and what the last health check has found.
@@ -105,6 +106,7 @@ def _describe(
         is_read_only=configuration.value(name, "read only") == "yes",
         is_browseable=configuration.value(name, "browseable") == "yes",
         is_continuous=configuration.value(name, "continuous availability") == "yes",
+        writes_through=configuration.writes_through(name),
         is_managed=sections[name].get(MANAGED) == "yes",
         is_mounted=served is not None and not served.is_parent,
         is_checked=served is not None or is_probed,

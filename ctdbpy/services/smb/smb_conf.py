@@ -30,6 +30,9 @@ SEARCH_ASKS: Final = "smbd search ask sharemode"
 #: smbd opens a persistent handle with O_SYNC, but reopens it without when its client reclaims it. The client
 #: does not repeat acknowledged writes, so smbd has to sync each. Source: Samba 4.25's source3/smbd/durable.c.
 SYNCED_WRITES: Final = {"strict sync": "yes", "sync always": "yes"}
+#: In the registry, this prefix and a name of SYNCED_WRITES keep a continuous share's own value, or UNSET.
+PREVIOUS: Final = "ctdbpy:previous "
+UNSET: Final = "unset"
 #: smbd grants no durable or persistent handle on a share whose state the kernel has, too.
 DURABLE_SHARE: Final = {
     "durable handles": "yes",
@@ -82,6 +85,10 @@ class SambaConfiguration:
     def limits_processes(self) -> bool:
         """Whether smbd refuses new clients above `max smbd processes`."""
         return self.sections["global"].get("max smbd processes", "0") != "0"
+
+    def writes_through(self, share: str) -> bool:
+        """Whether smbd syncs each write to this share before it answers."""
+        return all(self.value(share, name) == text for name, text in SYNCED_WRITES.items())
 
     def shares(self) -> list[Share]:
         """The shares that are available and lie in directories of this host, each once."""

@@ -93,7 +93,7 @@ function renderRow(row, status) {
   ] };
 }
 
-const featuresOf = (row) => [row.admits_guests && "guests", row.is_continuous && "continuous", ...(row.purposes ?? []), row.sec, row.snapshots && "snapshots", row.quota_bytes && "quota"].filter(Boolean);
+const featuresOf = (row) => [row.admits_guests && "guests", row.is_continuous && "continuous", row.writes_through && !row.is_continuous && "write-through", ...(row.purposes ?? []), row.sec, row.snapshots && "snapshots", row.quota_bytes && "quota"].filter(Boolean);
 
 // In Samba's lists, %S is the share's name. For [homes], that is the name of its user.
 const nameIn = (row) => (name) => name.replace("%S", row.share.toLowerCase() === "homes" ? "its owner" : row.share);
@@ -128,7 +128,7 @@ const OWNERS = [
 ];
 const ACCOUNT = { name: "account", label: "User or @group", required: true };
 const INCLUDE_OTHERS = { name: "include_others", label: "Go on if other users gain or lose, too (--include-others)", value: false };
-const NEW_SHARE = { admits_guests: false, hosts_allow: [], allow: [], read: [], write: [], purposes: [], is_read_only: false, is_browseable: true, has_acls: true, snapshots: "" };
+const NEW_SHARE = { admits_guests: false, writes_through: false, hosts_allow: [], allow: [], read: [], write: [], purposes: [], is_read_only: false, is_browseable: true, has_acls: true, snapshots: "" };
 const storageFields = (row) => [
   { name: "quota", label: "Quota", value: row.quota_bytes ? formatBytes(row.quota_bytes) : "", help: "Such as 500G. Needs CephFS or GlusterFS." },
   { name: "snapshots", label: "Snapshots to keep", value: row.snapshots, help: "Such as hourly=24,daily=7. A lower count deletes some. Needs CephFS." },
@@ -148,6 +148,7 @@ const shareFields = (row) => [
     ...(row.share ? [] : OWNERS),
     { name: "allow", label: "Who else may connect", value: row.allow, suggest: suggestNames, help: "This grants no access to files." },
     { name: "read_only", label: "Read-only", value: row.is_read_only },
+    { name: "write_through", label: "Write through", value: row.writes_through, help: "No acknowledged write is lost with a node. Writes are slower." },
     { name: "guest", label: "Admit guests, without a password", value: row.admits_guests },
     { name: "hosts_allow", label: "Only these clients", value: row.hosts_allow, help: "Addresses or networks, such as 192.0.2.0/24; or ALL." },
     { name: "hidden", label: "Hidden in the list of shares", value: !row.is_browseable },

@@ -9,7 +9,7 @@ import pytest
 
 from ctdbpy.errors import InvalidArgument
 from ctdbpy.services.nas.document import Document
-from ctdbpy.services.nas.entries import Export, Share
+from ctdbpy.services.nas.entries import Continuous, Export, Share
 from ctdbpy.services.nas.kinds.share.model import inherit_options
 from ctdbpy.services.nas.kinds.share.registry import RegistryShares
 
@@ -232,3 +232,55 @@ def test_a_share_with_other_file_ids_is_closed_until_all_nodes_have_ended_their_
     assert sections["docs"]["available"] == "no" and not document.entries[KEY].is_settled
     reconcile(document, sections)
     assert sections["docs"] == before | fsid and document.entries[KEY].is_settled
+
+
+# -- writing through -------------------------------------------------------------------------------
+
+SYNCED = replace(DOCS, write_through=True, options={})
+UNSYNCED = replace(DOCS, options={})
+
+
+@pytest.mark.parametrize("continuous", [None, Continuous("docs"), Continuous("docs", is_on=False)])
+def test_write_through_comes_and_goes_on_a_share_without_persistent_handles(continuous):
+    document, sections = served(UNSYNCED)
+    if continuous:
+        document.propose({continuous.key: continuous})
+    before = dict(sections["docs"])
+    document.propose({KEY: SYNCED})
+    reconcile(document, sections)
+    assert (sections["docs"]["strict sync"], sections["docs"]["sync always"]) == ("yes", "yes")
+    assert not RegistryShares(document, sections, {}).drift()
+    document.propose({KEY: UNSYNCED})
+    reconcile(document, sections)
+    assert sections["docs"] == before
+
+
+def test_a_share_with_persistent_handles_syncs_on_and_notes_write_through_for_later():
+    document, sections = served(UNSYNCED)
+    document.propose({Continuous("docs").key: Continuous("docs")})
+    sections["docs"] |= {"continuous availability": "yes", "strict sync": "yes", "sync always": "yes"}
+    sections["docs"] |= {"ctdbpy:previous strict sync": "unset", "ctdbpy:previous sync always": "unset"}
+    for share, afterwards in ((SYNCED, "yes"), (UNSYNCED, "unset")):
+        document.propose({KEY: share})
+        reconcile(document, sections)
+        assert sections["docs"]["sync always"] == "yes"
+        assert sections["docs"]["ctdbpy:previous sync always"] == afterwards
+        assert not RegistryShares(document, sections, {}).drift()
+
+
+def test_a_release_without_write_through_goes_on_syncing():
+    document, sections = served(SYNCED)
+    assert document.find(SYNCED) == SYNCED
+    stored = document.entries[KEY].wanted
+    del stored["write_through"], stored["own"]
+    assert not RegistryShares(document, sections, {}).drift()
+    document.propose({KEY: replace(document.find(SYNCED), comment="new")})
+    reconcile(document, sections)
+    assert sections["docs"]["sync always"] == "yes"
+
+
+@pytest.mark.parametrize("old", [None, UNSYNCED, SYNCED])
+@pytest.mark.parametrize("option", [{"sync always": "no"}, {"strict sync": "(default)"}])
+def test_an_option_cannot_undo_write_through(old, option):
+    with pytest.raises(InvalidArgument, match="cannot write through with the option"):
+        replace(SYNCED, options=option).check(old)

@@ -25,7 +25,7 @@ from ctdbpy.services.facts.locations import (
 )
 from ctdbpy.services.nas.core.needs import Needs
 from ctdbpy.services.nas.core.value import SAMBA, ServedDirectory, names_of_set
-from ctdbpy.services.smb.smb_conf import RESERVED, join_list, programs_of
+from ctdbpy.services.smb.smb_conf import RESERVED, SYNCED_WRITES, join_list, programs_of
 from ctdbpy.services.storage import snapshot_schedule
 
 #: Samba offers a share of this name to each user under the user's own name.
@@ -66,6 +66,7 @@ class Share(ServedDirectory):
             none. For a new share, None leaves the choice to the plan.
         admins: The SID of Domain Admins, if they own its permissions.
         homes: Each user gets a directory of their own below `path`.
+        write_through: smbd acknowledges a write only when the file system has stored it.
         options: Further parameters of Samba. None if it is of an older release: only the registry has them.
         primary_group: Its members get this as their primary group, because vfs_ceph knows no others.
         global_modules: It has those of [global], too. Otherwise `modules` may also say where fileid stands.
@@ -96,6 +97,7 @@ class Share(ServedDirectory):
     macos: bool = False
     time_machine: bool = False
     audit: bool = False
+    write_through: bool = False
     quota: int = 0
     snapshots: str = ""
     options: dict[str, str] | None = None
@@ -229,6 +231,8 @@ class Share(ServedDirectory):
                 "full_audit:success": f"{events} disconnect",
                 "full_audit:failure": events,
             }
+        if self.write_through:
+            found |= SYNCED_WRITES
         if self.snapshots:
             found |= {
                 "shadow:snapdir": f"{self.path}/{snapshot_schedule.DIRECTORY}",
@@ -327,6 +331,7 @@ class Share(ServedDirectory):
             if normal != self.path:
                 raise InvalidArgument(f"cannot use {self.path!r}: give {normal!r}")
         self._check_purposes()
+        self._check_write_through(old)
         self._check_lists(old)
         for name, text in self.new_options(old).items():
             _check_option(name, text, is_new_share=old is None)
@@ -380,6 +385,15 @@ class Share(ServedDirectory):
         self._check_storage()
         if not re.fullmatch(r"(S-1(-[0-9]+)+)?", self.admins):
             self._refuse(f"{self.admins!r} is no SID")
+
+    def _check_write_through(self, old: Share | None) -> None:
+        """Refuse an option that would leave `write_through` without effect."""
+        if not self.write_through:
+            return
+        options = self.new_options(old if old and old.write_through else None)
+        for name in SYNCED_WRITES:
+            if options.get(name, "yes").lower() not in ("yes", "true", "on", "1"):
+                self._refuse(f"it cannot write through with the option '{name}={options[name]}'")
 
     def _check_lists(self, old: Share | None) -> None:
         """Refuse new users, modules and parameters of fileid that Samba would split or expand."""

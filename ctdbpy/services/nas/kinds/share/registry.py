@@ -36,7 +36,10 @@ from ctdbpy.services.smb.smb_conf import (
     FILEID,
     MANAGED,
     MODULES,
+    PREVIOUS,
     SEARCH_ASKS,
+    SYNCED_WRITES,
+    UNSET,
     is_remote_module,
     join_list,
     split_list,
@@ -178,8 +181,14 @@ class RegistryShares:
     def _differences(self, share: Share) -> Update:
         """What to set in the share's section, or to delete, so that it is as rendered."""
         wanted = self.render(share)
-        names = _differing(wanted, self._managed(share.key))
-        return {name: wanted.get(name) for name in names if not self._is_foreign(share, name)}
+        section = self._managed(share.key)
+        names = _differing(wanted, section)
+        update = {name: wanted.get(name) for name in names if not self._is_foreign(share, name)}
+        for name in SYNCED_WRITES:
+            if _LAST + name in update and PREVIOUS + name in section:
+                # The share is continuous. It gets this value when that is turned off.
+                update[PREVIOUS + name] = wanted.get(name, UNSET)
+        return update
 
     def _upkeep(self, share: Share, section: Section, *, is_leader: bool) -> Update:
         """What changes in a settled share, because [global] or another entry has changed."""
@@ -341,10 +350,20 @@ class RegistryShares:
 
     def _is_foreign(self, share: Share, name: str) -> bool:
         """Whether a parameter belongs to the share's continuous availability, or is its list of includes."""
+        if name in SYNCED_WRITES and self._decides_syncing(share):
+            return False
         continuous = self.document.get(Continuous, share.name)
         if continuous is not None and name in CONTINUOUS_SHARE:
             return continuous.is_on or name not in (share.options or {})
-        return name == "include" or name.startswith("ctdbpy:previous ")
+        return name == "include" or name.startswith(PREVIOUS)
+
+    def _decides_syncing(self, share: Share) -> bool:
+        """Whether the share writes through, or ends that now and has no persistent handles that need it."""
+        if share.write_through:
+            return True
+        section = self._managed(share.key)
+        has_marks = all(_LAST + name in section for name in SYNCED_WRITES)
+        return has_marks and section.get(CONTINUOUS) != "yes"
 
     # -- from sections to shares -----------------------------------------------------------------
 
