@@ -7,6 +7,7 @@ Daemons and mounts end with their hosts.
 
 from __future__ import annotations
 
+import re
 import shutil
 import uuid
 from abc import ABC, abstractmethod
@@ -102,6 +103,10 @@ class ClusterFileSystem(ABC):
         """Return this node, or else another host that has the file system at /cluster."""
         return node
 
+    def crashes(self) -> list[str]:
+        """Return a line for each crash of a server that the lab restarts, in their order."""
+        return []
+
     @abstractmethod
     def wait_healthy(self) -> None:
         """Wait until the file system has recovered from all faults."""
@@ -184,6 +189,21 @@ def ceph_script(address: str) -> str:
         """
 
 
+def mds_crashes(log: str) -> list[str]:
+    """Return the time and the cause of each crash in the log of an MDS.
+
+    An MDS repeats these lines in the dumps of its recent events, but indents and numbers them there.
+    """
+    crashes, assertion = [], ""
+    for line in log.splitlines():
+        if found := re.match(r"\S+: \d+: (FAILED ceph_assert.*|ceph_abort_msg.*)", line):
+            assertion = found[1]
+        elif found := re.match(r"(\d{4}-\S+) .* \*\*\* Caught signal \((.*)\)", line):
+            crashes.append(f"Ceph's MDS at {found[1]}: {assertion or found[2]}")
+            assertion = ""
+    return crashes
+
+
 class CephFs(ClusterFileSystem):
     """One host with a monitor, an OSD in memory and an MDS. The nodes mount it with ceph-fuse.
 
@@ -219,6 +239,10 @@ class CephFs(ClusterFileSystem):
         """Return the command by which a node mounts a directory of the file system once more."""
         source, kind, options = self._fstab
         return f"mount -t {kind} -o {options},ceph.client_mountpoint={directory} {source} {place}"
+
+    def crashes(self) -> list[str]:
+        log = self._lab.path("ceph", "/var/log/ceph/ceph-mds.a.log")
+        return mds_crashes(log.read_text("utf-8", "replace")) if log.exists() else []
 
     def wait_healthy(self) -> None:
         self._lab.wait_for("ceph", "ceph mds stat | grep -v laggy | grep up:active")

@@ -120,13 +120,20 @@ class UmlGuest:
     `logs` is the guest's /var/log as seen from outside. It also has the kernel's messages, in `console`.
     """
 
-    def __init__(self, lab: Lab, host: str, address: str, *, priority: bool = False) -> None:
+    def __init__(
+        self, lab: Lab, host: str, address: str, *, priority: bool = False, cpu: int | None = None
+    ) -> None:
         """Boot the guest, whose interface eth0 gets this IPv4 address. Raises `LabError`.
 
         priority: for a guest that runs a whole node. Without it, all its programs together get the share of
         the CPU that a single program of another host gets.
+        cpu: all its processes stay on this CPU of the machine. Its programs then start about five times as
+        fast, because each system call wakes another process.
         """
         machine = self._describe(lab, host, address)
+        on_host = "".join(map(_BRIDGE.format, machine.cards)) + machine.on_host + _PRIORITY * priority
+        if cpu is not None:
+            on_host += f"\ntaskset --cpu-list --pid {cpu} $$"
         root = shlex.quote(str(machine.kernel))
         if lab.run(
             host, ["sh", "-c", f"test -d {root}"], timeout_s=_ANSWER_TIMEOUT_S, check=False
@@ -144,7 +151,7 @@ class UmlGuest:
         lab.path(host, init).write_text(_INIT.format(root=root, logs=logs, name=self.name, **parts), "utf-8")
         lab.path(host, init).chmod(0o755)
         start = _START.format(
-            on_host="".join(map(_BRIDGE.format, machine.cards)) + machine.on_host + _PRIORITY * priority,
+            on_host=on_host,
             root=root,
             libraries=kernel.LIBRARIES,
             program=kernel.PROGRAM,
