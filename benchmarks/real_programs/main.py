@@ -12,6 +12,7 @@ from __future__ import annotations
 import argparse
 import os
 import shutil
+import signal
 import sys
 import time
 from collections.abc import Iterator, Mapping, Sequence
@@ -51,6 +52,7 @@ def main() -> int:
     if os.geteuid() != 0:
         parser.error("a lab needs root")
     print(report.machine(), flush=True)
+    signal.signal(signal.SIGINT, _interrupt_once)
     rounds: list[Round] = []
     try:
         if given.only != "debian":
@@ -60,10 +62,18 @@ def main() -> int:
     except LabError as error:
         print(f"programs: {error}", f"The logs are in {given.logs}", sep="\n", file=sys.stderr)
         return 1
+    except KeyboardInterrupt:
+        return 128 + signal.SIGINT
     finally:
         if rounds:
             print("", results.LEGEND, "", results.tables(rounds), sep="\n")
     return 0
+
+
+def _interrupt_once(_number: int, _frame: object) -> None:
+    """`timeout` sends its signal twice, and the second one would end the saving of the logs."""
+    signal.signal(signal.SIGINT, signal.SIG_IGN)
+    raise KeyboardInterrupt
 
 
 def _measure(kind: type[Bed], protocols: Sequence[str], given: argparse.Namespace) -> Iterator[Round]:

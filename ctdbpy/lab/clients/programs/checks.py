@@ -20,9 +20,9 @@ _TIMEOUT_S: Final = 120.0
 
 @dataclass(frozen=True, slots=True)
 class Evidence:
-    """One program on one mount. `common`: a copy of `Program.common`. `steps`: by side."""
+    """One program on one mount. `folder`: a copy of `Program.folder`. `steps`: by side."""
 
-    common: Path
+    folder: Path
     side: str
     steps: Mapping[str, Sequence[Step]]
 
@@ -30,8 +30,12 @@ class Evidence:
         """Return what one side has stored without an error. The default is the side that is checked."""
         return [step.value for step in self.steps.get(side or self.side, ()) if step.value]
 
-    def own(self, suffix: str) -> Path:
-        return Path(f"{self.common}-{self.side}.{suffix}")
+    @property
+    def common(self) -> Path:
+        return self.folder / worker.COMMON / "file"
+
+    def own(self, name: str) -> Path:
+        return self.folder / self.side / name
 
 
 def wrong_data(program: str, evidence: Evidence) -> list[str]:

@@ -3,7 +3,7 @@
 
     worker.py FLAGS SIDE PAUSE_S PROGRAM:PROTOCOL:FOLDER…
 
-FLAGS is a directory in which the lab makes the files `BEGUN`, `EVENT` and `STOP`. Each step prints a `Step`
+FLAGS is a directory in which the lab makes a file for each phase of the run. Each step prints a `Step`
 as a line of JSON. This is a program of its own that imports only the standard library, so it starts quickly.
 """
 
@@ -23,10 +23,12 @@ from contextlib import closing, suppress
 from functools import partial
 from typing import ClassVar, Final, NamedTuple
 
-#: All programs have made their first step; the event is going on; the programs have to end.
-BEGUN, EVENT, STOP = "begun", "event", "stop"
+#: All programs have made their first step; the event is going on; it is over; the programs have to end.
+BEGUN, EVENT, OVER, STOP = "begun", "event", "over", "stop"
 #: The client at the address that the event hits, one at another address, and one that only measures waits.
 AFFECTED, OTHER, THIRD = "affected", "other", "third"
+#: A program's folder has one of this name, and one for each side.
+COMMON: Final = "common"
 #: What tar and rsync copy: the files' names and sizes.
 TREE: Final = {"empty": 0, "small": 300, "sub/page": 4096, "sub/text": 9000, "sub/large": 100_000}
 #: fio and dd fill their files with this.
@@ -38,9 +40,9 @@ _FIO_BLOCK_BYTES: Final = 16 << 10
 _FIO_OPTIONS: Final = (
     # These shorten its start.
     *("--alloc-size=1024", "--max-jobs=2", "--clocksource=clock_gettime"),
-    *("--output-format=terse", "--terse-version=3", "--status-interval=500ms"),
+    *("--output-format=terse", "--terse-version=3", "--status-interval=1"),
     *("--name=lab", "--thread", "--disk_util=0", "--create_on_open=1", "--fallocate=none", "--size=64m"),
-    *("--rw=write", f"--bs={_FIO_BLOCK_BYTES}", "--direct=1", "--fsync=1", "--thinktime=200ms"),
+    *("--rw=write", f"--bs={_FIO_BLOCK_BYTES}", "--direct=1", "--fsync=1", "--thinktime=500ms"),
     *(
         "--verify=pattern",
         f"--verify_pattern=0x{PATTERN.hex()}",
@@ -53,7 +55,7 @@ _FIO_WRITTEN_KIB: Final = 46
 #: sqlite3 waits this long for a database that the other client has locked.
 _BUSY_TIMEOUT_S: Final = 120.0
 _AFTER_ERROR_S: Final = 1.0
-_FLAG_POLL_S: Final = 0.25
+_FLAG_POLL_S: Final = 0.5
 _ERROR_CHARS_MAX: Final = 200
 _SOURCE: Final = os.path.expanduser("~/tree")
 #: git's own upkeep would start a further process for each commit.
@@ -68,6 +70,7 @@ class Step(NamedTuple):
     wait_s: float
     error: str
     value: str
+    began_after_event: bool
     is_last: bool
 
 
@@ -80,7 +83,10 @@ class CannotRun(StepError):
 
 
 class Program:
-    """One program on one mount. It keeps its files below `own`, or shares `common` with the other client."""
+    """One program on one mount. It has the folder `own`, and shares the file `common` with the other client.
+
+    Folders that several programs changed would slow all of them down, most of all by SMB.
+    """
 
     sides: ClassVar[tuple[str, ...]] = (AFFECTED, OTHER)
     #: The time between two steps. None: PAUSE_S, but no time at the affected client during the event.
@@ -88,8 +94,9 @@ class Program:
     #: The part of a step that the program sleeps on purpose.
     sleeps_s: ClassVar[float] = 0.0
 
-    def __init__(self, common: str, side: str, has_flag: Callable[[str], bool]) -> None:
-        self.common, self.own = common, f"{common}-{side}"
+    def __init__(self, folder: str, side: str, has_flag: Callable[[str], bool]) -> None:
+        self.folder = folder
+        self.common, self.own = f"{folder}/{COMMON}/file", f"{folder}/{side}"
         self.side = side
         self.has_flag = has_flag
 
@@ -111,8 +118,8 @@ class Git(Program):
         repository, self._repository = self._repository, None
         if repository is None:
             repository = number
-            _run(*_GIT, "init", "--quiet", "--template=", f"{self.own}.{repository}")
-        folder = f"{self.own}.{repository}"
+            _run(*_GIT, "init", "--quiet", "--template=", f"{self.own}/{repository}")
+        folder = f"{self.own}/{repository}"
         with open(f"{folder}/{number}", "wb") as file:
             file.write(content(str(number), 2000))
         _run(*_GIT, "-C", folder, "add", str(number))
@@ -124,7 +131,7 @@ class Git(Program):
 class Sqlite(Program):
     """Both clients add rows to one database, and keep it open. This is the library of the program sqlite3."""
 
-    pause_s = 0.5
+    pause_s = 1.0
     _database: sqlite3.Connection | None = None
 
     def step(self, number: int) -> str:
@@ -145,20 +152,26 @@ class Sqlite(Program):
         self._database = database
         return f"{self.side} {number}"
 
+    def finish(self) -> str:
+        if self._database is not None:
+            self._database.close()
+        return ""
+
     def _try_alone(self) -> None:
         try:
-            with closing(sqlite3.connect(self.own, timeout=0, isolation_level=None)) as database:
+            with closing(sqlite3.connect(f"{self.own}/file", timeout=0, isolation_level=None)) as database:
                 database.execute("create table rows (name)")
         except sqlite3.Error as error:
-            raise CannotRun(f"{error}, even alone") from None
+            kind = CannotRun if error.sqlite_errorcode == sqlite3.SQLITE_BUSY else StepError
+            raise kind(f"{error}, even alone") from None
 
 
 class Tar(Program):
     """Unpacks `TREE` into a new folder."""
 
     def step(self, number: int) -> str:
-        os.mkdir(f"{self.own}.{number}")
-        _run("tar", "-xf", f"{_SOURCE}.tar", "-C", f"{self.own}.{number}")
+        os.mkdir(f"{self.own}/{number}")
+        _run("tar", "-xf", f"{_SOURCE}.tar", "-C", f"{self.own}/{number}")
         return str(number)
 
 
@@ -166,7 +179,7 @@ class Rsync(Program):
     """Copies `TREE` into a new folder."""
 
     def step(self, number: int) -> str:
-        _run("rsync", "-rt", f"{_SOURCE}/", f"{self.own}.{number}")
+        _run("rsync", "-rt", f"{_SOURCE}/", f"{self.own}/{number}")
         return str(number)
 
 
@@ -177,14 +190,14 @@ class Fio(Program):
     """
 
     pause_s = 0.0
-    sleeps_s = 0.5
+    sleeps_s = 1.0
     _process: subprocess.Popen[bytes] | None = None
     _file = _written_bytes = 0
 
     def step(self, number: int) -> str:
         if self._process is None:
             self._file, self._written_bytes = number, 0
-            argv = ("fio", *_FIO_OPTIONS, f"--filename={self.own}.{number}")
+            argv = ("fio", *_FIO_OPTIONS, f"--filename={self.own}/{number}")
             self._process = subprocess.Popen(argv, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
         assert self._process.stdout, "it is a pipe"
         messages = b""
@@ -229,7 +242,7 @@ class Dd(Program):
                 "conv=fsync",
                 "status=none",
             )
-            argv = ("dd", f"of={self.own}.{number}", *options)
+            argv = ("dd", f"of={self.own}/{number}", *options)
             self._process = subprocess.Popen(argv, stdin=subprocess.PIPE, stderr=subprocess.PIPE)
         assert self._process.stdin, "it is a pipe"
         try:
@@ -269,7 +282,7 @@ class Counter(Program):
 class Holder(Program):
     """The affected client keeps a lock, and writes under it. The other client tries to get that lock."""
 
-    pause_s = 0.5
+    pause_s = 1.0
     _descriptor: int | None = None
     _has_failed = False
 
@@ -307,9 +320,9 @@ class Quiet(Program):
 
     def step(self, number: int) -> str:
         if self._descriptor is None:
-            with open(self.own, "wb") as file:
+            with open(f"{self.own}/file", "wb") as file:
                 file.write(PATTERN)
-            self._descriptor = os.open(self.own, os.O_RDONLY)
+            self._descriptor = os.open(f"{self.own}/file", os.O_RDONLY)
         return ""
 
     def finish(self) -> str:
@@ -321,15 +334,13 @@ class Quiet(Program):
 
 
 class OpenProbe(Program):
-    """A bystander creates files. A server could delegate a file that it opened again and again."""
+    """A bystander opens and empties a file that no other client uses."""
 
     sides = (OTHER, THIRD)
-    pause_s = 0.25
+    pause_s = 0.5
 
     def step(self, number: int) -> str:
-        if number == 0:
-            os.mkdir(self.own)
-        os.close(os.open(f"{self.own}/{number}", os.O_WRONLY | os.O_CREAT, 0o666))
+        os.close(os.open(f"{self.own}/file", os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o666))
         return ""
 
 
@@ -337,12 +348,12 @@ class LockProbe(Program):
     """A bystander locks and unlocks an open file that no other client uses."""
 
     sides = (OTHER, THIRD)
-    pause_s = 0.25
+    pause_s = 0.5
     _descriptor: int | None = None
 
     def step(self, number: int) -> str:
         if self._descriptor is None:
-            self._descriptor = os.open(self.own, os.O_RDWR | os.O_CREAT, 0o666)
+            self._descriptor = os.open(f"{self.own}/file", os.O_RDWR | os.O_CREAT, 0o666)
         fcntl.lockf(self._descriptor, fcntl.LOCK_EX)
         fcntl.lockf(self._descriptor, fcntl.LOCK_UN)
         return ""
@@ -387,14 +398,15 @@ def main() -> None:
 def _work(program: Program, name: str, protocol: str, pause_s: float) -> None:
     def report(action: Callable[[], str], is_last: bool) -> Step:
         began_s, value, problem = time.monotonic(), "", ""
+        began_after_event = program.has_flag(OVER)
         try:
             value = action()
         except (OSError, StepError, ValueError) as error:
-            problem = " ".join(str(error).split()).replace(os.path.dirname(program.common) + "/", "")
+            problem = " ".join(str(error).split()).replace(f"{program.folder}/", "")
             problem = problem[:_ERROR_CHARS_MAX] or "it has failed without a message"
             is_last |= isinstance(error, CannotRun)
         wait_s = max(0.0, time.monotonic() - began_s - program.sleeps_s)
-        step = Step(name, protocol, round(wait_s, 2), problem, value, is_last)
+        step = Step(name, protocol, round(wait_s, 2), problem, value, began_after_event, is_last)
         os.write(1, json.dumps(step).encode() + b"\n")
         return step
 
@@ -404,20 +416,30 @@ def _work(program: Program, name: str, protocol: str, pause_s: float) -> None:
             return
         if step.error:
             time.sleep(_AFTER_ERROR_S)
-        _pause(program, pause_s)
+        _pause(program, pause_s, step)
         if program.has_flag(STOP):
             break
     report(program.finish, True)
 
 
-def _pause(program: Program, pause_s: float) -> None:
-    """The pauses save CPU time. But an event has to meet requests that are under way."""
+def _pause(program: Program, pause_s: float, last: Step) -> None:
+    """Wait until the next step is due.
+
+    To save CPU time, a program without a pause of its own makes only one step before the others have begun,
+    and only one after the event. But the event has to meet requests that are under way.
+    """
     if program.pause_s is not None:
         time.sleep(program.pause_s)
         return
     until_s = time.monotonic() + pause_s
-    while time.monotonic() < until_s and not program.has_flag(STOP):
-        if program.side == AFFECTED and program.has_flag(EVENT):
+    while not program.has_flag(STOP):
+        if program.has_flag(OVER):
+            is_due = bool(last.error) or not last.began_after_event
+        elif program.side == AFFECTED and program.has_flag(EVENT):
+            is_due = True
+        else:
+            is_due = time.monotonic() >= until_s and program.has_flag(BEGUN)
+        if is_due:
             return
         time.sleep(_FLAG_POLL_S)
 

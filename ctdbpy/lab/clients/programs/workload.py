@@ -6,6 +6,7 @@ from __future__ import annotations
 import itertools
 import json
 import shutil
+import time
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -26,7 +27,7 @@ PROBES: Final = ("open", "lock")
 
 _POLL_S: Final = 0.25
 #: Programs at the affected client need this long to notice the event's flag, and to start.
-_RUN_UP_S: Final = 0.7
+_RUN_UP_S: Final = 1.0
 #: A program that fails this often after the event is not waited for.
 _FAILURES_MAX: Final = 3
 _serial = itertools.count()
@@ -42,7 +43,7 @@ class Job(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """What a job has noticed. `wait_s`: its longest step since the event began."""
+    """What a job has noticed. `wait_s`: its longest step after the first ones."""
 
     job: Job
     steps: int
@@ -114,9 +115,12 @@ class Workload:
 
     def __enter__(self) -> Self:
         """Returns when each program has made a step."""
-        folders = " ".join(map(self._folder_on_nodes, self._mounts))
-        parents = " ".join({f"{mount.on_nodes}/{self._name}" for mount in self._mounts.values()})
-        self._bed.lab.shell(self._live_node(), f"mkdir -p {folders}; chmod 777 {parents} {folders}")
+        folders = [
+            f"{self._folder_on_nodes(job.protocol)}/{job.program}/{name}"
+            for job in self._steps
+            for name in (job.side, worker.COMMON)
+        ]
+        self._bed.lab.shell(self._live_node(), f"umask 0; mkdir -p {' '.join(folders)}")
         for side, client in self._clients.items():
             (client.guest.logs / self._name).mkdir()
             jobs = [
@@ -126,9 +130,9 @@ class Workload:
             ]
             words = f"/var/log/{self._name} {side} {self._pause_s} {' '.join(jobs)}"
             client.start(f"cd; exec /usr/bin/python3 -IS {worker.__file__} {words}", f"{self._name}/steps")
-        self._wait_for(lambda _job, steps: bool(steps))
+        self._wait_for(bool)
         self._set_flag(worker.BEGUN)
-        self._before_event = self._counts()
+        self._before_event = {job: len(steps) for job, steps in self._steps.items()}
         return self
 
     def __exit__(self, *_error: object) -> None:
@@ -140,30 +144,19 @@ class Workload:
     def event(self) -> Iterator[None]:
         """Cause the event in this block. Meanwhile the affected client works without pauses, and dd rests."""
         self._set_flag(worker.EVENT)
-        for _ in attempts(_RUN_UP_S, _RUN_UP_S):
-            self._read()
+        time.sleep(_RUN_UP_S)
         try:
             yield
         finally:
             for client in self._clients.values():
                 (client.guest.logs / self._name / worker.EVENT).unlink()
 
-    def settle(self) -> None:
-        """Wait until each program has begun and ended a step from now on, or the patience is over."""
-        counts = self._counts()
-
-        def has_gone_on(job: Job, steps: Sequence[Step]) -> bool:
-            # The first of the new steps may have begun earlier.
-            new = steps[counts[job] + 1 :]
-            return len(new) >= _FAILURES_MAX or any(not step.error for step in new) or _has_ended(steps)
-
-        self._wait_for(has_gone_on)
-
     def finish(self) -> Report:
-        """Let the programs settle, end them, and check their files as a node reads them."""
-        self.settle()
+        """Wait until each program has made a further step, end them, and check their files at a node."""
+        self._set_flag(worker.OVER)
+        self._wait_for(_has_gone_on)
         self._set_flag(worker.STOP)
-        self._wait_for(lambda _job, steps: _has_ended(steps))
+        self._wait_for(_has_ended)
         self.__exit__()
         return Report([outcome for protocol in self._mounts for outcome in self._check(protocol)])
 
@@ -185,15 +178,11 @@ class Workload:
             )
         shutil.rmtree(copy)
 
-    def _wait_for(self, is_ready: Callable[[Job, Sequence[Step]], bool]) -> None:
+    def _wait_for(self, is_ready: Callable[[Sequence[Step]], bool]) -> None:
         for _ in attempts(_POLL_S, self._patience_s):
             self._read()
-            if all(is_ready(job, steps) for job, steps in self._steps.items()):
+            if all(map(is_ready, self._steps.values())):
                 return
-
-    def _counts(self) -> dict[Job, int]:
-        self._read()
-        return {job: len(steps) for job, steps in self._steps.items()}
 
     def _read(self) -> None:
         for side, client in self._clients.items():
@@ -220,6 +209,11 @@ class Workload:
     def _live_node(self) -> str:
         """A node that has an address has mounted, too."""
         return next(host for host, addresses in self._bed.holders().items() if addresses)
+
+
+def _has_gone_on(steps: Sequence[Step]) -> bool:
+    new = [step for step in steps if step.began_after_event]
+    return len(new) >= _FAILURES_MAX or any(not step.error for step in new) or _has_ended(steps)
 
 
 def _has_ended(steps: Sequence[Step]) -> bool:
