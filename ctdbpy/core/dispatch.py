@@ -222,9 +222,9 @@ def execute_effect(effect: effects.Effect, engine: EnginePort, host: HostPort) -
             host.run_notify_script(event, environment)
         case effects.AddAddress() | effects.RemoveAddress() | effects.ProbeInterface():
             host.change_addresses(effect)
-        case effects.HoldReplies() | effects.DrainConnections() | effects.SendTickles():
+        case effects.HoldRequests() | effects.HoldReplies() | effects.DrainConnections():
             host.change_addresses(effect)
-        case effects.AnnounceAddress() | effects.StopAnnouncing():
+        case effects.AnnounceAddress() | effects.StopAnnouncing() | effects.SendTickles():
             host.change_addresses(effect)
         case effects.SilenceAddresses() | effects.ResumeAddresses() | effects.PauseProcesses():
             host.change_addresses(effect)

@@ -639,6 +639,18 @@ class ProbeInterface:
 
 
 @dataclass(frozen=True, slots=True)
+class HoldRequests:
+    """Drop new requests and connections at this address and these ports, while servers answer the others.
+
+    `inputs.AddressDone` answers when they have, after 3 s at the latest.
+    """
+
+    operation_id: int
+    address: str
+    ports: tuple[int, ...]
+
+
+@dataclass(frozen=True, slots=True)
 class HoldReplies:
     """Let servers finish the pending requests at this address and these ports, but hold their replies back.
 
@@ -729,6 +741,7 @@ AddressEffect = (
     AddAddress
     | RemoveAddress
     | ProbeInterface
+    | HoldRequests
     | HoldReplies
     | DrainConnections
     | AnnounceAddress

@@ -343,11 +343,17 @@ class State:
         self.parts = PartFacts()
         #: From `configuration.cluster_pause`.
         self.is_cluster_paused = False
-        self.scripts_first = bool(config.scripts_first)
+        #: An event script for NFS has run.
+        self.has_nfs = False
         self.history = NodeHistory(config.pnn, config.first_event)
         self._listeners: dict[int, Callable[[int, bytes], None]] = {}
 
     # -- this node ----------------------------------------------------------------------
+
+    @property
+    def scripts_first(self) -> bool:
+        """Whether event scripts run before an address moves. Those for NFS have to begin a grace period."""
+        return self.has_nfs if self.config.scripts_first is None else self.config.scripts_first
 
     @property
     def own(self) -> Peer:

@@ -31,6 +31,7 @@ _Operation = (
     effects.AddAddress
     | effects.RemoveAddress
     | effects.ProbeInterface
+    | effects.HoldRequests
     | effects.HoldReplies
     | effects.DrainConnections
     | effects.SilenceAddresses
@@ -253,8 +254,8 @@ class FakeAddresses:
                 assigned = self._assigned.get(address)
                 if assigned is not None and interface in ("", assigned.interface):
                     del self._assigned[address]
-            case effects.HoldReplies(operation_id) | effects.DrainConnections(operation_id):
-                pass
+            case effects.HoldRequests() | effects.HoldReplies() | effects.DrainConnections():
+                operation_id = effect.operation_id
             case effects.SilenceAddresses(operation_id) | effects.ProbeInterface(operation_id):
                 pass
             case _:
@@ -299,6 +300,8 @@ def _format_request(effect: Effect) -> str:
             return f"remove {operation_id} {address} {interface}".rstrip()
         case effects.ProbeInterface(operation_id, address, interface):
             return f"probe {operation_id} {address} {interface}"
+        case effects.HoldRequests(operation_id, address, ports):
+            return " ".join(("hold_requests", str(operation_id), address, *map(str, ports)))
         case effects.HoldReplies(operation_id, address, ports):
             return " ".join(("hold_answers", str(operation_id), address, *map(str, ports)))
         case effects.DrainConnections(operation_id, address):

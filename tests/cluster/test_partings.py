@@ -12,8 +12,8 @@ import pytest
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
 
-#: A client that has sent a request, and a slow server at the address that leaves.
-SCRIPT = """
+#: A client, and a slow server at the address that leaves.
+SET_UP = """
 import select, socket, subprocess, time
 from ctdbpy.host.ip.connection_drain import ConnectionDrainer
 
@@ -34,9 +34,10 @@ def wait(request_id):
 
 def has_come(connection, limit_s=0.0):
     return bool(select.select([connection], [], [], limit_s)[0])
-
+"""
+HELD_ANSWERS = """
 client.sendall(QUESTION)
-drainer.hold("1", address, [port])
+drainer.hold_answers("1", address, [port])
 subprocess.run(["nft", "flush", "ruleset"], check=True)
 drainer.restore_rules()
 assert drainer.poll() == [], "the question has no answer yet"
@@ -48,7 +49,7 @@ assert time.monotonic() - idle_since_s > 0.9, "a client without an open request 
 late = socket.socket()
 late.setblocking(False)
 late.connect_ex(("127.0.0.1", port))
-assert drainer.release("2", address)
+assert drainer.release_answers("2", address)
 server.close()
 listener.accept()[0].close()
 wait("2")
@@ -59,17 +60,51 @@ assert drainer.forget(address) is None
 assert drainer.deadline_s is None
 rules = subprocess.run(["nft", "list", "ruleset"], check=True, capture_output=True, text=True).stdout
 assert rules == "", rules
-print("parted")
+"""
+HELD_REQUESTS = """
+client.sendall(QUESTION * 2)
+assert server.recv(1000) == QUESTION * 2
+drainer.hold_requests("1", address, [port])
+subprocess.run(["nft", "flush", "ruleset"], check=True)
+drainer.restore_rules()
+client.sendall(QUESTION)
+for _ in range(2):
+    assert drainer.poll() == [], "a question has no answer yet"
+    server.sendall(ANSWER)
+    assert client.recv(1000) == ANSWER
+    time.sleep(0.01)
+wait("1")
+assert not has_come(server), "the third question is left to the next node"
+drainer.hold_answers("2", address, [port + 1])
+assert drainer.forget(address) == "2"
+assert has_come(server, 20) and server.recv(1000) == QUESTION, "an address that stays serves again"
+"""
+SILENT_SERVER = """
+client.sendall(QUESTION)
+drainer.hold_requests("1", address, [port])
+wait("1")
 """
 
 
-def test_a_client_gets_its_answer_with_the_end_of_its_connection() -> None:
+def run(script):
     root = str(Path(__file__).resolve().parents[2])
     done = subprocess.run(
-        ["unshare", "--net", sys.executable, "-P", "-c", SCRIPT],
+        ["unshare", "--net", sys.executable, "-P", "-c", SET_UP + script],
         env={**os.environ, "PYTHONPATH": root},
         capture_output=True,
         text=True,
         timeout=60,
     )
-    assert done.stdout == "parted\n", done.stderr
+    assert done.returncode == 0, done.stderr
+
+
+def test_a_client_gets_its_answer_with_the_end_of_its_connection():
+    run(HELD_ANSWERS)
+
+
+def test_an_nfs_server_answers_its_open_requests_and_gets_no_new_one():
+    run(HELD_REQUESTS)
+
+
+def test_an_nfs_server_that_does_not_answer_delays_a_move_only_until_a_timeout():
+    run(SILENT_SERVER)

@@ -126,9 +126,7 @@ class Events:
     def on_ended(self, ended: EventEnded) -> None:
         """Handle the result of an event's scripts."""
         name, promise = self._running.pop(ended.event_id)
-        if ended.has_nfs and self._state.config.scripts_first is None:
-            # NFS clients reclaim their locks in a grace period, which scripts begin before an address moves.
-            self._state.scripts_first = True
+        self._state.has_nfs |= ended.has_nfs
         result = EventResult(ended.status, ended.text, ended.is_empty, ended.conditions)
         if result.is_good and name != "monitor":
             progress.note_progress(self._state, by_worker=False)

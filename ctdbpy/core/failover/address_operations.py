@@ -57,6 +57,10 @@ class AddressOperations:
             _ALL_ADDRESSES, lambda op_id: effects.ProbeInterface(op_id, entry.address, interface)
         )
 
+    def hold_requests(self, entry: AddressEntry, ports: tuple[int, ...]) -> Promise[str]:
+        """Let no new request in at these ports, and wait until the earlier ones are answered."""
+        return self._start(entry.address, lambda op_id: effects.HoldRequests(op_id, entry.address, ports))
+
     def hold_replies(self, entry: AddressEntry, ports: tuple[int, ...]) -> Promise[str]:
         """Let servers finish the requests received on these ports, but hold their replies back.
 

@@ -51,6 +51,7 @@ BACKOFF_MAX_S: Final = 300.0
 _DOUBLINGS_MAX: Final = 10
 #: Maximum number of addresses that one log line names.
 LOGGED_MAX: Final = 20
+_NFS_PORT: Final = 2049
 
 #: Flags of a node that may serve no address. An int for speed: it is tested after every input.
 _BLOCKING_FLAGS: Final = int(NodeFlag.INACTIVE | NodeFlag.DISABLED)
@@ -270,6 +271,11 @@ class LocalAddresses:
         else:
             self._state.log(LogLevel.ERROR, f"releases {cidr(entry)}: no node will serve it")
         interface = entry.interface
+        # NFS comes first, so that SMB clients do not have to wait for it.
+        if self._state.has_nfs:
+            await self.operations.hold_requests(entry, (_NFS_PORT,))
+            if entry.request_serial != request_serial:
+                return SUPERSEDED
         ports = self._served_ports(entry)
         if ports:
             await self.operations.hold_replies(entry, ports)

@@ -15,6 +15,7 @@ put ID ADDRESS PREFIX INTERFACE                         `done ID`, or `done ID T
 remove ID ADDRESS [INTERFACE]                           the same
 probe ID ADDRESS INTERFACE                              the same: add and remove a dummy of this family
 hold ADDRESS INTERFACE                                  none: an earlier helper has put this address
+hold_requests ID ADDRESS PORT…                          `done ID` when all earlier requests are answered
 hold_answers ID ADDRESS PORT…                           `done ID` when clients only wait for held answers
 release_answers ID ADDRESS                              `done ID` when the clients have got these answers
 announce ADDRESS INTERFACE [SERVER PORT CLIENT PORT]…   none
@@ -361,10 +362,10 @@ class AddressServer:
                 self._remove(request_id, pack_address(address), "".join(interface), removed)
             case "probe", [request_id, address, interface]:
                 self._probe(request_id, pack_address(address), interface)
-            case "hold_answers", [request_id, address, *ports]:
-                self._hold_replies(request_id, pack_address(address), [int(port) for port in ports])
+            case "hold_requests" | "hold_answers", [request_id, address, *ports]:
+                self._start_drain(verb, request_id, pack_address(address), [int(port) for port in ports])
             case "release_answers", [request_id, address]:
-                if not self._drainer.release(request_id, pack_address(address)):
+                if not self._drainer.release_answers(request_id, pack_address(address)):
                     self._send(f"done {request_id}")
             case "hold", [address, interface]:
                 self._held[pack_address(address)] = interface
@@ -391,9 +392,10 @@ class AddressServer:
             case _:
                 raise ValueError(f"unknown command, or wrong number of words ({len(words)})")
 
-    def _hold_replies(self, request_id: str, address: bytes, ports: list[int]) -> None:
+    def _start_drain(self, verb: str, request_id: str, address: bytes, ports: list[int]) -> None:
+        hold = self._drainer.hold_requests if verb == "hold_requests" else self._drainer.hold_answers
         try:
-            self._drainer.hold(request_id, address, ports)
+            hold(request_id, address, ports)
         except HostError as error:
             self._log(f"{error}; requests of clients may be lost when their address moves")
             self._send(f"done {request_id}")

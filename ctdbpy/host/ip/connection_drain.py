@@ -2,16 +2,23 @@
 """Drains the connections of an address that is about to move, so that no request is in flight.
 
 If a client's connection breaks, the client cannot know whether its last request was executed. Its programs
-then fail, or do the same thing twice. Nothing can keep a client from sending requests, but while it waits for
-an answer it sends none. So a planned move has two steps:
+then fail, or do the same thing twice. There are two ways to avoid that.
 
-    hold    Hold answers back until every request has one. Now each busy client waits for an answer. Its
-            further requests are dropped: the kernel discards answers if requests are left unread.
+An NFS client repeats each request that has no answer. So its new requests are dropped until the server has
+answered the earlier ones (`hold_requests`). The next node executes the dropped ones, for the first time.
+
+An SMB client may fail such a request instead. Nothing can keep it from sending requests, but while it waits
+for an answer it sends none. So its move has two steps:
+
+    hold_answers    Hold answers back until every request has one. Now each busy client waits for an answer.
+                    Its further requests are dropped: the kernel discards answers if requests are left unread.
     (Then the servers are told that the address is released, and close their connections.)
-    release Send the held answers, each followed directly by the FIN of its connection.
+    release_answers Send the held answers, each followed directly by the FIN of its connection.
 
-The client gets both together and has no request in flight. It reconnects and reaches the next node, because
-new connections are dropped here. nftables rules do all this. They expire if this process dies.
+The client gets both together and has no request in flight.
+
+Each client reconnects and reaches the next node, because new connections are dropped here. nftables rules do
+all this. They expire if this process dies.
 
 Source: tcp(7) and Linux' uapi headers inet_diag.h, tcp.h. The kernel tells how many bytes a program has not
 read, how many the client has not acknowledged, and how long ago data went each way.
@@ -22,6 +29,7 @@ from __future__ import annotations
 import socket
 import struct
 import time
+from abc import ABC, abstractmethod
 from collections.abc import Collection, Iterator
 from contextlib import closing
 from dataclasses import dataclass
@@ -39,6 +47,11 @@ from ctdbpy.host.ip.table_watch import Stamp, exists
 _HOLD_TIMEOUT_S: Final = 2.0
 _CLOSE_TIMEOUT_S: Final = 1.0
 _SEND_TIMEOUT_S: Final = 2.0
+#: The timeout for an NFS server to answer the requests that it has.
+_ANSWER_TIMEOUT_S: Final = 3.0
+#: An NFS client sends many requests at a time, and TCP does not tell how many have no answer yet. So the
+#: server has finished if it has sent nothing for this long after an answer.
+_LAST_ANSWER_MS: Final = 1000
 #: The kernel does not report when a server has replied. So poll at this interval, or at four times the
 #: duration of a poll if that is longer.
 _POLL_INTERVAL_S: Final = 0.005
@@ -49,7 +62,8 @@ _QUIET_MS: Final = 250
 _IDLE_MS: Final = 1000
 #: Packets without data are at most this long, with all header options. SMB's shortest messages are longer.
 _EMPTY_BYTES_MAX: Final = 100
-_HOLD_EXPIRY_S: Final = 10
+#: Held requests have to outlast the steps for SMB, and the event scripts.
+_HOLD_EXPIRY_S: Final = 15
 _SYN_BLOCK_EXPIRY_S: Final = 20
 
 _RULES: Final = f"""{{
@@ -106,28 +120,71 @@ class _SocketState:
         quiet_ms = _QUIET_MS if self.unsent else _IDLE_MS
         return not self.unread and self.sent_ms <= self.received_ms and self.received_ms > quiet_ms
 
+    @property
+    def has_answered(self) -> bool:
+        """True if the client has all answers that will come, although its further requests are dropped.
 
-class _Drain:
-    """The drain of one address.
+        Data that came after the last answer is a request that still runs, or only a part of one.
+        """
+        if self.unread or self.unsent:
+            return False
+        if self.sent_ms <= self.received_ms:
+            return self.sent_ms > _LAST_ANSWER_MS
+        return self.received_ms > _ANSWER_TIMEOUT_S * 1000
 
-    request_id: of the step in progress; None between the two steps. is_closing: servers were told to close.
+
+class _Drain(ABC):
+    """The drain of some ports of one address.
+
+    request_id: of the step in progress, or None. sets: those that have to contain the address and the ports.
     """
 
-    def __init__(self, request_id: str | None, ports: frozenset[int], until_s: float) -> None:
-        self.request_id = request_id
-        self.ports = ports
-        self.deadline_s = until_s
-        self.blocks_requests = self.is_closing = self.is_sending = False
+    def __init__(
+        self, request_id: str, ports: Collection[int], sets: Collection[str], timeout_s: float
+    ) -> None:
+        self.request_id: str | None = request_id
+        self.ports = frozenset(ports)
+        self.sets = frozenset(sets)
+        self.deadline_s = time.monotonic() + timeout_s
 
-    @property
-    def sets(self) -> tuple[str, ...]:
-        """The sets that have this address now."""
-        names = ["no_syn"]
-        if not self.is_sending:
-            names.append("held")
-        if self.blocks_requests:
-            names.append("blocked")
-        return tuple(names)
+    @abstractmethod
+    def advance(self, sockets: list[_SocketState], now_s: float) -> bool:
+        """Update `sets`, and return whether the current step is finished."""
+
+
+class _HeldRequests(_Drain):
+    def __init__(self, request_id: str, ports: Collection[int]) -> None:
+        super().__init__(request_id, ports, ("no_syn", "blocked"), _ANSWER_TIMEOUT_S)
+
+    def advance(self, sockets: list[_SocketState], now_s: float) -> bool:
+        return now_s >= self.deadline_s or all(sock.has_answered for sock in sockets if not sock.is_closed)
+
+
+class _HeldAnswers(_Drain):
+    def __init__(self, request_id: str, ports: Collection[int]) -> None:
+        super().__init__(request_id, ports, ("no_syn", "held"), _HOLD_TIMEOUT_S)
+        self._is_closing = False
+
+    def release(self, request_id: str) -> None:
+        """Begin the second step. The servers were told to close their connections."""
+        self.request_id, self._is_closing = request_id, True
+        self.deadline_s = time.monotonic() + _CLOSE_TIMEOUT_S
+
+    def advance(self, sockets: list[_SocketState], now_s: float) -> bool:
+        timed_out = now_s >= self.deadline_s
+        if not self._is_closing:
+            is_quiescent = all(sock.is_quiescent for sock in sockets if not sock.is_closed)
+            if "blocked" in self.sets or not (is_quiescent or timed_out):
+                return is_quiescent or timed_out
+            # Poll again after blocking requests: one may have arrived just now.
+            self.sets |= {"blocked"}
+            return timed_out
+        if "held" in self.sets:
+            if timed_out or all(sock.is_closed for sock in sockets):
+                self.sets -= {"held"}
+                self.deadline_s = now_s + _SEND_TIMEOUT_S
+            return False
+        return timed_out or not any(sock.is_closed and sock.unsent for sock in sockets)
 
 
 class ConnectionDrainer:
@@ -139,7 +196,8 @@ class ConnectionDrainer:
     def __init__(self, owner: str) -> None:
         self._table = f"inet ctdbpy_parting_{owner}"
         self._stamp = Stamp(self._table)
-        self._drains: dict[bytes, _Drain] = {}
+        #: An address has at most one drain of each kind, and one step in progress.
+        self._drains: dict[tuple[bytes, type[_Drain]], _Drain] = {}
         self._nft: Nftables | None = None
         self._netlink: Netlink | None = None
         self._next_poll_s = 0.0
@@ -153,41 +211,38 @@ class ConnectionDrainer:
     @property
     def addresses(self) -> list[bytes]:
         """The addresses that are about to leave."""
-        return list(self._drains)
+        return list({address for address, _kind in self._drains})
 
-    def hold(self, request_id: str, address: bytes, ports: Collection[int]) -> None:
+    def hold_requests(self, request_id: str, address: bytes, ports: Collection[int]) -> None:
+        """Drop new requests, and wait until clients have the answers to the others. Raises HostError."""
+        self._begin(address, _HeldRequests(request_id, ports))
+
+    def hold_answers(self, request_id: str, address: bytes, ports: Collection[int]) -> None:
         """Hold answers back until every request has one. Raises HostError; then none are held back."""
-        if self._nft is None:
-            self._nft = Nftables()
-            self._load(self._nft)
-        self._nft.run(_elements(self._table, "add", ("held", "no_syn"), address, ports))
-        self._drains[address] = _Drain(request_id, frozenset(ports), time.monotonic() + _HOLD_TIMEOUT_S)
-        self._next_poll_s = 0.0
+        self._begin(address, _HeldAnswers(request_id, ports))
 
-    def release(self, request_id: str, address: bytes) -> bool:
+    def release_answers(self, request_id: str, address: bytes) -> bool:
         """Send the held replies once servers have closed their sockets. Returns False if none are held."""
-        drain = self._drains.get(address)
-        if drain is None:
+        drain = self._drains.get((address, _HeldAnswers))
+        if not isinstance(drain, _HeldAnswers):
             return False
-        drain.request_id, drain.is_closing = request_id, True
-        drain.deadline_s = time.monotonic() + _CLOSE_TIMEOUT_S
+        drain.release(request_id)
         self._next_poll_s = 0.0
         return True
 
     def forget(self, address: bytes) -> str | None:
         """Remove the rules of an address that was removed or added. Returns its pending request, if any."""
-        drain = self._drains.pop(address, None)
-        if drain is None:
+        drains = [self._drains.pop(key) for key in list(self._drains) if key[0] == address]
+        if not drains or self._nft is None:
             return None
-        if not self._drains and self._nft is not None:
+        if self._drains:
+            ports = {port for drain in drains for port in drain.ports}
+            self._nft.run(_elements(self._table, "delete", ("held", "blocked", "no_syn"), address, ports))
+        else:
             nft, self._nft = self._nft, None
             nft.run(delete_table(self._table))
             nft.close()
-        elif self._nft is not None:
-            self._nft.run(
-                _elements(self._table, "delete", ("held", "blocked", "no_syn"), address, drain.ports)
-            )
-        return drain.request_id
+        return next((drain.request_id for drain in drains if drain.request_id), None)
 
     def restore_rules(self) -> None:
         """Undo what a firewall has done to the table. Raises HostError."""
@@ -198,13 +253,6 @@ class ConnectionDrainer:
             with closing(Nftables()) as nft:
                 nft.run(delete_table(self._table))
 
-    def _load(self, nft: Nftables) -> None:
-        self._stamp = Stamp(self._table)
-        commands = f"{delete_table(self._table)}table {self._table} {_RULES}{self._stamp.commands}"
-        for address, drain in self._drains.items():
-            commands += _elements(self._table, "add", drain.sets, address, drain.ports)
-        nft.run(commands)
-
     def poll(self) -> list[str]:
         """Advance all drains. Returns the request ids of the finished steps. Raises HostError."""
         began_s = time.monotonic()
@@ -212,7 +260,7 @@ class ConnectionDrainer:
             return []
         done = []
         sockets = list(self._list_sockets())
-        for address, drain in self._drains.items():
+        for (address, _kind), drain in self._drains.items():
             own = [sock for sock in sockets if sock.address == address and sock.port in drain.ports]
             if drain.request_id is not None and self._advance(address, drain, own, began_s):
                 done.append(drain.request_id)
@@ -221,27 +269,31 @@ class ConnectionDrainer:
         self._next_poll_s = now_s + max(_POLL_INTERVAL_S, _POLL_BACKOFF_FACTOR * (now_s - began_s))
         return done
 
-    def _advance(self, address: bytes, drain: _Drain, sockets: list[_SocketState], now_s: float) -> bool:
-        """Advance one drain. Returns whether its current step is finished."""
-        timed_out = now_s >= drain.deadline_s
-        if not drain.is_closing:
-            is_quiescent = all(sock.is_quiescent for sock in sockets if not sock.is_closed)
-            if drain.blocks_requests or not (is_quiescent or timed_out):
-                return is_quiescent or timed_out
-            # Poll again after blocking requests: one may have arrived just now.
-            self._update_set("add", "blocked", address, drain)
-            drain.blocks_requests = True
-            return timed_out
-        if not drain.is_sending:
-            if timed_out or all(sock.is_closed for sock in sockets):
-                self._update_set("delete", "held", address, drain)
-                drain.is_sending, drain.deadline_s = True, now_s + _SEND_TIMEOUT_S
-            return False
-        return timed_out or not any(sock.is_closed and sock.unsent for sock in sockets)
+    def _begin(self, address: bytes, drain: _Drain) -> None:
+        if self._nft is None:
+            self._nft = Nftables()
+            self._load(self._nft)
+        self._nft.run(_elements(self._table, "add", drain.sets, address, drain.ports))
+        self._drains[address, type(drain)] = drain
+        self._next_poll_s = 0.0
 
-    def _update_set(self, verb: str, name: str, address: bytes, drain: _Drain) -> None:
-        assert self._nft is not None
-        self._nft.run(_elements(self._table, verb, (name,), address, drain.ports))
+    def _load(self, nft: Nftables) -> None:
+        self._stamp = Stamp(self._table)
+        commands = f"{delete_table(self._table)}table {self._table} {_RULES}{self._stamp.commands}"
+        for (address, _kind), drain in self._drains.items():
+            commands += _elements(self._table, "add", drain.sets, address, drain.ports)
+        nft.run(commands)
+
+    def _advance(self, address: bytes, drain: _Drain, sockets: list[_SocketState], now_s: float) -> bool:
+        """Advance one drain, and its rules. Returns whether its current step is finished."""
+        before = drain.sets
+        is_finished = drain.advance(sockets, now_s)
+        if drain.sets != before:
+            assert self._nft is not None
+            additions = _elements(self._table, "add", drain.sets - before, address, drain.ports)
+            deletions = _elements(self._table, "delete", before - drain.sets, address, drain.ports)
+            self._nft.run(additions + deletions)
+        return is_finished
 
     def _list_sockets(self) -> Iterator[_SocketState]:
         if self._netlink is None:
@@ -265,9 +317,9 @@ def _parse_socket(answer: bytes) -> _SocketState:
     return _SocketState(address, port, state == _CLOSED, unread, unsent, sent_ms, received_ms)
 
 
-def _elements(table: str, verb: str, sets: tuple[str, ...], address: bytes, ports: Collection[int]) -> str:
+def _elements(table: str, verb: str, sets: Collection[str], address: bytes, ports: Collection[int]) -> str:
     """Return commands that add or delete an address and its ports. Missing elements may be deleted."""
     family = 4 if len(address) == 4 else 6
     names = ", ".join(f"{format_address(address)} . {port}" for port in sorted(ports))
     change = renew_elements if verb == "add" else delete_elements
-    return "".join(change(table, f"{each}{family}", names) for each in sets)
+    return "".join(change(table, f"{each}{family}", names) for each in sorted(sets))

@@ -29,6 +29,7 @@ AddressOperation = (
     effects.AddAddress
     | effects.RemoveAddress
     | effects.ProbeInterface
+    | effects.HoldRequests
     | effects.HoldReplies
     | effects.DrainConnections
     | effects.SilenceAddresses
@@ -120,7 +121,7 @@ class SimAddresses:
                 self._held.discard(address)
             case effects.ProbeInterface(_, address):
                 error = "the kernel refuses" if self.refuses(address) else ""
-            case effects.HoldReplies() | effects.DrainConnections():
+            case effects.HoldRequests() | effects.HoldReplies() | effects.DrainConnections():
                 pass  # Simulated programs answer at once.
             case effects.SilenceAddresses():
                 self._silent = set(self._held)

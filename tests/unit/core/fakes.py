@@ -15,6 +15,7 @@ from ctdbpy.core.effects import (
     Effect,
     ExportKeys,
     HoldReplies,
+    HoldRequests,
     JobKind,
     Listen,
     ListKeptCopies,
@@ -404,7 +405,7 @@ class Harness:
                 return self.host.take(effect)
             case ProbeInterface(deed_id, address):
                 return [AddressDone(deed_id, "the kernel refuses" if address in self.host.refusing else "")]
-            case HoldReplies(deed_id) | DrainConnections(deed_id):
+            case HoldRequests(deed_id) | HoldReplies(deed_id) | DrainConnections(deed_id):
                 return [AddressDone(deed_id)]
             case SilenceAddresses(deed_id):
                 self.host.is_silent = True

@@ -14,6 +14,7 @@ from ctdbpy.core.effects import (
     DrainConnections,
     Effect,
     HoldReplies,
+    HoldRequests,
     RemoveAddress,
     ReplyToClient,
     RunEvent,
@@ -107,7 +108,7 @@ def order(effects: list[Effect]) -> list[str]:
                 names.append(name)
             case AddAddress() | RemoveAddress() | AnnounceAddress() | StopAnnouncing() | ReplyToClient():
                 names.append(type(effect).__name__)
-            case HoldReplies() | DrainConnections():
+            case HoldRequests() | HoldReplies() | DrainConnections():
                 names.append(type(effect).__name__)
             case _:
                 pass
@@ -164,6 +165,19 @@ def test_clients_get_their_answers_before_an_address_leaves() -> None:
     assert order(harness.effects) == [*steps, "ReplyToClient"]
     (hold,) = of_kind(harness.effects, HoldReplies)
     assert (hold.address, hold.ports) == (ONE, (445,))
+
+
+def test_an_nfs_server_answers_its_requests_before_scripts_reset_the_connections() -> None:
+    harness = alone()
+    harness.verdicts["monitor"] = (0, "", False, True)
+    harness.advance(20)
+    take(harness)
+    harness.effects.clear()
+    assert release(harness).status == 0
+    steps = ["HoldRequests", "StopAnnouncing", "RELEASE_IP", "releaseip", "RemoveAddress", "ReplyToClient"]
+    assert order(harness.effects) == steps
+    (hold,) = of_kind(harness.effects, HoldRequests)
+    assert (hold.address, hold.ports) == (ONE, (2049,))
 
 
 def test_a_monitor_event_that_fails_during_a_release_counts_only_if_it_fails_afterwards() -> None:
