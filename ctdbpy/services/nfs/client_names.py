@@ -10,6 +10,14 @@ def host_of(client: str) -> str:
     return address.removeprefix("::ffff:") if separator else ""
 
 
+def is_linux(client: str) -> bool:
+    """Whether this is the client of the Linux kernel, which opens no file with a deny mode.
+
+    Source: Linux, encode_share_access() in fs/nfs/nfs4xdr.c, and the names in fs/nfs/nfs4proc.c.
+    """
+    return owner_of(client).startswith("Linux NFSv4.")
+
+
 def owner_of(client: str) -> str:
     """What an NFSv4 client calls itself. NFS-Ganesha writes that in hex if it has a slash."""
     name = client.replace("/", "").partition("(")[2].partition(":")[2].removesuffix(")")

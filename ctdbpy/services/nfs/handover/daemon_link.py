@@ -144,6 +144,7 @@ def decode_report(fields: dict[str, Any]) -> Report:
     """A report from its JSON. Fields of later releases are ignored. Raises ValueError and TypeError."""
     known = {name: type(each)(fields.get(name, each)) for name, each in asdict(Report()).items()}
     known["confirmed"] = {int(pnn): int(serial) for pnn, serial in known["confirmed"].items()}
+    known["lock_free"] = {role: frozenset(hosts) for role, hosts in known["lock_free"].items()}
     return Report(**known)
 
 

@@ -24,11 +24,13 @@ from ctdbpy.services.nfs.client_names import owner_of
 from ctdbpy.services.nfs.handover import ceph_connections, dlm_waits, notices
 from ctdbpy.services.nfs.handover.client_watch import ClientWatch
 from ctdbpy.services.nfs.handover.core import effects, inputs
-from ctdbpy.services.nfs.handover.core.model import Reclaims, Traits, home_role
+from ctdbpy.services.nfs.handover.core.model import Holding, Reclaims, Traits, home_role
 from ctdbpy.services.nfs.handover.daemon_link import DaemonLink
 from ctdbpy.services.nfs.handover.lock_calls import LockCalls
+from ctdbpy.services.nfs.handover.unmounts import Unmounts
 from ctdbpy.services.nfs.local_state import is_forwarding
 from ctdbpy.services.nfs.servers.base import LOCALHOST
+from ctdbpy.services.nfs.servers.counters import ReclaimCounts, StateCounts
 from ctdbpy.services.nfs.servers.ganesha import Ganesha
 from ctdbpy.services.nfs.servers.selection import configured_server
 from ctdbpy.services.runtime import commands, configured, log, service_control
@@ -63,10 +65,11 @@ class LocalServer:
         #: The incarnation of a server that runs, but has not answered yet.
         self._starting = ""
         self._pidfd: int | None = None
-        #: While reclaims are counted: the counter of unfinished ones at the start, and the NLM calls.
-        self._unfinished_before: int | None = None
+        #: While reclaims are counted: the server's counters at the start, and the NLM calls.
+        self._counts_before: ReclaimCounts | None = None
         self._lock_calls: LockCalls | None = None
         self._counts_v4 = False
+        self._unmounts: Unmounts | None = None
         self._connections: set[Connection] = set()
         self._lock_connections: set[tuple[str, int]] = set()
         #: By public address: the clients' ends of the connections that `check_storage` has reset.
@@ -123,7 +126,7 @@ class LocalServer:
                 with self._lock:
                     if isinstance(self.server, Ganesha):
                         self._pidfd = os.pidfd_open(int(incarnation.split()[0]))
-                    self._incarnation, self._starting, self._unfinished_before = incarnation, "", None
+                    self._incarnation, self._starting, self._counts_before = incarnation, "", None
                     self.refresh(is_new=True)
 
     def _has_ended(self) -> bool:
@@ -173,15 +176,17 @@ class LocalServer:
     def admit(self, job: effects.Admit) -> None:
         if job.has_v3:
             self.server.repair_status_monitor()
+        for address in sorted(job.stale):
+            self.server.release_v4_clients(address, ())
         self.server.unlist_v4_clients(job.awaited)
         self.begin_grace(job.clients)
         for address in job.roles:  # The reset was lost if this node was cut off or silent.
             if clients := self._reset.pop(address, None):
                 notices.tickle(address, self.nfs_port, clients)
-        if job.awaited and self._unfinished_before is None:
+        if job.awaited and self._counts_before is None:
             self._counts_v4 = True
             with suppress(CtdbpyError):  # Without counters, the hand-over waits for its timeout.
-                _, self._unfinished_before = self.server.count_reclaims()
+                self._counts_before = self.server.count_reclaims()
         if job.has_v3 and self._lock_calls:
             self._lock_calls.expect_all_again()
         elif job.has_v3:
@@ -191,11 +196,12 @@ class LocalServer:
     def observe(self, job: effects.Observe) -> None:
         # Connections come after the list of clients, and counters last: a client appears in this order.
         v3, v4 = self.clients.v3_hosts(self.server), frozenset(self.server.v4_clients() or ())
-        idle_s, stateless = self._list_connections(), frozenset[str]()
-        if job.with_stateless:
+        idle_s, holdings = self._list_connections(), {}
+        if job.with_holdings:
             with suppress(CtdbpyError):
-                stateless = self.server.stateless_hosts()
-        self._post(inputs.ClientsObserved(job.number, v4, idle_s, v3, self._reclaims(job), stateless))
+                holdings = {host: _holding(counts) for host, counts in self.server.v4_state_counts().items()}
+        reclaims, unmounted = self._reclaims(job), self._list_unmounts()
+        self._post(inputs.ClientsObserved(job.number, v4, idle_s, v3, reclaims, holdings, unmounted))
 
     def release(self, job: effects.Release) -> None:
         server = self.server
@@ -259,18 +265,33 @@ class LocalServer:
         if not job.with_reclaims:
             if self._lock_calls:
                 self._lock_calls.close()
-            self._lock_calls, self._unfinished_before, self._counts_v4 = None, None, False
+            self._lock_calls, self._counts_before, self._counts_v4 = None, None, False
             return Reclaims()
         v3 = self._lock_calls.read() if self._lock_calls else Reclaims(is_unfinished=False)
         if not self._counts_v4:
             return v3
         with suppress(CtdbpyError):
-            count, unfinished = self.server.count_reclaims()
-            if self._unfinished_before is not None:
-                return Reclaims(
-                    v3.count + count, v3.is_unfinished or unfinished > self._unfinished_before, v3.callers
-                )
+            before, counts = self._counts_before, self.server.count_reclaims()
+            if before is not None:
+                is_unfinished = v3.is_unfinished or counts.unfinished > before.unfinished
+                is_complete = not is_unfinished and counts.without_session == before.without_session
+                return Reclaims(v3.count + counts.reclaims, is_unfinished, v3.callers, is_complete)
         return Reclaims(v3.count, is_unfinished=True, callers=v3.callers)
+
+    def _list_unmounts(self) -> dict[str, frozenset[str]]:
+        """`ClientsObserved.unmounted`. Without packet sockets, only the server's list shows an unmount."""
+        if self._unmounts and self._unmounts.port != self.nfs_port:
+            self._unmounts.close()
+            self._unmounts = None
+        found: defaultdict[str, frozenset[str]] = defaultdict(frozenset)
+        with suppress(OSError):
+            self._unmounts = self._unmounts or Unmounts(self.nfs_port)
+            for host, address in self._unmounts.read():
+                found[self._role_at(address)] |= {host}
+        return found
+
+    def _role_at(self, address: str) -> str:
+        return address if address in self._link.public else home_role(self._link.pnn)
 
     def _list_connections(self) -> dict[str, dict[str, float]]:
         """`ClientsObserved.idle_s`. The other nodes are told of new connections, for their tickles."""
@@ -282,9 +303,9 @@ class LocalServer:
         idle_s: defaultdict[str, dict[str, float]] = defaultdict(dict)
         for each in nfs:
             connection = to_connection(each)
-            if is_public := connection.dst.host in link.public:
+            if connection.dst.host in link.public:
                 public.add(connection)
-            hosts = idle_s[connection.dst.host if is_public else home_role(link.pnn)]
+            hosts = idle_s[self._role_at(connection.dst.host)]
             hosts[connection.src.host] = min(each.idle_s, hosts.get(connection.src.host, each.idle_s))
         for connection in public - self._connections:
             link.send_connection(connection)
@@ -296,3 +317,9 @@ class LocalServer:
             self._lock_connections, self._resend_s = ends, time.monotonic() + _RESEND_S
             link.send_lock_connections(ends)
         return idle_s
+
+
+def _holding(counts: StateCounts) -> Holding:
+    if counts.locks or counts.delegations:
+        return "locks"
+    return "opens" if counts.opens else "nothing"

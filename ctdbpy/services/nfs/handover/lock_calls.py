@@ -19,17 +19,15 @@ from ctdbpy.host.ip.announcements import format_address
 from ctdbpy.host.ip.connections import attach_filter
 from ctdbpy.host.ip.tcp_probes import unreachable
 from ctdbpy.net.rpc import oncrpc
+from ctdbpy.services.nfs.handover import rpc_packets
 from ctdbpy.services.nfs.handover.core.model import Reclaims
+from ctdbpy.services.nfs.handover.rpc_packets import CALL, HEAD, REPLY
 
 _ETH_P_ALL: Final = 3
 _SO_RCVBUFFORCE: Final = 33
 _SOL_PACKET, _PACKET_STATISTICS = 263, 6
 _BUFFER_BYTES: Final = 8 << 20
-_PACKET_BYTES: Final = 4096
 _PACKETS_MAX: Final = 20_000
-#: xid, message type, and in a call: RPC version, program, version, procedure.
-_HEAD: Final = struct.Struct("!6I")
-_CALL, _REPLY = 0, 1
 _LOCK, _LOCK_MSG, _NM_LOCK = 2, 7, 22
 #: TCP repeats a lost first packet after a second.
 _PROBE_TIMEOUT_S: Final = 1.5
@@ -52,7 +50,7 @@ class ReclaimFilter:
 
     def counts(self, host: bytes, call: bytes) -> bool:
         """Take note of a host's LOCK call, and return whether it is a reclaim that counts."""
-        offset = _HEAD.size
+        offset = HEAD.size
         for prefix in (4, 4, 0):  # Skip the credentials and the verifier, with their flavors, and the cookie.
             offset += prefix + 4
             offset += (int.from_bytes(call[offset - 4 : offset]) + 3) & ~3
@@ -75,7 +73,7 @@ class LockCalls:
         self._port = port
         self._socket = socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM, socket.htons(_ETH_P_ALL))
         self._socket.setblocking(False)
-        attach_filter(self._socket, _port_filter(port))
+        attach_filter(self._socket, rpc_packets.port_filter(port))
         with suppress(OSError):
             self._socket.setsockopt(socket.SOL_SOCKET, _SO_RCVBUFFORCE, _BUFFER_BYTES)
         self._count = 0
@@ -99,7 +97,7 @@ class LockCalls:
         callers: set[bytes] = set()
         with suppress(BlockingIOError):
             for _ in range(_PACKETS_MAX):
-                packet, (interface, *_) = self._socket.recvfrom(_PACKET_BYTES)
+                packet, (interface, *_) = self._socket.recvfrom(rpc_packets.PACKET_BYTES)
                 if interface != "lo":
                     with suppress(struct.error, IndexError):
                         self._evaluate(packet, callers)
@@ -115,24 +113,18 @@ class LockCalls:
         return Reclaims(self._count, is_unfinished, frozenset(map(format_address, callers)))
 
     def _evaluate(self, packet: bytes, callers: set[bytes]) -> None:
-        if packet[0] >> 4 == 4:
-            protocol, source, target = packet[9], packet[12:16], packet[16:20]
-            segment = packet[(packet[0] & 15) * 4 : int.from_bytes(packet[2:4])]
-        else:
-            protocol, source, target, segment = packet[6], packet[8:24], packet[24:40], packet[40:]
-        source_port, target_port = struct.unpack_from("!HH", segment)
-        is_tcp = protocol == socket.IPPROTO_TCP
-        for message in _records(segment[(segment[12] >> 4) * 4 :]) if is_tcp else [segment[8:]]:
-            xid, kind, _rpc_version, program, _version, procedure = _HEAD.unpack_from(message)
-            if (kind, source_port) == (_REPLY, self._port):
+        source, source_port, target, target_port, messages = rpc_packets.parse(packet)
+        for message in messages:
+            xid, kind, _rpc_version, program, _version, procedure = HEAD.unpack_from(message)
+            if (kind, source_port) == (REPLY, self._port):
                 # A client's NULL call, which has an empty result, only shows that it has connected.
-                if len(message) > _HEAD.size:
+                if len(message) > HEAD.size:
                     callers.add(target)
                 if self._unanswered.get(target) == xid:
                     del self._unanswered[target]
                     self._active.add(target)
                     self._count += 1
-            elif (kind, target_port, program) == (_CALL, self._port, oncrpc.LOCK_MANAGER):
+            elif (kind, target_port, program) == (CALL, self._port, oncrpc.LOCK_MANAGER):
                 if procedure not in (_LOCK, _LOCK_MSG, _NM_LOCK) or not self._filter.counts(source, message):
                     continue
                 self._count += 1
@@ -141,31 +133,3 @@ class LockCalls:
                     callers.add(source)
                 else:
                     self._unanswered[source] = xid
-
-
-def _records(data: bytes) -> list[bytes]:
-    """The RPC messages in a TCP segment. These are small, so each segment begins with one."""
-    found = []
-    while len(data) > _HEAD.size:
-        end = 4 + (int.from_bytes(data[:4]) & 0x7FFF_FFFF)
-        found.append(data[4:end])
-        data = data[end:]
-    return found
-
-
-def _port_filter(port: int) -> list[tuple[int, int, int, int]]:
-    """A classic BPF program that accepts the IP packets from and to a port."""
-    return [
-        (0x30, 0, 0, 0),  # A = the first byte
-        (0x74, 0, 0, 4),  # A >>= 4: the IP version
-        (0x01, 0, 0, 40),  # X = the length of IPv6's header
-        (0x15, 2, 0, 6),  # if IPv6, go on with the ports
-        (0x15, 0, 6, 4),  # unless IPv4, reject
-        (0xB1, 0, 0, 0),  # X = the length of IPv4's header
-        (0x48, 0, 0, 0),  # A = the source port
-        (0x15, 2, 0, port),
-        (0x48, 0, 0, 2),  # A = the destination port
-        (0x15, 0, 1, port),
-        (0x06, 0, 0, _PACKET_BYTES),  # accept
-        (0x06, 0, 0, 0),  # reject
-    ]

@@ -20,6 +20,7 @@ from ctdbpy.services.facts.nfs_servers import ConfiguredExport
 from ctdbpy.services.nfs import handover_client
 from ctdbpy.services.nfs.export_table import Export
 from ctdbpy.services.nfs.servers import memory_lists
+from ctdbpy.services.nfs.servers.counters import ReclaimCounts, StateCounts
 from ctdbpy.services.runtime import commands, service_control
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.service_control import Daemon
@@ -219,16 +220,13 @@ class NfsServer(ABC):
     def release_v4_clients(self, address: str, owners: Collection[str]) -> None:
         """Release what NFSv4 clients hold through an address. owners: what they call themselves."""
 
-    def stateless_hosts(self) -> frozenset[str]:
-        """The hosts that certainly have no NFSv4 opens, locks or delegations here."""
-        return frozenset()
+    def v4_state_counts(self) -> dict[str, StateCounts]:
+        """What each host has here by NFSv4, as far as the server tells. Raises ServiceError."""
+        return {}
 
-    def count_reclaims(self) -> tuple[int, int]:
-        """Two counters: of NFSv4 reclaims, and of the clients that have begun and not finished theirs.
-
-        Only their changes within a grace period mean anything. Raises ServiceError.
-        """
-        return 0, 0
+    def count_reclaims(self) -> ReclaimCounts:
+        """Raises ServiceError."""
+        return ReclaimCounts()
 
     @property
     def releases_by_address(self) -> bool:

@@ -34,9 +34,10 @@ from ctdbpy.services.nfs.servers import (
     read_back,
 )
 from ctdbpy.services.nfs.servers.base import LOCALHOST, NLM_SM_NOTIFY, Holder, NfsServer, ServerProfile
+from ctdbpy.services.nfs.servers.counters import ReclaimCounts, StateCounts
 from ctdbpy.services.nfs.servers.ganesha_clients import TAKEOVER_ADDRESS, ClientList
 from ctdbpy.services.nfs.servers.ganesha_configuration import GaneshaConfiguration, with_port_default
-from ctdbpy.services.nfs.servers.ganesha_dbus import CallRefused, GaneshaBus, StateCounts
+from ctdbpy.services.nfs.servers.ganesha_dbus import CallRefused, GaneshaBus
 from ctdbpy.services.nfs.servers.ganesha_syntax import FALSE_WORDS
 from ctdbpy.services.runtime import commands, service_control
 from ctdbpy.services.runtime.event import ScriptEvent
@@ -185,13 +186,12 @@ class Ganesha(NfsServer):
         if self._client_list:
             self._client_list.remove(clients)
 
-    def stateless_hosts(self) -> frozenset[str]:
+    def v4_state_counts(self) -> dict[str, StateCounts]:
         with GaneshaBus() as bus:
-            return frozenset(host for host, counts in bus.state_counts().items() if counts == StateCounts())
+            return bus.state_counts()
 
     def v4_holders(self) -> list[Holder]:
-        with GaneshaBus() as bus:
-            counts = bus.state_counts()
+        counts = self.v4_state_counts()
         # The list has a host without state, too. Other backends of recovery have no list.
         hosts = set(map(host_of, self.v4_clients() or ()))
         hosts.update(host for host in counts if counts[host] != StateCounts())
@@ -238,7 +238,7 @@ class Ganesha(NfsServer):
                 with suppress(ServiceError):
                     bus.purge("idmapper_negative_cache")
 
-    def count_reclaims(self) -> tuple[int, int]:
+    def count_reclaims(self) -> ReclaimCounts:
         with GaneshaBus() as bus:
             done = bus.v4_operations()
             if done is None:
@@ -246,9 +246,13 @@ class Ganesha(NfsServer):
                 if configuration.is_on("Enable_Fast_Stats") or configuration.is_off("Enable_NFS_Stats"):
                     raise ServiceError("cannot count reclaims: NFS-Ganesha's statistics are turned off")
                 bus.count_v4_operations()
-                return 0, 0
+                return ReclaimCounts()
         # In a grace period only reclaims succeed. A session of NFSv4.1 ends them with RECLAIM_COMPLETE.
-        return done["OPEN"] + done["LOCK"], done["CREATE_SESSION"] - done["RECLAIM_COMPLETE"]
+        return ReclaimCounts(
+            reclaims=done["OPEN"] + done["LOCK"],
+            unfinished=done["CREATE_SESSION"] - done["RECLAIM_COMPLETE"],
+            without_session=done["SETCLIENTID_CONFIRM"],
+        )
 
     def begin_grace(self, clients: Collection[str]) -> None:
         try:

@@ -11,7 +11,6 @@ src/MainNFSD/nfs_admin_thread.c.
 from __future__ import annotations
 
 from collections import Counter
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final, Self
 
@@ -29,6 +28,7 @@ from jeepney.bus import get_bus
 from jeepney.io.blocking import DBusConnection, prep_socket
 
 from ctdbpy.errors import ServiceError
+from ctdbpy.services.nfs.servers.counters import StateCounts
 from ctdbpy.services.nfs.servers.read_back import ServedClient, ServedExport
 
 BUS_NAME: Final = "org.ganesha.nfsd"
@@ -46,15 +46,6 @@ class CallRefused(ServiceError):
     def __init__(self, method: str, reason: str) -> None:
         super().__init__(f"cannot call NFS-Ganesha's {method}: {' '.join(reason.split())}")
         self.reason = reason
-
-
-@dataclass(slots=True)
-class StateCounts:
-    """What a host has at the server by NFSv4."""
-
-    opens: int = 0
-    locks: int = 0
-    delegations: int = 0
 
 
 class GaneshaBus:

@@ -9,7 +9,8 @@ import pytest
 
 from ctdbpy.errors import ServiceError
 from ctdbpy.services.nfs.servers import ganesha_dbus
-from ctdbpy.services.nfs.servers.ganesha_dbus import GaneshaBus, StateCounts
+from ctdbpy.services.nfs.servers.counters import StateCounts
+from ctdbpy.services.nfs.servers.ganesha_dbus import GaneshaBus
 from ctdbpy.services.nfs.servers.read_back import ServedClient, ServedExport
 
 pytestmark = pytest.mark.programs("dbus-daemon")

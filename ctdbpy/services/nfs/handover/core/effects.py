@@ -26,24 +26,26 @@ class Admit:
     """Get the server ready for the reclaims of these roles, and begin to count reclaims.
 
     clients: as for `BeginGrace`. awaited: those that the server must not list until they have come.
+    stale: the addresses whose state from an earlier stay the server has to release first.
     """
 
     roles: frozenset[str]
     clients: frozenset[str]
     awaited: frozenset[str]
     has_v3: bool
+    stale: frozenset[str]
 
 
 @dataclass(frozen=True, slots=True)
 class Observe:
     """List the server's clients. `inputs.ClientsObserved` comes before the answer.
 
-    with_reclaims: go on counting reclaims. with_stateless: ask the server which hosts hold nothing.
+    with_reclaims: go on counting reclaims. with_holdings: ask the server what each host holds.
     """
 
     number: int
     with_reclaims: bool
-    with_stateless: bool
+    with_holdings: bool
 
 
 @dataclass(frozen=True, slots=True)

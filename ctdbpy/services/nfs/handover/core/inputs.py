@@ -4,11 +4,19 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Literal
 
 from ctdbpy.services.nfs.handover.core.effects import Job
-from ctdbpy.services.nfs.handover.core.model import Health, Reclaims, Records, Report, SentinelStatus, Traits
+from ctdbpy.services.nfs.handover.core.model import (
+    Health,
+    Holding,
+    Reclaims,
+    Records,
+    Report,
+    SentinelStatus,
+    Traits,
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,7 +84,8 @@ class ClientsObserved:
 
     v4: the clients that the server lists. idle_s: by role and host, how long ago an NFS connection
     received data. v3: the hosts that rpc.statd monitors, or did since the last observation.
-    stateless: hosts without NFSv4 opens, locks and delegations.
+    holdings: by host, as far as the server tells. unmounted: by role, the hosts that have sent
+    DESTROY_CLIENTID since the last observation.
     """
 
     number: int
@@ -84,7 +93,8 @@ class ClientsObserved:
     idle_s: Mapping[str, Mapping[str, float]]
     v3: frozenset[str]
     reclaims: Reclaims = Reclaims()  # noqa: RUF009 (it is frozen)
-    stateless: frozenset[str] = frozenset()
+    holdings: Mapping[str, Holding] = field(default_factory=dict)
+    unmounted: Mapping[str, frozenset[str]] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,17 +8,26 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, replace
 from typing import Final
 
-from ctdbpy.services.nfs.client_names import host_of, owner_of
+from ctdbpy.services.nfs.client_names import owner_of
 from ctdbpy.services.nfs.handover.core import effects, grace, peers
 from ctdbpy.services.nfs.handover.core.inputs import ClientsObserved
 from ctdbpy.services.nfs.handover.core.lock_node import LockManager
-from ctdbpy.services.nfs.handover.core.model import LOCK_NODE, Record, SentinelStatus, is_address, is_home
-from ctdbpy.services.nfs.handover.core.roles import DEPARTING, OPEN, Phase, Role
+from ctdbpy.services.nfs.handover.core.model import (
+    LOCK_NODE,
+    Record,
+    SentinelStatus,
+    host_of_client,
+    is_address,
+    is_home,
+    may_hold_locks,
+)
+from ctdbpy.services.nfs.handover.core.roles import ARRIVING, DEPARTING, OPEN, Phase, Role
 from ctdbpy.services.nfs.handover.core.stalls import Stalls
 from ctdbpy.services.nfs.handover.core.state import NEVER, State
 
 _OBSERVE_S, _OBSERVE_RECLAIMS_S = 1.0, 0.5
-#: The grace period is no longer renewed after this time without a reclaim. What is left of it is the margin.
+#: Unless clients say that they have finished, the grace period is renewed for this long after the last
+#: reclaim. What is left of it is the margin.
 _QUIET_S: Final = 1.0
 #: Until then, or until the server's grace period may end, another reclaim has it renewed again.
 _WATCH_S: Final = 10.0
@@ -53,6 +62,10 @@ class LocalRoles:
         self._ambiguous: set[str] = set()
         #: An earlier process has run this server, so that any client may be ambiguous.
         self._is_inherited = False
+        #: Addresses that have left, and whose open files the server may still have; see `_release`.
+        self._stale: set[str] = set()
+        #: By role that has left: `Role.lock_free`, until the next server has taken the role.
+        self._departed: dict[str, frozenset[str]] = {}
         self._monitored: frozenset[str] = frozenset()
         self._swept: frozenset[str] = frozenset()
         self._held = effects.HoldSentinels(frozenset())
@@ -67,18 +80,32 @@ class LocalRoles:
     def names_in(self, phases: Collection[Phase]) -> frozenset[str]:
         return frozenset(role.name for role in self._in(*phases))
 
+    def being_counted(self) -> frozenset[str]:
+        return _names(role for role in self.by_name.values() if role.is_being_counted)
+
     def needing_grace(self) -> list[str]:
         """The roles for which no node may grant new locks."""
-        return [
-            name
-            for name, role in self.by_name.items()
-            if (role.is_unsettled and role.quiet_s < _QUIET_S)
-            or (role.phase in DEPARTING and role.has_clients)
-        ]
+        names = []
+        for name, role in self.by_name.items():
+            is_awaiting_locks = role.awaits_locks and role.quiet_s < _QUIET_S
+            has_departed = role.phase in DEPARTING and not role.is_being_counted
+            if is_awaiting_locks or (has_departed and role.has_clients and role.may_have_locks):
+                names.append(name)
+        return names
 
-    def is_held_elsewhere(self, name: str) -> bool:
-        """Whether another node's server still has the state of a role."""
-        return any(name in each.serving or name in each.leaving for each in self._peers.live.values())
+    def needing_local_grace(self) -> list[str]:
+        """The roles whose clients reclaim here. A server takes even an open file only in a grace period."""
+        unsettled = (role for role in self._in(*ARRIVING, *OPEN) if role.is_unsettled)
+        return [role.name for role in unsettled if role.awaited or role.quiet_s < _QUIET_S]
+
+    def lock_free(self) -> dict[str, frozenset[str]]:
+        """`Report.lock_free`."""
+        moving = {role.name: role.lock_free for role in self._in(*ARRIVING, Phase.LEAVING, Phase.RELEASING)}
+        return {name: hosts for name, hosts in (self._departed | moving).items() if hosts}
+
+    def has_stale_state(self, address: str) -> bool:
+        """Whether clients have to be kept from an address until the server has released its old state."""
+        return address in self._stale
 
     def records(self) -> dict[str, Record]:
         """What this node wants in the database."""
@@ -96,6 +123,7 @@ class LocalRoles:
     def on_server_changed(self) -> None:
         self.by_name.clear()
         self._ambiguous.clear()
+        self._stale.clear()
         self._is_inherited = False
         self._monitored = frozenset()
         self._observations += 1  # A running one may be about the last server.
@@ -112,6 +140,8 @@ class LocalRoles:
                 role.adopt(record)
                 role.was_open = True
                 role.enter(Phase.CLOSING)
+            elif is_address(name) and not is_own and state.traits.releases_by_address:
+                self._stale.add(name)
 
     def observe_soon(self) -> None:
         self._observed_s = NEVER
@@ -124,25 +154,26 @@ class LocalRoles:
         if has_progress:
             self._reclaimed_s = self._state.service_s
         for role in list(self.by_name.values()):
-            was_waiting = bool(role.awaited)
+            awaited_before = set(role.awaited)
             if role.phase in (Phase.CLAIMING, *OPEN, Phase.CLOSING):
                 self._update_clients(role, seen)
             if role.phase is Phase.RECLAIMING:
-                self._weigh_reclaims(role, seen, is_active=has_progress or was_waiting)
+                self._weigh_reclaims(role, seen, has_progress=has_progress or role.awaited != awaited_before)
             elif role.stale_observation is not None and seen.number > role.stale_observation:
-                role.drop_stateless(seen)
-                role.enter(Phase.LEAVING)
+                role.finish_count(seen)
         counts = Counter(client for role in self.by_name.values() for client in role.known)
         self._ambiguous |= {client for client, count in counts.items() if count > 1}
 
     def on_stalled(self) -> None:
         for role in self.by_name.values():
             if role.has_state and not is_home(role.name):
-                role.has_late_requests = True
+                role.has_late_requests, role.lock_free = True, frozenset()
                 if role.phase not in DEPARTING:
                     role.enter(Phase.CLOSING)
 
     def on_admitted(self, job: effects.Admit, error: str) -> None:
+        if not error:
+            self._stale -= job.stale
         for role in self._in(Phase.ADMITTING):
             if error and role.waited_s < self._state.traits.client_timeout_s:
                 role.enter(Phase.PREPARING)
@@ -168,17 +199,18 @@ class LocalRoles:
                 state.warn(f"this node cannot release the state of the clients of {role.name}")
             else:
                 state.log(f"this node has released the state of the clients of {role.name}")
-            del self.by_name[role.name]
+            self._remove(role)
 
     # -- phases ------------------------------------------------------------------------------
 
     def advance(self, wanted: Collection[str]) -> bool:
         """Take each role at most one phase towards what is wanted. Returns whether any has changed."""
         before = {name: role.phase for name, role in self.by_name.items()}
+        self._forget_departed()
         self._release_or_admit()
         for role in [each for each in self.by_name.values() if each.phase is before[each.name]]:
             if role.name not in wanted and role.phase not in DEPARTING:
-                role.enter(Phase.CLOSING)
+                role.leave()
             elif role.phase is Phase.CLAIMING:
                 self._finish_claim(role)
             elif role.phase is Phase.RECLAIMING and role.waited_s >= _RECLAIM_MAX_S:
@@ -193,7 +225,7 @@ class LocalRoles:
         """Start what the phases need beside `Admit` and `Release`."""
         state, reclaiming, closing = self._state, self._in(Phase.RECLAIMING), self._in(Phase.CLOSING)
         is_due = state.now_s >= self._observed_s + (_OBSERVE_RECLAIMS_S if reclaiming else _OBSERVE_S)
-        has_v4 = any(role.v4 and role.stale_observation is not None for role in closing)
+        has_v4 = any((role.v4 or role.known) and role.stale_observation is not None for role in closing)
         job = effects.Observe(self._observations + 1, bool(reclaiming), has_v4)
         if state.server and is_due and state.start(job):
             self._observations, self._observed_s = job.number, state.now_s
@@ -217,7 +249,7 @@ class LocalRoles:
 
     def _wanted_record(self, role: Role) -> Record:
         state, stored = self._state, self._state.records.of(role.name)
-        may_sign = role.phase not in DEPARTING and not self.is_held_elsewhere(role.name)
+        may_sign = role.phase not in DEPARTING and not self._peers.has_role(role.name)
         if role.is_claimed:
             return role.record if may_sign or self._is_signed(role.name) else stored
         if may_sign:
@@ -228,15 +260,28 @@ class LocalRoles:
     def _add(self, name: str) -> Role:
         self._taken += 1
         self.by_name[name] = Role(self._state, name, self._taken, self._state.records.of(name))
+        self.by_name[name].lock_free = self._departed.pop(name, frozenset())
         return self.by_name[name]
+
+    def _remove(self, role: Role) -> None:
+        self._departed[role.name] = role.lock_free
+        del self.by_name[role.name]
+
+    def _forget_departed(self) -> None:
+        """The clients of a role can take locks again once another server has it."""
+        state = self._state
+        for name in list(self._departed):
+            if state.records.of(name).pnn != state.pnn or self._peers.has_role(name):
+                del self._departed[name]
 
     # -- arriving ----------------------------------------------------------------------------
 
     def _finish_claim(self, role: Role) -> None:
         state, lock_node = self._state, self._state.records.lock_node
-        if self.is_held_elsewhere(role.name):
-            role.since_service_s = state.service_s
+        if self._peers.has_role(role.name):
+            role.since_service_s, role.lock_free = state.service_s, frozenset()
             return
+        role.lock_free = role.lock_free or self._peers.lock_free_hosts(role.name)
         is_stored = self._is_signed(role.name) and "database" not in state.running
         if role.name == LOCK_NODE:
             if not (is_stored and lock_node and lock_node.is_waiting):
@@ -246,12 +291,10 @@ class LocalRoles:
             return
         role.adopt(state.records.of(role.name))
         if is_home(role.name) and role.previous.server == state.server:
-            role.known, role.awaited, role.is_unsettled = (
-                dict(role.v4),
-                set(),
-                False,
-            )  # It has kept its state.
-        role.enter(Phase.PREPARING if role.awaited else Phase.SERVING)
+            # The server has kept its state.
+            role.known, role.awaited = set(role.v4), set()
+            role.is_unsettled = role.awaits_locks = False
+        role.enter(Phase.PREPARING if role.awaited or role.name in self._stale else Phase.SERVING)
 
     def _is_prepared(self, role: Role) -> bool:
         traits = self._state.traits
@@ -269,7 +312,7 @@ class LocalRoles:
     def _storage_wait_s(self, role: Role) -> float:
         """How long the file system may keep the locks of the role's last server."""
         status, timeout_s = self.sentinels.get((role.name, role.number)), self._state.traits.release_timeout_s
-        if status == "held" or is_home(role.name):
+        if status == "held" or is_home(role.name) or not role.awaits_locks:
             return 0.0
         if status not in ("failed", "none"):
             return timeout_s
@@ -282,10 +325,9 @@ class LocalRoles:
         state = self._state
         awaited = frozenset(client for role in roles for client in role.awaited & role.v4.keys())
         has_v3 = any(role.v3 for role in roles)
-        if state.start(effects.Admit(_names(roles), state.records.v4_clients | awaited, awaited, has_v3)):
-            self._ambiguous |= {
-                client for role in self.by_name.values() for client in awaited & role.known.keys()
-            }
+        names, clients = _names(roles), state.records.v4_clients | awaited
+        if state.start(effects.Admit(names, clients, awaited, has_v3, names & self._stale)):
+            self._ambiguous |= {client for role in self.by_name.values() for client in awaited & role.known}
             for role in roles:
                 if self._storage_wait_s(role) >= _NO_SENTINEL_S:
                     state.warn(
@@ -293,8 +335,10 @@ class LocalRoles:
                     )
                 role.enter(Phase.ADMITTING)
 
-    def _weigh_reclaims(self, role: Role, seen: ClientsObserved, *, is_active: bool) -> None:
+    def _weigh_reclaims(self, role: Role, seen: ClientsObserved, *, has_progress: bool) -> None:
         state, timeout_s = self._state, self._state.traits.client_timeout_s
+        awaits_lock_holder = may_hold_locks(role.awaited, role.lock_free)
+        is_active = has_progress or awaits_lock_holder
         if not state.traits.has_online_grace:
             timeout_s = state.traits.grace_s
         if role.notified_s is None:
@@ -309,7 +353,9 @@ class LocalRoles:
             self._give_up(role, role.awaited & role.v3.keys() - seen.v3)
         if role.waited_s >= timeout_s:
             self._give_up(role, role.awaited)
-        if is_active or (seen.reclaims.is_unfinished and state.service_s < self._reclaimed_s + timeout_s):
+        if seen.reclaims.is_complete and not (awaits_lock_holder or role.v3):
+            role.active_s = min(role.active_s, state.now_s - _QUIET_S)
+        elif is_active or (seen.reclaims.is_unfinished and state.service_s < self._reclaimed_s + timeout_s):
             role.active_s = state.now_s
         # Clients may not have reached this node while it was out of service, or had its ports blocked.
         if not (state.is_in_service and self._is_blocked() and "grace" not in state.errors):
@@ -317,19 +363,21 @@ class LocalRoles:
         role.quiet_s = state.now_s - role.active_s
         watch_s = max(_QUIET_S, min(_WATCH_S, state.traits.grace_s - grace.MARGIN_S))
         if role.quiet_s >= watch_s:
-            self._finish_reclaims(role)
+            role.awaits_locks = False
+            if not role.awaited:
+                self._finish_reclaims(role)
 
     def _finish_reclaims(self, role: Role) -> None:
         self._give_up(role, role.awaited)
         self._state.log(
             f"clients of {role.name} have reclaimed in {max(role.waited_s - role.quiet_s, 0):.1f} s"
         )
-        role.is_unsettled = False
+        role.is_unsettled = role.awaits_locks = False
         role.enter(Phase.SERVING)
 
     def _give_up(self, role: Role, clients: Collection[str]) -> None:
         if clients:
-            hosts = sorted({host_of(client) or client for client in clients})
+            hosts = sorted(set(map(host_of_client, clients)))
             more = f" and {len(hosts) - _LOGGED_MAX} more" * (len(hosts) > _LOGGED_MAX)
             self._state.warn(
                 f"clients of {role.name} have not come to reclaim: {', '.join(hosts[:_LOGGED_MAX])}{more}"
@@ -349,7 +397,7 @@ class LocalRoles:
             role.v3.clear()  # 61.nlm-forward has been enabled.
         if role.name != LOCK_NODE:
             ambiguous = role.known if self._is_inherited else self._ambiguous
-            role.update_v4(seen, seen.idle_s.get(role.name, {}), ambiguous)
+            role.update_v4(seen, ambiguous)
 
     def _sweep_locks(self) -> None:
         """Drop NFSv3 locks on a forwarder. A request that waited for the storage can outlast the release."""
@@ -365,9 +413,9 @@ class LocalRoles:
 
     def _depart(self, role: Role) -> None:
         if role.phase is Phase.LEAVING and not role.has_state and self._is_stored(role):
-            del self.by_name[role.name]
+            self._remove(role)
         elif role.phase is Phase.CLOSING and self._state.now_s >= role.since_s + _STORE_TIMEOUT_S:
-            role.enter(Phase.LEAVING)
+            role.finish_count(None)
         elif role.phase is Phase.CLOSING and role.stale_observation is None and self._is_blocked():
             role.stale_observation = self._observations
             self.observe_soon()
@@ -414,16 +462,27 @@ class LocalRoles:
             return False
         # It releases each client whose name contains the given one.
         names = "\0".join(map(owner_of, other.v4))
-        return bool(names) and any(owner_of(client) in names for client in leaving.known | leaving.v4)
+        return bool(names) and any(owner_of(client) in names for client in leaving.known.union(leaving.v4))
 
     def _release(self, roles: list[Role]) -> None:
-        v4 = {role.name: frozenset(role.known | role.v4) for role in roles if is_address(role.name)}
+        """Have the server drop the state of these roles.
+
+        That begins a grace period, for which the clients of this node's other roles would have to wait. Open
+        files hinder no client. So they are left to expire, unless their address returns before that.
+        """
+        v4 = {role.name: frozenset(role.known.union(role.v4)) for role in roles if is_address(role.name)}
         v4 = {address: clients for address, clients in v4.items() if clients}
         released = frozenset().union(*v4.values())
         kept = {client for role in self.by_name.values() if role not in roles for client in role.known}
         v3 = frozenset(host for role in roles for host in role.v3)
+        serves_others = any(not is_home(role.name) for role in self._in(*OPEN))
+        stale = set()
+        if serves_others and self._state.traits.releases_by_address:
+            stale = {role.name for role in roles if role.name in v4 and role.has_only_opens}
+        v4 = {address: clients for address, clients in v4.items() if address not in stale}
         if self._state.start(effects.Release(self._state.server, _names(roles), v4, v3, released - kept)):
             self._ambiguous |= released
+            self._stale |= stale
             for role in roles:
                 role.enter(Phase.RELEASING)
 

@@ -8,6 +8,9 @@ However a role leaves its server, the order is the same:
 3. The new server answers the role's clients, which reclaim.
 4. The grace period ends when they have.
 
+At a planned move the old server first counts what the clients hold. If that is no lock, only the new server
+needs a grace period.
+
 No node leads this. After each input, a node compares what it knows with what should be, and starts what is
 missing. So a hand-over may be interrupted by another at any point.
 """
@@ -101,7 +104,8 @@ class Handover:
         assert own.serving | own.leaving | own.arriving == self.roles.by_name.keys()
         assert self._grace.reason or not own.needs_grace
         for name, role in self.roles.by_name.items():
-            assert self._grace.reason or not role.awaited or not self.state.is_active, role
+            is_waiting = role.awaited and role.phase not in DEPARTING
+            assert self._grace.reason or not is_waiting or not self.state.is_active, role
             if role.phase not in OPEN:
                 assert name != LOCK_NODE or ports.all_locks, role
                 assert not (is_address(name) and role.awaited & role.v4.keys()) or name in ports.nfs, role
@@ -283,16 +287,18 @@ class Handover:
     def _publish(self) -> None:
         """Update this node's report, and the grace period that follows from all reports."""
         state, roles = self.state, self.roles
-        serving, lock_role = roles.names_in(OPEN), roles.by_name.get(LOCK_NODE)
+        serving, lock_free = roles.names_in(OPEN) | roles.being_counted(), roles.lock_free()
+        lock_role = roles.by_name.get(LOCK_NODE)
         self._orphans.reconcile()
-        orphans = self._orphans.roles(serving) if self._peers.are_known else []
+        orphans = self._orphans.roles(serving, lock_free) if self._peers.are_known else []
         own = roles.needing_grace() + [role for role in orphans if state.records.of(role).pnn == state.pnn]
         others = [f"node {pnn}" for pnn, report in self._peers.live.items() if report.needs_grace]
         own += ["an unknown address"] * self._orphans.awaits_unknown
         others += ["a node with an older release"] * self._orphans.is_held
+        local = roles.needing_local_grace()
         if not state.is_active:  # Its records and its service clock stand still.
-            own, orphans = [role for role in roles.needing_grace() if not is_home(role)], []
-        waiting = next(iter(own + orphans + others), "")
+            own, orphans, local = [role for role in roles.needing_grace() if not is_home(role)], [], []
+        waiting = next(iter(own + orphans + others + local), "")
         self._grace.reconcile(waiting and f"clients of {waiting} have to reclaim")
         report = Report(
             server=state.server if self._has_server else "",
@@ -301,6 +307,7 @@ class Handover:
             leaving=roles.names_in(DEPARTING),
             arriving=roles.names_in(ARRIVING),
             needs_grace=bool(own),
+            lock_free=lock_free,
             epoch=self._locks.routed_epoch,
             notified=self._locks.notified,
             wants_notices=bool(lock_role and lock_role.phase is Phase.RECLAIMING),
@@ -320,12 +327,13 @@ class Handover:
                 continue
             is_leaving = address not in self._addresses or (role and role.phase in DEPARTING)
             # The record is complete only when the last server has given the role up.
-            is_unknown = not self._is_informed or self.roles.is_held_elsewhere(address)
+            is_unknown = not self._is_informed or self._peers.has_role(address)
             if (
                 blocks_all
                 or is_leaving
                 or is_unknown
                 or record.v4
+                or self.roles.has_stale_state(address)
                 or (role and role.awaited & role.v4.keys())
             ):
                 nfs.add(address)
@@ -379,7 +387,8 @@ class Handover:
                 return self._peers.are_known and self._is_enforcing()
             case "stop":
                 is_released = not self.roles.by_name or waited_s >= _STOP_WAIT_S
-                return not self.state.server or (self._is_safe_to_free() and is_released)
+                is_safe = self._is_safe_to_free() and not self.roles.being_counted()
+                return not self.state.server or (is_safe and is_released)
             case "stopped":
                 return not self._ended
             case "start":

@@ -10,9 +10,11 @@ A *role* is a part of the clients' state that moves as a whole. Its name is one 
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Final, Literal
+
+from ctdbpy.services.nfs.client_names import host_of
 
 LOCK_NODE: Final = "lock-node"
 _HOME: Final = "node "
@@ -22,6 +24,8 @@ Health = Literal["healthy", "unhealthy", "inactive"]
 #: "settling": just acquired after a wait. The file system may still be releasing the session's other locks.
 #: "none": no export has a sentinel.
 SentinelStatus = Literal["waiting", "settling", "held", "failed", "none"]
+#: What a host has at a server by NFSv4. "locks": also delegations. "opens": only open files.
+Holding = Literal["nothing", "opens", "locks"]
 
 
 def home_role(pnn: int) -> str:
@@ -37,6 +41,16 @@ def is_home(role: str) -> bool:
 def is_address(role: str) -> bool:
     """Whether this role is a public address."""
     return role != LOCK_NODE and not is_home(role)
+
+
+def host_of_client(client: str) -> str:
+    """The host of an NFSv4 or NFSv3 client. A name that does not tell stands for itself."""
+    return host_of(client) or client
+
+
+def may_hold_locks(clients: Iterable[str], lock_free: Collection[str]) -> bool:
+    """Whether any of these clients is not on one of the hosts that are known to hold no lock."""
+    return any(host_of_client(client) not in lock_free for client in clients)
 
 
 @dataclass(frozen=True, slots=True)
@@ -115,7 +129,10 @@ class Report:
 
     serial: grows with each change of the fields other than `confirmed`.
     server: its server's incarnation; empty if none runs, or if a script is stopping it (is_stopping).
-    serving, leaving, arriving: its roles. The server has the clients' state of the first two kinds.
+    serving, leaving, arriving: its roles. The server has the clients' state of the first two kinds. A role
+    that leaves as planned also counts as served until the server has told what its clients hold.
+    needs_grace: all nodes have to be in a grace period.
+    lock_free: by role that is moving from or to this node, the hosts that hold no lock through it.
     epoch: that of the lock node to which it sends lock traffic.
     notified: the addresses from which it has told the NFSv3 clients of that epoch to reclaim.
     wants_notices: it is the lock node, and waits for that.
@@ -130,6 +147,7 @@ class Report:
     leaving: frozenset[str] = frozenset()
     arriving: frozenset[str] = frozenset()
     needs_grace: bool = False
+    lock_free: Mapping[str, frozenset[str]] = field(default_factory=dict)
     epoch: int = 0
     notified: frozenset[str] = frozenset()
     wants_notices: bool = False
@@ -143,8 +161,10 @@ class Reclaims:
 
     count: changes with each reclaim. is_unfinished: a client has begun to reclaim and not finished, or the
     server does not tell. callers: the hosts that the lock manager has answered since the last observation.
+    is_complete: each NFSv4 client that has come has sent RECLAIM_COMPLETE, which NFSv4.0 does not have.
     """
 
     count: int = 0
     is_unfinished: bool = True
     callers: frozenset[str] = frozenset()
+    is_complete: bool = False

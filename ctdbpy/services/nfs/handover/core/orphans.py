@@ -2,14 +2,22 @@
 """Recorded clients that no server answers. Each node is in a grace period for them, without being asked.
 
 This covers every way in which a node can fail without a word. It ends when a node serves their role again, or
-when their leases have run out.
+when their leases have run out. Only clients that are reported to hold no lock need none.
 """
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Final
 
-from ctdbpy.services.nfs.handover.core.model import LOCK_NODE, Record, home_role, is_address, is_home
+from ctdbpy.services.nfs.handover.core.model import (
+    LOCK_NODE,
+    Record,
+    home_role,
+    is_address,
+    is_home,
+    may_hold_locks,
+)
 from ctdbpy.services.nfs.handover.core.peers import Peers
 from ctdbpy.services.nfs.handover.core.state import NEVER, State
 
@@ -30,16 +38,16 @@ class Orphans:
         self._moved_s: float | None = None
         self._held_until_s = NEVER
 
-    def roles(self, serving: frozenset[str]) -> list[str]:
-        """The roles with recorded clients that no node serves. serving: this node's."""
+    def roles(self, serving: frozenset[str], lock_free: Mapping[str, frozenset[str]]) -> list[str]:
+        """The roles that no node serves, and whose clients may have locks. The arguments: as in `Report`."""
         state, peers = self._state, self._peers
         served = serving.union(*(each.serving for each in peers.reports.values()))
         patience_s = state.traits.release_timeout_s + state.traits.client_timeout_s
         return [
             role
             for role, record in sorted(state.records.roles.items())
-            if record.has_clients
-            and role not in served
+            if role not in served
+            and may_hold_locks(record.v4 | record.v3, lock_free.get(role) or peers.lock_free_hosts(role))
             and (not is_home(role) or role == home_role(state.pnn))
             and not self._is_with_old_release(role)
             # A node that cannot finish its claim must not keep the clients of all others waiting.

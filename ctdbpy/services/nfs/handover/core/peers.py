@@ -67,6 +67,19 @@ class Peers:
         """Whether a node that was cut off has neither been left out, nor reported again."""
         return bool(self._missing)
 
+    def has_role(self, role: str) -> bool:
+        """Whether another node's server still has the state of a role."""
+        return any(role in each.serving or role in each.leaving for each in self.live.values())
+
+    def lock_free_hosts(self, role: str) -> frozenset[str]:
+        """The hosts that hold no lock through a moving role, as its last server or its next one reports."""
+        last_pnn = self._state.records.of(role).pnn
+        hosts: set[str] = set()
+        for pnn, report in self.live.items():
+            if pnn == last_pnn or role in report.arriving:
+                hosts.update(report.lock_free.get(role, ()))
+        return frozenset(hosts)
+
     def reconcile(self) -> None:
         state = self._state
         self._missing -= self.reports.keys()

@@ -7,18 +7,20 @@ at a start, and it has one entry for all mounts of a host, which the first unmou
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection
 from dataclasses import dataclass, field
 from enum import Enum, auto
 from typing import Final
 
-from ctdbpy.services.nfs.client_names import host_of
+from ctdbpy.services.nfs.client_names import host_of, is_linux
 from ctdbpy.services.nfs.handover.core.inputs import ClientsObserved
-from ctdbpy.services.nfs.handover.core.model import Record
+from ctdbpy.services.nfs.handover.core.model import Record, host_of_client, may_hold_locks
 from ctdbpy.services.nfs.handover.core.state import NEVER, State
 
-#: A client has unmounted if its entry and its connection end within this time.
+#: A client has unmounted if its connection ends within this time of its DESTROY_CLIENTID.
 _UNMOUNT_S: Final = 5.0
+#: At a planned move, the server has this long to tell what its clients hold. Then they count as lock holders.
+_COUNT_S: Final = 3.0
 #: An NFSv3 client stays recorded this long after its last lock, because each change costs a transaction.
 V3_LINGER_S: Final = 10.0
 
@@ -80,11 +82,16 @@ class Role:
         self.v3: dict[str, float] = {}
         #: The clients of the previous server that have not reached this one.
         self.awaited: set[str] = set()
-        #: The NFSv4 clients that the server may know at this address, also after their lease has ended, with
-        #: the time at which it last listed them.
-        self.known: dict[str, float] = {}
-        #: Whether clients may have state that they have not reclaimed yet.
-        self.is_unsettled = False
+        #: The NFSv4 clients that the server may know at this address, also after their lease has ended.
+        self.known: set[str] = set()
+        #: By NFSv4 client: when it has sent DESTROY_CLIENTID.
+        self._unmounted_s: dict[str, float] = {}
+        #: Whether clients may have state that they have not reclaimed yet, and whether that includes locks.
+        self.is_unsettled = self.awaits_locks = False
+        #: The hosts that had no lock when they were last counted, at this server or at the previous one.
+        self.lock_free: frozenset[str] = frozenset()
+        #: It leaves a server that works, with all its state.
+        self._is_leaving_as_planned = False
         #: Requests of its clients were stalled when the grace period began.
         self.has_late_requests = False
         #: When the NFSv3 clients had been told to reclaim, on the service clock.
@@ -104,6 +111,26 @@ class Role:
         return bool(self.known or (self.was_open and self.has_clients))
 
     @property
+    def may_have_locks(self) -> bool:
+        """Whether a recorded client of a role that has departed may have a lock."""
+        return self.phase is Phase.CLOSING or may_hold_locks([*self.v4, *self.v3], self.lock_free)
+
+    @property
+    def has_only_opens(self) -> bool:
+        """Whether the server is known to have no more of a departed role than open files."""
+        return not may_hold_locks([*self.known, *self.v4, *self.v3], self.lock_free)
+
+    @property
+    def is_being_counted(self) -> bool:
+        """Whether other nodes can wait for the count before they begin a grace period.
+
+        The server keeps all locks meanwhile. A node that is banned or stopped may be evicted, though.
+        """
+        state = self._state
+        is_in_time = self.phase is Phase.CLOSING and state.now_s < self.since_s + _COUNT_S
+        return self._is_leaving_as_planned and is_in_time and state.is_active and not self.has_late_requests
+
+    @property
     def record(self) -> Record:
         return Record(self._state.pnn, self._state.server, frozenset(self.v4), frozenset(self.v3))
 
@@ -119,10 +146,16 @@ class Role:
         self.phase, self.stale_observation = phase, None
         self.was_open |= phase in OPEN
 
+    def leave(self) -> None:
+        """Begin to depart, because the role is no longer this node's."""
+        self._is_leaving_as_planned = self.phase in OPEN
+        self.enter(Phase.CLOSING)
+
     def adopt(self, record: Record) -> None:
         """Take over the clients of a record. They stay recorded until they have come, or are given up."""
         self.is_claimed, self.is_unsettled = True, record.has_clients
         self.awaited = {*record.v4, *record.v3}
+        self.awaits_locks = may_hold_locks(self.awaited, self.lock_free)
         self.v4 |= dict.fromkeys(record.v4, self._state.service_s)
         self.v3 |= dict.fromkeys(record.v3, self._state.service_s)
 
@@ -133,33 +166,47 @@ class Role:
             self.v3.pop(client, None)
         self.awaited = self.awaited.difference(clients)
 
-    def update_v4(
-        self, seen: ClientsObserved, idle_s: Mapping[str, float], ambiguous: Collection[str]
-    ) -> None:
+    def update_v4(self, seen: ClientsObserved, ambiguous: Collection[str]) -> None:
         """Record the clients that use this role's connections, and delete those that have gone.
 
-        idle_s: by host. ambiguous: clients whose entry the server may delete although they are still there.
+        ambiguous: clients whose entry the server may delete although they are still there.
         """
-        state = self._state
+        state, idle_s = self._state, seen.idle_s.get(self.name, {})
         now_s, timeout_s = state.service_s, state.traits.client_timeout_s
-        for client in seen.v4 | self.known.keys():
+        for client in seen.v4 | self.known:
             host = host_of(client)
             idle = idle_s.get(host) if host else min(idle_s.values(), default=None)
-            is_listed, is_heard = client in seen.v4, idle is not None and idle < timeout_s
-            if is_listed and (is_heard or client in self.known):
-                self.known[client] = now_s
-            if idle is not None and is_heard:
+            is_listed = client in seen.v4
+            if idle is not None and idle < timeout_s:
+                self.known.add(client)
                 self.v4[client] = max(self.v4.get(client, NEVER), now_s - idle)
                 if is_listed and self.phase is Phase.RECLAIMING and idle <= state.now_s - self.since_s:
                     self.awaited.discard(client)
             if self.phase is not Phase.SERVING or client not in self.known:
                 continue
-            has_unmounted = idle is None and now_s - self.known[client] < _UNMOUNT_S
-            if not is_listed and (has_unmounted or client not in ambiguous):
-                del self.known[client]
-                self.v4.pop(client, None)
+            if not is_listed and client not in ambiguous:
+                self._forget(client)
             elif now_s - self.v4.get(client, now_s) > timeout_s:
                 del self.v4[client]
+        self._forget_unmounted(seen.unmounted.get(self.name, ()), connected=idle_s)
+
+    def _forget_unmounted(self, hosts: Collection[str], connected: Collection[str]) -> None:
+        now_s = self._state.now_s
+        for host in hosts:
+            clients = [client for client in self.v4 if host_of(client) == host]
+            if len(clients) == 1:  # Otherwise only the server's list can tell which one has ended.
+                self._unmounted_s[clients[0]] = now_s
+        for client, at_s in list(self._unmounted_s.items()):
+            if now_s > at_s + _UNMOUNT_S:
+                del self._unmounted_s[client]
+            elif host_of(client) not in connected:
+                del self._unmounted_s[client]
+                self._forget(client)
+
+    def _forget(self, client: str) -> None:
+        self.known.discard(client)
+        self.awaited.discard(client)
+        self.v4.pop(client, None)
 
     def update_v3(self, seen: ClientsObserved) -> None:
         """Record the hosts that hold NFSv3 locks, and delete those that no longer do."""
@@ -170,15 +217,39 @@ class Role:
         elif self.phase is Phase.SERVING:
             self.v3 = {host: last_s for host, last_s in self.v3.items() if now_s - last_s < V3_LINGER_S}
 
-    def drop_stateless(self, seen: ClientsObserved) -> None:
-        """Delete the clients that hold nothing behind the blocked ports, so that no node waits for them."""
-        if not (self.is_unsettled or self.has_late_requests):
-            self.v4 = {name: at_s for name, at_s in self.v4.items() if host_of(name) not in seen.stateless}
+    def finish_count(self, seen: ClientsObserved | None) -> None:
+        """End CLOSING with what clients hold behind the blocked ports, or without knowing that.
+
+        Clients that hold nothing are deleted, so that no node waits for them.
+        """
+        self.enter(Phase.LEAVING)
+        if seen is None or self.has_late_requests:
+            self.lock_free = frozenset()
+            return
+        clients = {*self.known, *self.v4, *self.v3}
+        lock_holders = {host_of_client(client) for client in clients if self._may_hold_locks(client, seen)}
+        self.lock_free = frozenset(map(host_of_client, clients)) - lock_holders
+        if not self.is_unsettled:
+            stateless = {host for host, holding in seen.holdings.items() if holding == "nothing"}
+            self.v4 = {name: at_s for name, at_s in self.v4.items() if host_of(name) not in stateless}
             self.v3 = {host: at_s for host, at_s in self.v3.items() if host in seen.v3}
+
+    def _may_hold_locks(self, client: str, seen: ClientsObserved) -> bool:
+        host = host_of_client(client)
+        had_locks = host not in self.lock_free
+        if client in self.awaited:
+            return had_locks
+        if had_locks and self.awaits_locks:
+            return True  # It may not have reclaimed all.
+        if client in self.v3:
+            return client in seen.v3
+        # A deny mode excludes others as a lock does, and the server does not count deny modes.
+        holding = seen.holdings.get(host)
+        return not (holding == "nothing" or (holding == "opens" and is_linux(client)))
 
     def validate(self) -> None:
         assert self.awaited <= self.v4.keys() | self.v3.keys(), self
-        assert self.is_unsettled or not self.awaited, self
+        assert self.is_unsettled or not (self.awaited or self.awaits_locks), self
         assert self.is_claimed or self.phase in (Phase.CLAIMING, *DEPARTING), self
         assert self.phase is not Phase.SERVING or not self.is_unsettled, self
         assert self.phase not in OPEN or self.was_open, self

@@ -8,11 +8,12 @@ from dataclasses import replace
 
 import pytest
 
-from ctdbpy.services.nfs.handover.core import inputs
+from ctdbpy.services.nfs.handover.core import inputs, roles
 from ctdbpy.services.nfs.handover.core.grace import Grace
 from ctdbpy.services.nfs.handover.core.local_roles import LocalRoles
 from ctdbpy.services.nfs.handover.core.orphans import Orphans
 from ctdbpy.services.nfs.handover.core.peers import NOTICE_S, Peers
+from ctdbpy.services.nfs.handover.core.roles import Role
 from tests.unit.services.nfs.handover.world import ADDRESSES, SHIPPED, A, B, C, LostLock, World
 
 FAULTS = (
@@ -48,14 +49,33 @@ def busy(seed=0, traits=SHIPPED):
     return world
 
 
+def office(seed):
+    """Most NFSv4 clients only have files open, and some take a lock later."""
+    world = World(seed, SERVERS[seed % 4])
+    dice = world.dice
+    for address in ADDRESSES * 2:
+        habits = {"opens": dice.choice([0, 2]), "interval_s": dice.choice([0.5, 0.5, 8])}
+        world.client(address, locks=int(dice.random() < 0.15), is_linux=dice.random() < 0.9, **habits)
+    world.settle()
+    world.later(dice.uniform(0, 30), setattr, dice.choice(world.clients), "locks", 1)
+    return world
+
+
 def run_faults(seed):
-    world = busy(seed, SERVERS[seed % len(SERVERS)])
+    cause_faults(busy(seed, SERVERS[seed % len(SERVERS)]), seed, FAULTS)
+
+
+def run_moves(seed):
+    cause_faults(office(seed), seed + 1, (*FAULTS, *["move_one", "drain"] * 6))
+
+
+def cause_faults(world, seed, faults):
     dice = world.dice
     for _ in range(6):
         if len(world.healthy) == 1 or dice.random() < 0.3:
             for node in world.nodes:
                 world.boot(node)
-        fault, node = dice.choice(FAULTS), dice.choice(world.healthy)
+        fault, node = dice.choice(faults), dice.choice(world.healthy)
         world.log.append(f"{world.now_s:.2f} {fault} {node.pnn}")
         if seed % 4 == 0 and world.traits.has_online_grace:
             dice.choice(world.nodes).stalls_until_s = world.now_s + 5
@@ -73,29 +93,34 @@ def run_faults(seed):
         *(pytest.param(n, marks=pytest.mark.long) for n in range(12, 300)),
     ],
 )
-def test_no_lock_is_lost_in_overlapping_faults(seed):
-    run_faults(seed)
+@pytest.mark.parametrize("run", [run_faults, run_moves])
+def test_no_lock_is_lost_in_overlapping_faults(run, seed):
+    run(seed)
 
 
 @pytest.mark.release
 @pytest.mark.parametrize(
-    ("owner", "name", "mutant"),
+    ("run", "owner", "name", "mutant"),
     [
-        (Orphans, "roles", lambda *_: []),
-        (Peers, "allow_release", lambda _: True),
-        (LocalRoles, "_storage_wait_s", lambda *_: 0),
-        (LocalRoles, "_hits", lambda *_: False),
-        (LocalRoles, "resume", lambda _: None),
-        (Grace, "is_missing", False),
+        (run_faults, Orphans, "roles", lambda *_: []),
+        (run_faults, Peers, "allow_release", lambda _: True),
+        (run_faults, LocalRoles, "_storage_wait_s", lambda *_: 0),
+        (run_faults, LocalRoles, "_hits", lambda *_: False),
+        (run_faults, LocalRoles, "resume", lambda _: None),
+        (run_faults, Grace, "is_missing", False),
+        (run_moves, Role, "_may_hold_locks", lambda *_: False),
+        (run_moves, roles, "is_linux", lambda _: True),
+        (run_moves, LocalRoles, "has_stale_state", lambda *_: False),
+        (run_moves, LocalRoles, "needing_local_grace", lambda _: []),
     ],
 )
-def test_the_model_notices_a_missing_rule(monkeypatch, owner, name, mutant):
+def test_the_model_notices_a_missing_rule(monkeypatch, run, owner, name, mutant):
     monkeypatch.setattr(owner, name, mutant)
 
     def run_all():
         for seed in range(100):
             try:
-                run_faults(seed)
+                run(seed)
             except AssertionError as error:  # In other runs the mutant only keeps clients waiting.
                 if isinstance(error, LostLock):
                     raise
@@ -190,12 +215,81 @@ def test_an_outage_in_the_middle_of_the_reclaims_costs_no_lock():
     assert world.settle() > 20
 
 
-def test_a_planned_move_does_not_wait_for_an_idle_client_that_holds_nothing():
+def test_a_planned_move_of_clients_that_hold_nothing_needs_no_grace_period():
     world = World()
-    world.client(A, locks=0, interval_s=40)
-    world.settle()
+    world.client(B, locks=0, interval_s=40)
     world.move(A, world.nodes[1])
-    assert world.settle() < PROMPT_S
+    assert world.grace_of_move(B, 2) == [0, 0, 0]
+
+
+@pytest.mark.parametrize("interval_s", [0.5, 40])
+def test_open_files_need_a_grace_period_only_at_their_new_node(interval_s):
+    world = World()
+    world.client(A, locks=0, opens=2, interval_s=interval_s)
+    world.client(B), world.client(C)
+    world.move(B, world.nodes[0])
+    old, new, other = world.grace_of_move(A, 1)
+    assert old == other == 0 < new
+
+
+def test_a_server_releases_the_open_files_that_it_has_kept_when_their_address_returns():
+    world = World()
+    client = world.client(A, locks=0, opens=1)
+    world.move(B, world.nodes[0])
+    world.grace_of_move(A, 1)
+    assert client in world.nodes[0].server.sessions
+    client.locks = 1
+    assert all(world.grace_of_move(A, 0))
+
+
+@pytest.mark.parametrize(
+    ("habits", "has_counters"),
+    [({"locks": 1}, True), ({"is_linux": False}, True), ({}, False)],
+    ids=["lock", "deny-mode", "unknown"],
+)
+def test_all_nodes_begin_a_grace_period_for_what_may_exclude_other_clients(habits, has_counters):
+    world = World()
+    world.has_counters = has_counters
+    world.client(A, **{"locks": 0, "opens": 1, **habits})
+    assert all(world.grace_of_move(A, 1))
+
+
+def test_open_files_of_a_lost_node_need_a_grace_period_on_all_nodes():
+    world = World()
+    world.client(A, locks=0, opens=1)
+    world.grace_of_move(A, 1)
+    world.lose_power(world.nodes[1])
+    world.settle()
+    assert world.nodes[0].grace_s and world.nodes[2].grace_s
+
+
+def test_other_nodes_wait_for_the_lock_holders_and_not_for_a_quiet_client_beside_them():
+    world = World()
+    world.client(A)
+    world.client(A, locks=0, opens=1, interval_s=60)
+    old, new, other = world.grace_of_move(A, 1)
+    assert max(old, other) < PROMPT_S < new
+
+
+def test_a_second_move_before_a_quiet_client_has_come_needs_no_grace_period_elsewhere():
+    world = World()
+    world.client(A, locks=0, opens=1, interval_s=60)
+    world.settle()
+    world.nodes[2].grace_s = 0
+    for pnn in (1, 0):
+        world.move(A, world.nodes[pnn])
+        world.run(10)
+    world.settle()
+    assert world.nodes[2].grace_s == 0
+
+
+def test_a_server_that_does_not_tell_what_its_clients_hold_is_stopped_only_in_a_grace_period(monkeypatch):
+    world = busy()
+    monkeypatch.setattr(Role, "finish_count", lambda *_: None)
+    world.stop_server(world.nodes[0])
+    world.evict(world.nodes[0])
+    world.nodes[0].start_server()
+    world.settle()
 
 
 def test_a_dead_client_is_waited_for_once():
@@ -231,6 +325,29 @@ def test_the_end_of_one_mount_leaves_the_record_of_the_other():
     assert (world.records.of(A).v4, world.records.of(B).v4) == (set(), {second.name})
     world.move(B, world.nodes[2])
     assert world.settle() < PROMPT_S
+
+
+def test_the_end_of_a_mount_is_noticed_although_another_has_deleted_its_entry():
+    world = World()
+    mounts = [world.client(address, host="198.51.100.7") for address in (A, B)]
+    world.grace_of_move(A, 1)
+    for mount in mounts:
+        mount.unmount()
+        world.run(10)
+    assert not world.records.v4_clients
+
+
+@pytest.mark.parametrize("has_come", [False, True])
+def test_no_grace_period_waits_for_a_client_that_unmounts_during_it(has_come):
+    world = World()
+    client = world.client(A, locks=0, interval_s=0.5 if has_come else 1000)
+    world.settle()
+    world.lose_power(world.nodes[0])
+    while not (node := world.reach(A, 4)) or (client in node.server.sessions) != has_come:
+        world.run(0.1)
+    client.unmount()
+    assert world.settle() < PROMPT_S
+    assert not world.records.v4_clients
 
 
 @pytest.mark.parametrize("is_agent_new", [False, True])

@@ -36,25 +36,42 @@ class Server:
     sessions: set = field(default_factory=set)
     heard_s: dict = field(default_factory=dict)
     callers: set = field(default_factory=set)
+    unmounted: dict = field(default_factory=dict)
     reclaims: int = 0
 
 
 @dataclass(eq=False)
 class Client:
-    """It takes its locks one a call. granted: the server of each, as the file system knows it."""
+    """It opens its files and takes its locks, one a call.
+
+    granted: the server of each, as the file system knows it. The numbers of open files are negative.
+    is_linux: other clients open their files with deny modes.
+    """
 
     world: World
     host: str
     address: str
     version: int = 4
     locks: int = 1
+    opens: int = 0
+    is_linux: bool = True
     interval_s: float = 0.5
     is_cut_off: bool = False
 
     def __post_init__(self):
-        self.name = f"{self.host}-({len(self.host)}:{self.host})"
-        self.granted, self.to_reclaim, self.state = {}, [], 0
+        self.owner = f"{'Linux NFSv4.2' if self.is_linux else 'other'} {self.host}"
+        self.name = f"{self.host}-({len(self.owner)}:{self.owner})"
+        self.granted, self.to_reclaim, self.state, self.server = {}, [], 0, None
         self.world.later(0, self._call)
+
+    @property
+    def wanted(self):
+        return range(-self.opens, self.locks)
+
+    @property
+    def exclusive(self):
+        """The server of each lock or deny mode."""
+        return [server for number, server in self.granted.items() if number >= 0 or not self.is_linux]
 
     def on_notice(self, state):
         if state != self.state:
@@ -63,14 +80,16 @@ class Client:
 
     def unmount(self):
         server = self.world.reach(self.address, 4).server
-        server.listed.discard(self.name)
-        server.sessions.remove(self)
-        del server.heard_s[self]
+        if self in server.sessions:
+            server.listed.discard(self.name)
+        server.sessions.discard(self)
+        server.heard_s.pop(self, None)
+        server.unmounted.setdefault(self.address, set()).add(self.host)
         self.world.clients.remove(self)
 
     def _call(self):
         if self in self.world.clients:
-            is_done = self._try() and not self.to_reclaim and len(self.granted) == self.locks
+            is_done = self._try() and not self.to_reclaim and len(self.granted) == len(self.wanted)
             self.world.later(self.interval_s if is_done else 0.5, self._call)
 
     def _try(self):
@@ -82,7 +101,10 @@ class Client:
             server.callers.add(self.host)
         else:
             server.heard_s[self] = world.now_s
+            if self in server.sessions and self.server is not server:
+                raise LostLock(f"node {node.pnn} still has the state of an earlier visit of {self.name}")
             if self not in server.sessions:
+                self.server = server
                 server.sessions.add(self)
                 server.listed.add(self.name)
                 self.to_reclaim = list(self.granted)
@@ -91,11 +113,11 @@ class Client:
             lock = self.to_reclaim.pop()
             if not in_grace or (self.version == 4 and self.name not in server.may_reclaim):
                 raise LostLock(f"node {node.pnn} has no grace period for {self.name}")
-            if self.granted[lock] not in (None, server):
+            if lock >= 0 and self.granted[lock] not in (None, server):
                 raise LostLock(f"the file system still has the lock of {self.name}")
             server.reclaims += 1
-        elif len(self.granted) < self.locks and not in_grace:
-            lock = len(self.granted)
+        elif len(self.granted) < len(self.wanted) and not in_grace:
+            lock = self.wanted[len(self.granted)]
         else:
             return True
         self.granted[lock] = server
@@ -112,7 +134,7 @@ class Node:
         self.machine = self.server = self.route = None
         self.addresses, self.answered, self.sentinel_roles = set(), set(), frozenset()
         self.blocked, self.dbus_hangs_until_s = effects.BlockPorts(), 0.0
-        self.stalls_until_s = 0.0
+        self.stalls_until_s = self.grace_s = 0.0
 
     def start_agent(self):
         world = self.world
@@ -229,6 +251,9 @@ class Node:
             case effects.RenewGrace():
                 server.grace_until_s = world.now_s + world.traits.grace_s
             case effects.BeginGrace() | effects.Admit():
+                for client in world.clients:
+                    if client.address in getattr(job, "stale", ()):
+                        client.drop(server)
                 if world.now_s >= server.grace_until_s:
                     server.may_reclaim.clear()
                 server.may_reclaim |= job.clients
@@ -251,7 +276,7 @@ class Node:
                     client.version == 4 or not self.world.traits.is_forwarding
                 )
             else:
-                is_hit = client.version == 4 and any(owner in client.host for owner in owners)
+                is_hit = client.version == 4 and any(owner in client.owner for owner in owners)
             if is_hit or (client.version == 3 and client.host in job.v3):
                 client.drop(server)
         server.listed -= job.unlisted
@@ -265,15 +290,21 @@ class Node:
                 idle_s.setdefault(client.address, {})[client.host] = self.world.now_s - at_s
         holders = [client for client in self.world.clients if server in client.granted.values()]
         callers, server.callers = frozenset(server.callers), set()
+        unmounted, server.unmounted = server.unmounted, {}
+        is_unfinished = any(client.to_reclaim for client in server.sessions)
+        holdings = {client.host: "nothing" for client in server.sessions}
+        holdings |= {client.host: "opens" for client in holders if client.version == 4}
+        for client in holders:
+            if client.version == 4 and any(client.granted.get(n) is server for n in range(client.locks)):
+                holdings[client.host] = "locks"
         return inputs.ClientsObserved(
             job.number,
             frozenset(server.listed),
             idle_s,
             frozenset(client.host for client in holders if client.version == 3),
-            Reclaims(server.reclaims, any(client.to_reclaim for client in server.sessions), callers),
-            frozenset(
-                {c.host for c in server.sessions} - {c.host for c in holders} if job.with_stateless else ()
-            ),
+            Reclaims(server.reclaims, is_unfinished, callers, is_complete=not is_unfinished),
+            holdings if job.with_holdings and self.world.has_counters else {},
+            unmounted,
         )
 
 
@@ -283,6 +314,7 @@ class World:
     def __init__(self, seed=0, traits=SHIPPED):
         self.dice, self.traits, self.numbers = random.Random(seed), traits, itertools.count(1)
         self.now_s, self.grace_s, self.is_disk_full = 0.0, 0.0, False
+        self.has_counters = True
         self.values, self.health, self.sentinels, self.servers = {}, {}, {}, {}
         self.clients, self.log, self._timers = [], [], []
         self.configured, self.is_recovering = frozenset(ADDRESSES), False
@@ -353,11 +385,20 @@ class World:
         waited_s, self.grace_s = self.grace_s, 0.0
         return waited_s
 
+    def grace_of_move(self, address, target):
+        """Move an address of a settled cluster. Returns how long each node is in a grace period for that."""
+        self.settle()
+        for node in self.nodes:
+            node.grace_s = 0.0
+        self.move(address, self.nodes[target])
+        self.settle()
+        return [node.grace_s for node in self.nodes]
+
     def check(self):
         # The kernel's server protects only the locks of a lock node.
         versions = (3, 4) if self.traits.has_online_grace else (3,) * self.traits.is_forwarding
         for client in self.clients:
-            if None in client.granted.values():
+            if None in client.exclusive:
                 for address, version in itertools.product(ADDRESSES, versions):
                     if self._grants(address, version):
                         raise LostLock(
@@ -373,15 +414,16 @@ class World:
             self._grants(a, version) for a in ADDRESSES if self.holder(a) for version in (3, 4)
         ) and all(
             list(client.granted.values())
-            == [self.reach(client.address, client.version).server] * client.locks
+            == [self.reach(client.address, client.version).server] * len(client.wanted)
             for client in self.clients
         )
 
     def _tick(self):
         self.later(0.25, self._tick)
-        self.grace_s += 0.25 * any(
-            each.server and self.now_s < each.server.grace_until_s for each in self.nodes
-        )
+        in_grace = [each for each in self.nodes if each.server and self.now_s < each.server.grace_until_s]
+        self.grace_s += 0.25 * bool(in_grace)
+        for node in in_grace:
+            node.grace_s += 0.25
         for node in self.nodes:
             node.tick()
 
