@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import time
 from contextlib import contextmanager, nullcontext
+from functools import partial
 
 import pytest
 
@@ -50,6 +51,10 @@ def bed(cephfs):
 
 def lock_node(bed):
     return "n" + bed.cluster.tool("n0", "pfetch", "ctdb_nfs.tdb", "lock-node").stdout.split()[0]
+
+
+def is_recorded(bed, mount):
+    return mount.host.name in bed.cluster.tool("n0", "pfetch", "ctdb_nfs.tdb", f"role@{mount.address}").stdout
 
 
 @contextmanager
@@ -188,15 +193,59 @@ def test_the_end_of_one_mount_leaves_the_lock_of_the_other(bed, release):
 
 
 @pytest.mark.long
-def test_a_planned_move_does_not_wait_for_a_client_that_holds_nothing(bed, release):
+def test_an_unmount_deletes_the_record_although_the_server_has_one_entry_for_both_mounts(bed):
+    first, second = bed.addresses[:2]
+    bed.ctl(f"ip move {first} {bed.host_of(second)[1:]}")
+    with NfsHost(bed.lab) as machine:
+        mounts = [MOUNTS[4](machine, address, EXPORT) for address in (first, second)]
+        for mount in mounts:
+            wait_until("the mount is recorded", partial(is_recorded, bed, mount), timeout_s=60)
+        for mount in mounts:
+            mount.unmount()
+            # Without the unmount, the record would end 90 s after the client's last call.
+            wait_until("its record is gone", lambda mount=mount: not is_recorded(bed, mount), timeout_s=45)
+            time.sleep(6)
+
+
+@pytest.mark.long
+def test_a_planned_move_of_a_client_that_holds_nothing_begins_no_grace_period(bed, release):
+    if release < 6:
+        pytest.skip("this release does not tell what its clients hold")
+    address, before = bed.addresses[0], logged(bed, "a grace period begins")
+    with NfsHost(bed.lab) as machine:
+        mount = MOUNTS[4](machine, address, EXPORT)
+        wait_until("the mount is recorded", partial(is_recorded, bed, mount), timeout_s=60)
+    bed.ctl(f"ip move {address} {other_than(bed, bed.host_of(address))[1:]}")
+    bed.wait_no_grace()
+    assert logged(bed, "a grace period begins") == before
+
+
+@pytest.mark.long
+def test_open_files_need_a_grace_period_only_at_their_new_node(bed, release):
     if release < 6:
         pytest.skip("this release does not tell what its clients hold")
     address = bed.addresses[0]
+    old, new, other = map(bed.host_of, bed.addresses)
+    bed.ctl(f"ip move {bed.addresses[1]} {old[1:]}")
     with NfsHost(bed.lab) as machine:
-        MOUNTS[4](machine, address, EXPORT)
-        bed.lab.wait_for("n0", f"ctdb pfetch ctdb_nfs.tdb role@{address} | grep {machine.name}")
-    bed.ctl(f"ip move {address} {other_than(bed, bed.host_of(address))[1:]}")
-    bed.wait_no_grace()
+        bed.wait_no_grace()
+        mount = MOUNTS[4](machine, address, EXPORT)
+        # As git's new objects: only a reclaim can open this file for writing again.
+        file = mount.open(f"read-only-{machine.name}", mode=0o444)
+        wait_until("the mount is recorded", partial(is_recorded, bed, mount), timeout_s=60)
+        bed.ctl(f"ip move {address} {new[1:]}")
+        wait_until("the new node waits for the client", partial(bed.is_in_grace, new), timeout_s=60)
+        assert bed.is_in_grace(other) is False
+        assert bed.is_in_grace(old) is (release < 7)
+        mount.write(file, 0, b"still open")
+
+        # The old server still has the client's earlier state, which must not hide the new lock.
+        assert mount.lock(file)
+        bed.ctl(f"ip move {address} {old[1:]}")
+        assert bed.is_in_grace(other)
+        mount.write(file, 0, b"still locked")
+        assert mount.reclaims_s and not file.lost
+        mount.unmount()
 
 
 @pytest.mark.long
