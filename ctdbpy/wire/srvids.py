@@ -87,6 +87,9 @@ SRVID_ISCSID_RANGE: Final = 0xDE << 56
 SRVID_NFSD_RANGE: Final = 0xEE << 56
 SRVID_SAMBA_RANGE: Final = 0xFE << 56
 
+#: From a daemon to its own node's NFS hand-over: an address, whose NFS requests it drops from now on.
+SRVID_NFS_REQUESTS_HELD: Final = SRVID_NFSD_RANGE | 5
+
 SRVID_SAMBA_NOTIFY: Final = 0xFE00000000000000
 SRVID_SAMBA_NOTIFY_PROXY: Final = 0xFE00000000000001
 SRVID_SAMBA_PROCESS: Final = 0xFE00000000000002

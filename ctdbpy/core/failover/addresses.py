@@ -31,7 +31,7 @@ from ctdbpy.core.procedures import PendingRequests, Procedure, Promise, Runner
 from ctdbpy.core.state import NOBODY, State
 from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import BROADCAST_CONNECTED, NodeFlag, RunState
-from ctdbpy.wire.srvids import SRVID_REBALANCE_NODE, SRVID_RELEASE_IP, SRVID_TAKE_IP
+from ctdbpy.wire.srvids import SRVID_NFS_REQUESTS_HELD, SRVID_REBALANCE_NODE, SRVID_RELEASE_IP, SRVID_TAKE_IP
 from ctdbpy.wire.structures import Connection
 
 #: The error for a request during a recovery. The leader retries afterwards.
@@ -273,6 +273,7 @@ class LocalAddresses:
         interface = entry.interface
         # NFS comes first, so that SMB clients do not have to wait for it.
         if self._state.has_nfs:
+            self._notify_clients(SRVID_NFS_REQUESTS_HELD, entry)
             await self.operations.hold_requests(entry, (_NFS_PORT,))
             if entry.request_serial != request_serial:
                 return SUPERSEDED

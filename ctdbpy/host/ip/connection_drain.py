@@ -104,7 +104,7 @@ _IDLE_TIMES: Final = struct.Struct("=44xI4xI")
 
 @dataclass(frozen=True, slots=True)
 class _SocketState:
-    """A connection and its queued data. is_closed: the server has closed it."""
+    """A connection and its queued data. is_closed: the server has closed it. The times are ages."""
 
     address: bytes
     port: int
@@ -115,10 +115,15 @@ class _SocketState:
     received_ms: int
 
     @property
+    def has_sent_last(self) -> bool:
+        """True if the client has sent no data since the server has."""
+        return self.sent_ms <= self.received_ms
+
+    @property
     def is_quiescent(self) -> bool:
         """True if every request has its answer and the client sends no more: it waits for one, or is idle."""
         quiet_ms = _QUIET_MS if self.unsent else _IDLE_MS
-        return not self.unread and self.sent_ms <= self.received_ms and self.received_ms > quiet_ms
+        return not self.unread and self.has_sent_last and self.received_ms > quiet_ms
 
     @property
     def has_answered(self) -> bool:
@@ -128,7 +133,7 @@ class _SocketState:
         """
         if self.unread or self.unsent:
             return False
-        if self.sent_ms <= self.received_ms:
+        if self.has_sent_last:
             return self.sent_ms > _LAST_ANSWER_MS
         return self.received_ms > _ANSWER_TIMEOUT_S * 1000
 

@@ -24,7 +24,12 @@ from ctdbpy.wire import addresses
 from ctdbpy.wire.constants import BROADCAST_CONNECTED, NodeFlag
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.packets import ReqMessage
-from ctdbpy.wire.srvids import SRVID_NFSD_RANGE, SRVID_RECONFIGURE, SRVID_SET_NODE_FLAGS
+from ctdbpy.wire.srvids import (
+    SRVID_NFS_REQUESTS_HELD,
+    SRVID_NFSD_RANGE,
+    SRVID_RECONFIGURE,
+    SRVID_SET_NODE_FLAGS,
+)
 
 _SRVID_HOLD: Final = SRVID_NFSD_RANGE | 2
 _SRVID_REPORT: Final = SRVID_NFSD_RANGE | 3
@@ -35,6 +40,7 @@ _SRVIDS: Final = (
     _SRVID_HOLD,
     _SRVID_REPORT,
     _SRVID_LOCK_CONNECTIONS,
+    SRVID_NFS_REQUESTS_HELD,
     *_CLUSTER_SRVIDS,
 )
 #: The daemon sends no message when a node is disconnected, or when a recovery begins.
@@ -119,6 +125,8 @@ class DaemonLink:
             self._post(inputs.HoldReceived())
         elif message.srvid == _SRVID_LOCK_CONNECTIONS:
             self.lock_connections = [(str(host), int(port)) for host, port in json.loads(message.data)]
+        elif message.srvid == SRVID_NFS_REQUESTS_HELD:
+            self._post(inputs.RequestsHeld(message.data.rstrip(b"\0").decode()))
         elif message.srvid == database.SRVID_CHANGED:
             self._on_change()
 

@@ -72,7 +72,7 @@ class LocalServer:
         self._unmounts: Unmounts | None = None
         self._connections: set[Connection] = set()
         self._lock_connections: set[tuple[str, int]] = set()
-        #: By public address: the clients' ends of the connections that `check_storage` has reset.
+        #: By public address: the clients' ends of the connections that this process has reset.
         self._reset: defaultdict[str, set[tuple[str, int]]] = defaultdict(set)
         self._resend_s = 0.0
         self.server = configured_server(event)
@@ -161,6 +161,7 @@ class LocalServer:
                 and server.v4_clients() is None,
                 grace_s=server.grace_s,
                 lease_s=server.lease_s,
+                expiry_s=server.expiry_s if is_new and isinstance(server, Ganesha) else server.lease_s,
             )
         timeout_s = event.option_int(
             "CTDB_NFS_RELEASE_TIMEOUT", _RELEASE_TIMEOUT_S, maximum=_RELEASE_TIMEOUT_MAX_S
@@ -176,8 +177,8 @@ class LocalServer:
     def admit(self, job: effects.Admit) -> None:
         if job.has_v3:
             self.server.repair_status_monitor()
-        for address in sorted(job.stale):
-            self.server.release_v4_clients(address, ())
+        for address, clients in sorted(job.leftovers.items()):
+            self.server.release_v4_clients(address, _owners(clients))
         self.server.unlist_v4_clients(job.awaited)
         self.begin_grace(job.clients)
         for address in job.roles:  # The reset was lost if this node was cut off or silent.
@@ -195,12 +196,16 @@ class LocalServer:
 
     def observe(self, job: effects.Observe) -> None:
         # Connections come after the list of clients, and counters last: a client appears in this order.
+        unmounted = self._list_unmounts()
         v3, v4 = self.clients.v3_hosts(self.server), frozenset(self.server.v4_clients() or ())
         idle_s, holdings = self._list_connections(), {}
         if job.with_holdings:
-            with suppress(CtdbpyError):
+            with suppress(CtdbpyError, OSError):
+                if job.closed:
+                    with closing(Netlink(connections.FAMILY)) as netlink:
+                        self._reset_nfs_clients(netlink, job.closed)
                 holdings = {host: _holding(counts) for host, counts in self.server.v4_state_counts().items()}
-        reclaims, unmounted = self._reclaims(job), self._list_unmounts()
+        reclaims = self._reclaims(job)
         self._post(inputs.ClientsObserved(job.number, v4, idle_s, v3, reclaims, holdings, unmounted))
 
     def release(self, job: effects.Release) -> None:
@@ -208,7 +213,7 @@ class LocalServer:
         try:
             for address, clients in sorted(job.v4.items()):
                 if self._incarnation == job.server:
-                    server.release_v4_clients(address, sorted(filter(None, map(owner_of, clients))))
+                    server.release_v4_clients(address, _owners(clients))
             if job.v3 and self._incarnation == job.server:
                 server.drop_locks(self.clients.names_of(job.v3))
         except CtdbpyError as error:
@@ -251,11 +256,14 @@ class LocalServer:
                     ceph_connections.reconnect(netlink, stalled)
         self._post(inputs.StorageChecked(job.server, bool(stalled) or waits_for_dlm))
 
-    def _reset_clients(self, netlink: Netlink, blocked: effects.BlockPorts) -> None:
+    def _reset_nfs_clients(self, netlink: Netlink, addresses: frozenset[str]) -> None:
         for each in connections.established_at(netlink, self.nfs_port):
-            if (connection := to_connection(each)).dst.host in blocked.nfs:
+            if (connection := to_connection(each)).dst.host in addresses:
                 self._reset[connection.dst.host].add((connection.src.host, each.client_port))
                 connections.destroy(netlink, [each])
+
+    def _reset_clients(self, netlink: Netlink, blocked: effects.BlockPorts) -> None:
+        self._reset_nfs_clients(netlink, blocked.nfs)
         for each in connections.established_at(netlink, self.lock_port):
             is_blocked = blocked.all_locks or to_connection(each).dst.host in blocked.locks
             if is_blocked and each.client != each.address:
@@ -275,7 +283,9 @@ class LocalServer:
             if before is not None:
                 is_unfinished = v3.is_unfinished or counts.unfinished > before.unfinished
                 is_complete = not is_unfinished and counts.without_session == before.without_session
-                return Reclaims(v3.count + counts.reclaims, is_unfinished, v3.callers, is_complete)
+                has_own_unmounts = counts.unmounts != before.unmounts
+                count = v3.count + counts.reclaims
+                return Reclaims(count, is_unfinished, v3.callers, is_complete, has_own_unmounts)
         return Reclaims(v3.count, is_unfinished=True, callers=v3.callers)
 
     def _list_unmounts(self) -> dict[str, frozenset[str]]:
@@ -317,6 +327,10 @@ class LocalServer:
             self._lock_connections, self._resend_s = ends, time.monotonic() + _RESEND_S
             link.send_lock_connections(ends)
         return idle_s
+
+
+def _owners(clients: frozenset[str]) -> list[str]:
+    return sorted(filter(None, map(owner_of, clients)))
 
 
 def _holding(counts: StateCounts) -> Holding:

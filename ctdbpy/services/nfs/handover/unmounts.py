@@ -27,9 +27,10 @@ from ctdbpy.wire.xdr import XdrReader
 _COMPOUND: Final = 1
 _DESTROY_CLIENTID: Final = 57
 _RPCSEC_GSS, _GSS_INTEGRITY = 6, 2
-#: How far from the end of its packet the operation begins: the client id follows it. With Kerberos, so does a
-#: checksum of AES with SHA-1, SHA-256 or SHA-384.
-_DISTANCES: Final = (12, 44, 48, 56)
+#: The operation's number and its client id end the packet, except for a checksum of Kerberos.
+_OPERATION_BYTES: Final = 12
+#: None, and those of AES with SHA-1, SHA-256 and SHA-384. Each has its length and a header before it.
+_CHECKSUM_BYTES: Final = (0, *(4 + 16 + digest for digest in (12, 16, 24)))
 _PACKETS_MAX: Final = 1000
 
 
@@ -72,8 +73,10 @@ def is_unmount(message: bytes) -> bool:
     reader = XdrReader(message[HEAD.size :])
     flavor, credential = reader.uint(), reader.opaque()
     _verifier_flavor, _verifier = reader.uint(), reader.opaque()
-    if flavor == _RPCSEC_GSS and int.from_bytes(credential[12:16]) == _GSS_INTEGRITY:
-        _length, _sequence_number = reader.uint(), reader.uint()
+    if flavor == _RPCSEC_GSS:
+        _gss_version, _gss_procedure, _sequence_number, service = struct.unpack_from("!4I", credential)
+        if service == _GSS_INTEGRITY:
+            _length, _sequence_number = reader.uint(), reader.uint()
     _tag, _minor_version = reader.opaque(), reader.uint()
     operations, first_operation = reader.uint(), reader.uint()
     return (operations, first_operation) == (1, _DESTROY_CLIENTID)
@@ -81,7 +84,8 @@ def is_unmount(message: bytes) -> bool:
 
 def _operation_filter() -> list[Instruction]:
     program: list[Instruction] = []
-    for distance in _DISTANCES:
+    for checksum_bytes in _CHECKSUM_BYTES:
+        distance = _OPERATION_BYTES + checksum_bytes
         program += [
             (0x80, 0, 0, 0),  # A = the packet's length
             (0x14, 0, 0, distance),  # A -= distance

@@ -20,9 +20,10 @@ class ReclaimCounts:
     """Only the changes of these counters within a grace period mean anything.
 
     unfinished: clients that have begun to reclaim, and not said that they are done. without_session: clients
-    that have come by NFSv4.0, and so never say that.
+    that have come by NFSv4.0, and so never say that. unmounts: of clients that the server has known.
     """
 
     reclaims: int = 0
     unfinished: int = 0
     without_session: int = 0
+    unmounts: int = 0

@@ -212,14 +212,15 @@ class Ganesha(NfsServer):
         if self.releases_by_address or not (owners and all(owners)) or is_ambiguous:
             return (
                 "NFS-Ganesha cannot end the state of this NFSv4 client alone; if the client is dead, "
-                f"that expires {self._expiry_s:g} s after its last call"
+                f"that expires {self.expiry_s:g} s after its last call"
             )
         self.release_v4_clients("", owners)
         self.unlist_v4_clients(own)
         return ""
 
     @property
-    def _expiry_s(self) -> float:
+    def expiry_s(self) -> float:
+        """How long it may keep the state of an NFSv4 client after the last call."""
         delay = self.configuration().value("Max_Alive_Time_For_Expired_Client", "86400")
         return self.lease_s + (int(delay) if self.major_version >= 6 and delay.isdecimal() else 0)
 
@@ -252,6 +253,7 @@ class Ganesha(NfsServer):
             reclaims=done["OPEN"] + done["LOCK"],
             unfinished=done["CREATE_SESSION"] - done["RECLAIM_COMPLETE"],
             without_session=done["SETCLIENTID_CONFIRM"],
+            unmounts=done["DESTROY_CLIENTID"],
         )
 
     def begin_grace(self, clients: Collection[str]) -> None:

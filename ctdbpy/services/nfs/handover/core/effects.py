@@ -26,14 +26,14 @@ class Admit:
     """Get the server ready for the reclaims of these roles, and begin to count reclaims.
 
     clients: as for `BeginGrace`. awaited: those that the server must not list until they have come.
-    stale: the addresses whose state from an earlier stay the server has to release first.
+    leftovers: by address, the clients of its earlier stay, whose state the server has to release first.
     """
 
     roles: frozenset[str]
     clients: frozenset[str]
     awaited: frozenset[str]
     has_v3: bool
-    stale: frozenset[str]
+    leftovers: Mapping[str, frozenset[str]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,11 +41,13 @@ class Observe:
     """List the server's clients. `inputs.ClientsObserved` comes before the answer.
 
     with_reclaims: go on counting reclaims. with_holdings: ask the server what each host holds.
+    closed: first reset the NFS connections at these addresses, so that no later answer reaches a client.
     """
 
     number: int
     with_reclaims: bool
     with_holdings: bool
+    closed: frozenset[str]
 
 
 @dataclass(frozen=True, slots=True)

@@ -43,6 +43,13 @@ class DaemonEnded:
 
 
 @dataclass(frozen=True, slots=True)
+class RequestsHeld:
+    """The daemon has begun to drop the NFS requests at this address, because it is about to leave."""
+
+    address: str
+
+
+@dataclass(frozen=True, slots=True)
 class ServerChanged:
     """The incarnation of the server that answers on this node, or "" if there is none."""
 
@@ -135,6 +142,7 @@ Input = (
     Woken
     | ClusterChanged
     | DaemonEnded
+    | RequestsHeld
     | ServerChanged
     | StartFailed
     | ReportReceived

@@ -11,6 +11,7 @@ from typing import Final
 from ctdbpy.services.nfs.client_names import owner_of
 from ctdbpy.services.nfs.handover.core import effects, grace, peers
 from ctdbpy.services.nfs.handover.core.inputs import ClientsObserved
+from ctdbpy.services.nfs.handover.core.leftovers import Leftovers
 from ctdbpy.services.nfs.handover.core.lock_node import LockManager
 from ctdbpy.services.nfs.handover.core.model import (
     LOCK_NODE,
@@ -62,8 +63,7 @@ class LocalRoles:
         self._ambiguous: set[str] = set()
         #: An earlier process has run this server, so that any client may be ambiguous.
         self._is_inherited = False
-        #: Addresses that have left, and whose open files the server may still have; see `_release`.
-        self._stale: set[str] = set()
+        self.leftovers = Leftovers(self._state)
         #: By role that has left: `Role.lock_free`, until the next server has taken the role.
         self._departed: dict[str, frozenset[str]] = {}
         self._monitored: frozenset[str] = frozenset()
@@ -85,13 +85,11 @@ class LocalRoles:
 
     def needing_grace(self) -> list[str]:
         """The roles for which no node may grant new locks."""
-        names = []
-        for name, role in self.by_name.items():
-            is_awaiting_locks = role.awaits_locks and role.quiet_s < _QUIET_S
-            has_departed = role.phase in DEPARTING and not role.is_being_counted
-            if is_awaiting_locks or (has_departed and role.has_clients and role.may_have_locks):
-                names.append(name)
-        return names
+        return [
+            name
+            for name, role in self.by_name.items()
+            if (role.awaits_locks and role.quiet_s < _QUIET_S) or role.departs_with_locks
+        ]
 
     def needing_local_grace(self) -> list[str]:
         """The roles whose clients reclaim here. A server takes even an open file only in a grace period."""
@@ -99,13 +97,9 @@ class LocalRoles:
         return [role.name for role in unsettled if role.awaited or role.quiet_s < _QUIET_S]
 
     def lock_free(self) -> dict[str, frozenset[str]]:
-        """`Report.lock_free`."""
+        """By role that is arriving or has left: the hosts that are known to hold no lock."""
         moving = {role.name: role.lock_free for role in self._in(*ARRIVING, Phase.LEAVING, Phase.RELEASING)}
         return {name: hosts for name, hosts in (self._departed | moving).items() if hosts}
-
-    def has_stale_state(self, address: str) -> bool:
-        """Whether clients have to be kept from an address until the server has released its old state."""
-        return address in self._stale
 
     def records(self) -> dict[str, Record]:
         """What this node wants in the database."""
@@ -123,7 +117,7 @@ class LocalRoles:
     def on_server_changed(self) -> None:
         self.by_name.clear()
         self._ambiguous.clear()
-        self._stale.clear()
+        self.leftovers.on_server_changed()
         self._is_inherited = False
         self._monitored = frozenset()
         self._observations += 1  # A running one may be about the last server.
@@ -140,8 +134,8 @@ class LocalRoles:
                 role.adopt(record)
                 role.was_open = True
                 role.enter(Phase.CLOSING)
-            elif is_address(name) and not is_own and state.traits.releases_by_address:
-                self._stale.add(name)
+            elif is_address(name) and name not in self.by_name and state.traits.releases_by_address:
+                self.leftovers.add(name, ())  # Only the earlier process knew which addresses have some.
 
     def observe_soon(self) -> None:
         self._observed_s = NEVER
@@ -150,6 +144,7 @@ class LocalRoles:
         if seen.number != self._observations:
             return
         self._monitored = seen.v3
+        self.leftovers.on_observed(seen.holdings)
         has_progress, self._reclaims = seen.reclaims.count != self._reclaims, seen.reclaims.count
         if has_progress:
             self._reclaimed_s = self._state.service_s
@@ -173,7 +168,7 @@ class LocalRoles:
 
     def on_admitted(self, job: effects.Admit, error: str) -> None:
         if not error:
-            self._stale -= job.stale
+            self.leftovers.on_released(job.leftovers)
         for role in self._in(Phase.ADMITTING):
             if error and role.waited_s < self._state.traits.client_timeout_s:
                 role.enter(Phase.PREPARING)
@@ -182,6 +177,7 @@ class LocalRoles:
                 f"clients of {role.name} may reclaim: {len(role.awaited)}, after {role.waited_s:.1f} s"
             )
             role.enter(Phase.RECLAIMING)
+            role.active_s = self._state.now_s
             self._reclaimed_s = self._state.service_s
 
     def on_notified(self, job: effects.Notify, began_s: float) -> None:
@@ -189,8 +185,10 @@ class LocalRoles:
         if role and not job.epoch and role.phase is Phase.RECLAIMING and began_s >= role.since_s:
             role.notified_s = self._state.service_s
 
-    def on_released(self, error: str) -> None:
+    def on_released(self, job: effects.Release, error: str) -> None:
         state = self._state
+        if not error:
+            self.leftovers.on_released(job.v4)
         for role in self._in(Phase.RELEASING):
             if error and state.now_s < role.since_s + state.traits.client_timeout_s:
                 role.enter(Phase.LEAVING)
@@ -225,14 +223,18 @@ class LocalRoles:
         """Start what the phases need beside `Admit` and `Release`."""
         state, reclaiming, closing = self._state, self._in(Phase.RECLAIMING), self._in(Phase.CLOSING)
         is_due = state.now_s >= self._observed_s + (_OBSERVE_RECLAIMS_S if reclaiming else _OBSERVE_S)
-        has_v4 = any((role.v4 or role.known) and role.stale_observation is not None for role in closing)
-        job = effects.Observe(self._observations + 1, bool(reclaiming), has_v4)
+        closed = _names(
+            role for role in closing if (role.v4 or role.known) and role.stale_observation is not None
+        )
+        with_holdings = bool(closed) or self.leftovers.are_watched
+        job = effects.Observe(self._observations + 1, bool(reclaiming), with_holdings, closed)
         if state.server and is_due and state.start(job):
             self._observations, self._observed_s = job.number, state.now_s
         for role in reclaiming:
             if is_address(role.name) and role.v3 and role.notified_s is None and self._is_blocked():
                 state.start(effects.Notify(role.name, frozenset(role.v3), 0))
         self._sweep_locks()
+        self._sweep_leftovers()
         roles = [role for role in self.by_name.values() if role.is_claimed and not is_home(role.name)]
         keys = {(role.name, role.number): role for role in roles}
         needed = {key for key, role in keys.items() if role.has_clients or role.name == LOCK_NODE}
@@ -294,7 +296,7 @@ class LocalRoles:
             # The server has kept its state.
             role.known, role.awaited = set(role.v4), set()
             role.is_unsettled = role.awaits_locks = False
-        role.enter(Phase.PREPARING if role.awaited or role.name in self._stale else Phase.SERVING)
+        role.enter(Phase.PREPARING if role.awaited or role.name in self.leftovers else Phase.SERVING)
 
     def _is_prepared(self, role: Role) -> bool:
         traits = self._state.traits
@@ -326,7 +328,7 @@ class LocalRoles:
         awaited = frozenset(client for role in roles for client in role.awaited & role.v4.keys())
         has_v3 = any(role.v3 for role in roles)
         names, clients = _names(roles), state.records.v4_clients | awaited
-        if state.start(effects.Admit(names, clients, awaited, has_v3, names & self._stale)):
+        if state.start(effects.Admit(names, clients, awaited, has_v3, self.leftovers.clients_at(names))):
             self._ambiguous |= {client for role in self.by_name.values() for client in awaited & role.known}
             for role in roles:
                 if self._storage_wait_s(role) >= _NO_SENTINEL_S:
@@ -353,12 +355,14 @@ class LocalRoles:
             self._give_up(role, role.awaited & role.v3.keys() - seen.v3)
         if role.waited_s >= timeout_s:
             self._give_up(role, role.awaited)
-        if seen.reclaims.is_complete and not (awaits_lock_holder or role.v3):
+        if seen.reclaims.is_complete and not (is_active or role.v3):
+            # All have said that they are done, so the renewal ends at once.
             role.active_s = min(role.active_s, state.now_s - _QUIET_S)
         elif is_active or (seen.reclaims.is_unfinished and state.service_s < self._reclaimed_s + timeout_s):
             role.active_s = state.now_s
         # Clients may not have reached this node while it was out of service, or had its ports blocked.
-        if not (state.is_in_service and self._is_blocked() and "grace" not in state.errors):
+        is_reachable = state.is_in_service and self._is_blocked() and state.now_s >= role.held_until_s
+        if not is_reachable or "grace" in state.errors:
             role.active_s = state.now_s
         role.quiet_s = state.now_s - role.active_s
         watch_s = max(_QUIET_S, min(_WATCH_S, state.traits.grace_s - grace.MARGIN_S))
@@ -408,6 +412,12 @@ class LocalRoles:
             job = effects.Release(state.server, frozenset(), {}, self._monitored, frozenset())
             if self._peers.own.server and self._peers.allow_release() and state.start(job):
                 self._swept = self._monitored
+
+    def _sweep_leftovers(self) -> None:
+        """Release a lock that a delayed request has taken at an address that has left."""
+        v4 = self.leftovers.with_locks()
+        if v4 and not v4.keys() & self.by_name.keys():
+            self._state.start(effects.Release(self._state.server, frozenset(), v4, frozenset(), frozenset()))
 
     # -- leaving -----------------------------------------------------------------------------
 
@@ -465,26 +475,25 @@ class LocalRoles:
         return bool(names) and any(owner_of(client) in names for client in leaving.known.union(leaving.v4))
 
     def _release(self, roles: list[Role]) -> None:
-        """Have the server drop the state of these roles.
-
-        That begins a grace period, for which the clients of this node's other roles would have to wait. Open
-        files hinder no client. So they are left to expire, unless their address returns before that.
-        """
         v4 = {role.name: frozenset(role.known.union(role.v4)) for role in roles if is_address(role.name)}
         v4 = {address: clients for address, clients in v4.items() if clients}
         released = frozenset().union(*v4.values())
         kept = {client for role in self.by_name.values() if role not in roles for client in role.known}
         v3 = frozenset(host for role in roles for host in role.v3)
-        serves_others = any(not is_home(role.name) for role in self._in(*OPEN))
-        stale = set()
-        if serves_others and self._state.traits.releases_by_address:
-            stale = {role.name for role in roles if role.name in v4 and role.has_only_opens}
-        v4 = {address: clients for address, clients in v4.items() if address not in stale}
+        leftovers = {
+            role.name: v4.pop(role.name) for role in roles if role.name in v4 and self._may_expire(role)
+        }
         if self._state.start(effects.Release(self._state.server, _names(roles), v4, v3, released - kept)):
             self._ambiguous |= released
-            self._stale |= stale
+            for address, clients in leftovers.items():
+                self.leftovers.add(address, clients)
             for role in roles:
                 role.enter(Phase.RELEASING)
+
+    def _may_expire(self, role: Role) -> bool:
+        """Whether the server keeps a departed role's state as `Leftovers`."""
+        serves_others = any(not is_home(each.name) for each in self._in(*OPEN))
+        return serves_others and self._state.traits.releases_by_address and role.has_only_opens
 
     def _in(self, *phases: Phase) -> list[Role]:
         return [role for role in self.by_name.values() if role.phase in phases]

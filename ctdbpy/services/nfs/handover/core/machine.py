@@ -131,6 +131,9 @@ class Handover:
                 state.has_daemon, self._in_use_s = False, state.now_s
                 self._announced.clear()
                 self._handle(inputs.ClusterChanged({}, frozenset(), state.configured, is_recovering=True))
+            case inputs.RequestsHeld():
+                if role := self.roles.by_name.get(event.address):
+                    role.held_until_s = state.now_s + _ANNOUNCEMENT_S
             case inputs.ServerChanged():
                 state.traits, self._has_traits = event.traits, True
                 if event.server != state.server:
@@ -203,7 +206,7 @@ class Handover:
             case effects.Admit():
                 self.roles.on_admitted(job, error)
             case effects.Release():
-                self.roles.on_released(error)
+                self.roles.on_released(job, error)
             case effects.BlockPorts():
                 self._blocked = job  # A host without nftables goes on, and `monitor` reports the error.
             case effects.RouteLocks():
@@ -333,7 +336,7 @@ class Handover:
                 or is_leaving
                 or is_unknown
                 or record.v4
-                or self.roles.has_stale_state(address)
+                or address in self.roles.leftovers
                 or (role and role.awaited & role.v4.keys())
             ):
                 nfs.add(address)

@@ -60,6 +60,7 @@ class Traits:
     has_online_grace: it can begin a grace period without a restart, which would drop all its locks.
     releases_by_address: it releases all that was taken at an address. Otherwise it releases clients by name.
     hides_clients: it serves NFSv4, but its list of clients cannot be read.
+    expiry_s: it drops the state of an NFSv4 client at most this long after the client's last call.
     """
 
     is_forwarding: bool = False
@@ -68,6 +69,7 @@ class Traits:
     hides_clients: bool = False
     grace_s: float = 90.0
     lease_s: float = 60.0
+    expiry_s: float = 180.0
     release_timeout_s: float = 360.0
 
     @property
@@ -162,9 +164,11 @@ class Reclaims:
     count: changes with each reclaim. is_unfinished: a client has begun to reclaim and not finished, or the
     server does not tell. callers: the hosts that the lock manager has answered since the last observation.
     is_complete: each NFSv4 client that has come has sent RECLAIM_COMPLETE, which NFSv4.0 does not have.
+    has_own_unmounts: a client that has come to this server may have unmounted.
     """
 
     count: int = 0
     is_unfinished: bool = True
     callers: frozenset[str] = frozenset()
     is_complete: bool = False
+    has_own_unmounts: bool = True

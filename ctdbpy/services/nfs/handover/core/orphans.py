@@ -39,7 +39,10 @@ class Orphans:
         self._held_until_s = NEVER
 
     def roles(self, serving: frozenset[str], lock_free: Mapping[str, frozenset[str]]) -> list[str]:
-        """The roles that no node serves, and whose clients may have locks. The arguments: as in `Report`."""
+        """The roles that no node serves, and whose clients may have locks.
+
+        serving: this node's roles. lock_free: by role, the hosts that this node knows to hold no lock.
+        """
         state, peers = self._state, self._peers
         served = serving.union(*(each.serving for each in peers.reports.values()))
         patience_s = state.traits.release_timeout_s + state.traits.client_timeout_s

@@ -14,7 +14,7 @@ from typing import Final
 
 from ctdbpy.services.nfs.client_names import host_of, is_linux
 from ctdbpy.services.nfs.handover.core.inputs import ClientsObserved
-from ctdbpy.services.nfs.handover.core.model import Record, host_of_client, may_hold_locks
+from ctdbpy.services.nfs.handover.core.model import Record, host_of_client, is_home, may_hold_locks
 from ctdbpy.services.nfs.handover.core.state import NEVER, State
 
 #: A client has unmounted if its connection ends within this time of its DESTROY_CLIENTID.
@@ -90,7 +90,7 @@ class Role:
         self.is_unsettled = self.awaits_locks = False
         #: The hosts that had no lock when they were last counted, at this server or at the previous one.
         self.lock_free: frozenset[str] = frozenset()
-        #: It leaves a server that works, with all its state.
+        #: The role was open until it began to depart, so the server has all its state.
         self._is_leaving_as_planned = False
         #: Requests of its clients were stalled when the grace period began.
         self.has_late_requests = False
@@ -98,6 +98,8 @@ class Role:
         self.notified_s: float | None = None
         #: The last evidence of reclaims, and how long there had been none at the last observation.
         self.active_s, self.quiet_s = NEVER, 0.0
+        #: Until then the daemon may be dropping the clients' requests, so their silence means nothing.
+        self.held_until_s = NEVER
         #: Observations up to this number began before the ports were opened or blocked.
         self.stale_observation: int | None = None
 
@@ -111,9 +113,11 @@ class Role:
         return bool(self.known or (self.was_open and self.has_clients))
 
     @property
-    def may_have_locks(self) -> bool:
-        """Whether a recorded client of a role that has departed may have a lock."""
-        return self.phase is Phase.CLOSING or may_hold_locks([*self.v4, *self.v3], self.lock_free)
+    def departs_with_locks(self) -> bool:
+        """Whether the role is departing, and its recorded clients have to be taken for lock holders."""
+        if self.phase is Phase.CLOSING:
+            return self.has_clients and not self.is_being_counted
+        return self.phase in DEPARTING and may_hold_locks([*self.v4, *self.v3], self.lock_free)
 
     @property
     def has_only_opens(self) -> bool:
@@ -128,7 +132,12 @@ class Role:
         """
         state = self._state
         is_in_time = self.phase is Phase.CLOSING and state.now_s < self.since_s + _COUNT_S
-        return self._is_leaving_as_planned and is_in_time and state.is_active and not self.has_late_requests
+        return self._is_leaving_as_planned and is_in_time and state.is_active and self._can_be_counted
+
+    @property
+    def _can_be_counted(self) -> bool:
+        """Whether clients get no lock after the count. The ports at a node's own addresses stay open."""
+        return not (self.has_late_requests or is_home(self.name) or "ports" in self._state.errors)
 
     @property
     def record(self) -> Record:
@@ -173,6 +182,7 @@ class Role:
         """
         state, idle_s = self._state, seen.idle_s.get(self.name, {})
         now_s, timeout_s = state.service_s, state.traits.client_timeout_s
+        self._note_unmounts(seen)
         for client in seen.v4 | self.known:
             host = host_of(client)
             idle = idle_s.get(host) if host else min(idle_s.values(), default=None)
@@ -188,20 +198,24 @@ class Role:
                 self._forget(client)
             elif now_s - self.v4.get(client, now_s) > timeout_s:
                 del self.v4[client]
-        self._forget_unmounted(seen.unmounted.get(self.name, ()), connected=idle_s)
+        self._forget_unmounted(seen)
 
-    def _forget_unmounted(self, hosts: Collection[str], connected: Collection[str]) -> None:
-        now_s = self._state.now_s
-        for host in hosts:
+    def _note_unmounts(self, seen: ClientsObserved) -> None:
+        """If a host has several clients, only the server's list can tell which one has ended."""
+        for host in seen.unmounted.get(self.name, ()):
             clients = [client for client in self.v4 if host_of(client) == host]
-            if len(clients) == 1:  # Otherwise only the server's list can tell which one has ended.
-                self._unmounted_s[clients[0]] = now_s
+            if len(clients) == 1:
+                self._unmounted_s[clients[0]] = self._state.now_s
+
+    def _forget_unmounted(self, seen: ClientsObserved) -> None:
         for client, at_s in list(self._unmounted_s.items()):
-            if now_s > at_s + _UNMOUNT_S:
+            if self._state.now_s > at_s + _UNMOUNT_S:
                 del self._unmounted_s[client]
-            elif host_of(client) not in connected:
+            elif host_of(client) not in seen.idle_s.get(self.name, {}):
                 del self._unmounted_s[client]
-                self._forget(client)
+                # An awaited client has no connection anyway. Another client of its host may have unmounted.
+                if client not in self.awaited or not seen.reclaims.has_own_unmounts:
+                    self._forget(client)
 
     def _forget(self, client: str) -> None:
         self.known.discard(client)
@@ -223,29 +237,30 @@ class Role:
         Clients that hold nothing are deleted, so that no node waits for them.
         """
         self.enter(Phase.LEAVING)
-        if seen is None or self.has_late_requests:
+        if seen is not None and self._can_be_counted:
+            clients = {*self.known, *self.v4, *self.v3}
+            suspects = {host_of_client(client) for client in clients if not self._is_lock_free(client, seen)}
+            self.lock_free = frozenset(map(host_of_client, clients)) - suspects
+        else:
             self.lock_free = frozenset()
-            return
-        clients = {*self.known, *self.v4, *self.v3}
-        lock_holders = {host_of_client(client) for client in clients if self._may_hold_locks(client, seen)}
-        self.lock_free = frozenset(map(host_of_client, clients)) - lock_holders
-        if not self.is_unsettled:
+        if seen is not None and not (self.is_unsettled or self.has_late_requests):
             stateless = {host for host, holding in seen.holdings.items() if holding == "nothing"}
             self.v4 = {name: at_s for name, at_s in self.v4.items() if host_of(name) not in stateless}
             self.v3 = {host: at_s for host, at_s in self.v3.items() if host in seen.v3}
 
-    def _may_hold_locks(self, client: str, seen: ClientsObserved) -> bool:
+    def _is_lock_free(self, client: str, seen: ClientsObserved) -> bool:
+        """Whether a client certainly has no lock. `lock_free` still has the previous server's count."""
         host = host_of_client(client)
-        had_locks = host not in self.lock_free
+        came_without_locks = host in self.lock_free
         if client in self.awaited:
-            return had_locks
-        if had_locks and self.awaits_locks:
-            return True  # It may not have reclaimed all.
+            return came_without_locks
+        if self.awaits_locks and not came_without_locks:
+            return False  # The client may not have reclaimed its locks yet.
         if client in self.v3:
-            return client in seen.v3
+            return client not in seen.v3
         # A deny mode excludes others as a lock does, and the server does not count deny modes.
         holding = seen.holdings.get(host)
-        return not (holding == "nothing" or (holding == "opens" and is_linux(client)))
+        return holding == "nothing" or (holding == "opens" and is_linux(client))
 
     def validate(self) -> None:
         assert self.awaited <= self.v4.keys() | self.v3.keys(), self

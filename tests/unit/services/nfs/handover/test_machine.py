@@ -10,6 +10,7 @@ import pytest
 
 from ctdbpy.services.nfs.handover.core import inputs, roles
 from ctdbpy.services.nfs.handover.core.grace import Grace
+from ctdbpy.services.nfs.handover.core.leftovers import Leftovers
 from ctdbpy.services.nfs.handover.core.local_roles import LocalRoles
 from ctdbpy.services.nfs.handover.core.orphans import Orphans
 from ctdbpy.services.nfs.handover.core.peers import NOTICE_S, Peers
@@ -108,9 +109,9 @@ def test_no_lock_is_lost_in_overlapping_faults(run, seed):
         (run_faults, LocalRoles, "_hits", lambda *_: False),
         (run_faults, LocalRoles, "resume", lambda _: None),
         (run_faults, Grace, "is_missing", False),
-        (run_moves, Role, "_may_hold_locks", lambda *_: False),
+        (run_moves, Role, "_is_lock_free", lambda *_: True),
         (run_moves, roles, "is_linux", lambda _: True),
-        (run_moves, LocalRoles, "has_stale_state", lambda *_: False),
+        (run_moves, Leftovers, "add", lambda *_: None),
         (run_moves, LocalRoles, "needing_local_grace", lambda _: []),
     ],
 )
@@ -232,14 +233,63 @@ def test_open_files_need_a_grace_period_only_at_their_new_node(interval_s):
     assert old == other == 0 < new
 
 
-def test_a_server_releases_the_open_files_that_it_has_kept_when_their_address_returns():
+def with_leftovers(**habits):
+    """The address A has gone to node 1, and the server of node 0 still has the state of its client."""
     world = World()
-    client = world.client(A, locks=0, opens=1)
+    client = world.client(A, **{"locks": 0, "opens": 1, **habits})
     world.move(B, world.nodes[0])
     world.grace_of_move(A, 1)
     assert client in world.nodes[0].server.sessions
+    return world, client
+
+
+@pytest.mark.parametrize("is_agent_new", [False, True])
+def test_a_server_releases_the_open_files_that_it_has_kept_when_their_address_returns(is_agent_new):
+    world, client = with_leftovers()
+    if is_agent_new:
+        world.kill_agent(world.nodes[0])
     client.locks = 1
     assert all(world.grace_of_move(A, 0))
+
+
+def test_a_server_releases_a_lock_that_a_delayed_request_takes_after_the_count():
+    world, client = with_leftovers()
+    server = world.nodes[0].server
+    delayed = replace(client, locks=1, is_cut_off=True)
+    delayed.granted[0] = server
+    world.clients.append(delayed)
+    world.check = lambda: None  # Its client has never heard of that lock.
+    world.run(5)
+    assert delayed.granted[0] is None
+
+
+def test_an_address_returns_without_a_grace_period_when_its_open_files_have_expired():
+    world, client = with_leftovers()
+    client.unmount()
+    world.run(300)
+    assert world.grace_of_move(A, 0) == [0, 0, 0]
+
+
+def test_a_count_is_not_trusted_if_the_ports_cannot_be_blocked():
+    world = World()
+    world.client(A, locks=0, opens=1)
+    world.nodes[0].has_nftables = False
+    assert all(world.grace_of_move(A, 1))
+
+
+def test_a_client_of_nfsv4_0_does_not_count_as_done_while_the_daemon_holds_its_requests():
+    world = World()
+    client = world.client(A, locks=2, has_session=False)
+    world.settle()
+    world.move(A, node := world.nodes[1])
+    while client not in node.server.sessions:
+        world.run(0.05)
+    node.post(inputs.RequestsHeld(A))
+    client.is_cut_off = True
+    world.run(8)
+    world.move(A, world.nodes[2])
+    client.is_cut_off = False
+    world.settle()
 
 
 @pytest.mark.parametrize(
@@ -348,6 +398,19 @@ def test_no_grace_period_waits_for_a_client_that_unmounts_during_it(has_come):
     client.unmount()
     assert world.settle() < PROMPT_S
     assert not world.records.v4_clients
+
+
+def test_the_unmount_of_another_client_of_its_host_does_not_end_the_wait_for_a_lock_holder():
+    world = World()
+    client = world.client(A)
+    world.settle()
+    client.is_cut_off = True
+    world.move(A, world.nodes[1])
+    world.run(10)
+    server = world.nodes[1].server
+    server.unmounted[A], server.has_own_unmounts = {client.host}, True
+    world.later(20, setattr, client, "is_cut_off", False)
+    world.settle()
 
 
 @pytest.mark.parametrize("is_agent_new", [False, True])

@@ -38,6 +38,7 @@ class Server:
     callers: set = field(default_factory=set)
     unmounted: dict = field(default_factory=dict)
     reclaims: int = 0
+    has_own_unmounts: bool = False
 
 
 @dataclass(eq=False)
@@ -45,7 +46,7 @@ class Client:
     """It opens its files and takes its locks, one a call.
 
     granted: the server of each, as the file system knows it. The numbers of open files are negative.
-    is_linux: other clients open their files with deny modes.
+    is_linux: other clients open their files with deny modes. has_session: false for NFSv4.0.
     """
 
     world: World
@@ -55,6 +56,7 @@ class Client:
     locks: int = 1
     opens: int = 0
     is_linux: bool = True
+    has_session: bool = True
     interval_s: float = 0.5
     is_cut_off: bool = False
 
@@ -82,6 +84,7 @@ class Client:
         server = self.world.reach(self.address, 4).server
         if self in server.sessions:
             server.listed.discard(self.name)
+            server.has_own_unmounts = True
         server.sessions.discard(self)
         server.heard_s.pop(self, None)
         server.unmounted.setdefault(self.address, set()).add(self.host)
@@ -135,6 +138,7 @@ class Node:
         self.addresses, self.answered, self.sentinel_roles = set(), set(), frozenset()
         self.blocked, self.dbus_hangs_until_s = effects.BlockPorts(), 0.0
         self.stalls_until_s = self.grace_s = 0.0
+        self.has_nftables = True
 
     def start_agent(self):
         world = self.world
@@ -217,6 +221,8 @@ class Node:
     def _carry_out(self, job):
         world, server = self.world, self.server
         match job:
+            case effects.BlockPorts() if not self.has_nftables:
+                return "no nftables"
             case effects.BlockPorts():
                 self.blocked = job
             case effects.RouteLocks():
@@ -252,7 +258,7 @@ class Node:
                 server.grace_until_s = world.now_s + world.traits.grace_s
             case effects.BeginGrace() | effects.Admit():
                 for client in world.clients:
-                    if client.address in getattr(job, "stale", ()):
+                    if client.address in getattr(job, "leftovers", ()):
                         client.drop(server)
                 if world.now_s >= server.grace_until_s:
                     server.may_reclaim.clear()
@@ -291,7 +297,8 @@ class Node:
         holders = [client for client in self.world.clients if server in client.granted.values()]
         callers, server.callers = frozenset(server.callers), set()
         unmounted, server.unmounted = server.unmounted, {}
-        is_unfinished = any(client.to_reclaim for client in server.sessions)
+        is_unfinished = any(client.to_reclaim and client.has_session for client in server.sessions)
+        is_complete = not is_unfinished and all(client.has_session for client in server.sessions)
         holdings = {client.host: "nothing" for client in server.sessions}
         holdings |= {client.host: "opens" for client in holders if client.version == 4}
         for client in holders:
@@ -302,7 +309,7 @@ class Node:
             frozenset(server.listed),
             idle_s,
             frozenset(client.host for client in holders if client.version == 3),
-            Reclaims(server.reclaims, is_unfinished, callers, is_complete=not is_unfinished),
+            Reclaims(server.reclaims, is_unfinished, callers, is_complete, server.has_own_unmounts),
             holdings if job.with_holdings and self.world.has_counters else {},
             unmounted,
         )
