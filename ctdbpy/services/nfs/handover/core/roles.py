@@ -17,7 +17,7 @@ from ctdbpy.services.nfs.handover.core.inputs import ClientsObserved
 from ctdbpy.services.nfs.handover.core.model import Record, host_of_client, is_home, may_hold_locks
 from ctdbpy.services.nfs.handover.core.state import NEVER, State
 
-#: A client has unmounted if its connection ends within this time of its DESTROY_CLIENTID.
+#: A client has unmounted if its connection or its entry ends within this time of its DESTROY_CLIENTID.
 _UNMOUNT_S: Final = 5.0
 #: At a planned move, the server has this long to tell what its clients hold. Then they count as lock holders.
 _COUNT_S: Final = 3.0
@@ -86,6 +86,8 @@ class Role:
         self.known: set[str] = set()
         #: By NFSv4 client: when it has sent DESTROY_CLIENTID.
         self._unmounted_s: dict[str, float] = {}
+        #: The server's list at the last observation.
+        self._listed: frozenset[str] = frozenset()
         #: Whether clients may have state that they have not reclaimed yet, and whether that includes locks.
         self.is_unsettled = self.awaits_locks = False
         #: The hosts that had no lock when they were last counted, at this server or at the previous one.
@@ -199,6 +201,7 @@ class Role:
             elif now_s - self.v4.get(client, now_s) > timeout_s:
                 del self.v4[client]
         self._forget_unmounted(seen)
+        self._listed = seen.v4
 
     def _note_unmounts(self, seen: ClientsObserved) -> None:
         """If a host has several clients, only the server's list can tell which one has ended."""
@@ -209,9 +212,12 @@ class Role:
 
     def _forget_unmounted(self, seen: ClientsObserved) -> None:
         for client, at_s in list(self._unmounted_s.items()):
+            # The host stays connected if it also has a mount by NFSv3.
+            is_connected = host_of(client) in seen.idle_s.get(self.name, {})
+            has_lost_entry = client in self._listed and client not in seen.v4
             if self._state.now_s > at_s + _UNMOUNT_S:
                 del self._unmounted_s[client]
-            elif host_of(client) not in seen.idle_s.get(self.name, {}):
+            elif has_lost_entry or not is_connected:
                 del self._unmounted_s[client]
                 # An awaited client has no connection anyway. Another client of its host may have unmounted.
                 if client not in self.awaited or not seen.reclaims.has_own_unmounts:
