@@ -245,7 +245,7 @@ NFS_GRACE: Final = Action(
     purpose=Purpose.DATA,
     scope=Scope.CLUSTER,
     step="NFS ports are blocked, and all nodes are in a grace period",
-    evidence="an address or a server with NFS clients leaves",
+    evidence="an address or a server leaves whose NFS clients may hold locks",
     end="the clients have reclaimed, or [their time is up](../internals/nfs.md#the-length-of-a-grace-period)",
     look_alike="an address without NFS clients moves",
 )

@@ -182,8 +182,8 @@ class LocalServer:
         self.server.unlist_v4_clients(job.awaited)
         self.begin_grace(job.clients)
         for address in job.roles:  # The reset was lost if this node was cut off or silent.
-            if clients := self._reset.pop(address, None):
-                notices.tickle(address, self.nfs_port, clients)
+            if ends := self._reset.pop(address, None):
+                notices.tickle(address, self.nfs_port, ends)
         if job.awaited and self._counts_before is None:
             self._counts_v4 = True
             with suppress(CtdbpyError):  # Without counters, the hand-over waits for its timeout.
