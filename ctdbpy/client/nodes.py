@@ -150,15 +150,18 @@ class Cluster:
 
         self.until("the recovery is over", is_over)
 
-    def take_over(self) -> None:
-        """Have the leader distribute the public addresses, and wait for the result. Raises ClientError."""
+    def take_over(self, kind: int = srvids.SRVID_TAKEOVER_RUN) -> None:
+        """Have the leader distribute the public addresses, and wait for the result. Raises ClientError.
+
+        kind: SRVID_TAKEOVER_RUN or SRVID_FAILBACK_NOW.
+        """
         srvid = self.next_srvid()
         self.connection.listen(srvid)
         request = SrvidMessage(self.connection.pnn, srvid).pack()
         deadline = time.monotonic() + self.limit_s
         self.progress("the addresses are distributed")
         while True:
-            self.connection.message(BROADCAST_CONNECTED, srvids.SRVID_TAKEOVER_RUN, request)
+            self.connection.message(BROADCAST_CONNECTED, kind, request)
             left = deadline - time.monotonic()
             reply = self.connection.message_to(srvid, timeout_s=min(left, ROUND_S))
             if reply is not None and len(reply.data) == _I32.size:

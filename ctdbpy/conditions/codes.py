@@ -929,6 +929,15 @@ ADDRESS_AVOIDED: Final = _code(
     "The node's health depends on having the address, so the address would move back and forth.",
     subject="address",
 )
+FAILBACK_WAITS: Final = _code(
+    "failback_waits",
+    _OK,
+    "the failback of {addresses} waits, because it may break locks or writers of SMB clients",
+    "The addresses are served, but not evenly spread. They move when their clients have closed these files. "
+    "They also stay while their node cannot list the open files, or runs an older release.",
+    "none is needed; 'ctdbctl ip holders' names the clients, and 'ctdbctl ip distribute --now' moves now",
+    subject="address",
+)
 ADDRESS_DUPLICATE: Final = _code(
     "address_duplicate",
     _WARNING,

@@ -20,6 +20,7 @@ from ctdbpy.core.events.health import HealthMonitor
 from ctdbpy.core.failover.address_repair import AddressRepair
 from ctdbpy.core.failover.addresses import LocalAddresses
 from ctdbpy.core.failover.connections import TickleLists
+from ctdbpy.core.failover.failback import FailbackGuard
 from ctdbpy.core.failover.home_nodes import HomeNodes
 from ctdbpy.core.failover.placements import PlacementReasons
 from ctdbpy.core.failover.takeovers import Takeovers
@@ -167,6 +168,13 @@ class Components:
         )
         self.witness = WitnessNotifier(state, self.runner, self.routing)
         self.home_nodes = HomeNodes(state, self.runner)
+        self.failback = FailbackGuard(
+            state,
+            self.runner,
+            self.addresses.table,
+            lambda request: self.events.run_action(request, is_trusted=True),
+            self.addresses.request_run,
+        )
         self.takeovers = Takeovers(
             state,
             self.runner,

@@ -18,8 +18,10 @@ import shlex
 import shutil
 import sys
 import tempfile
+import time
 from collections.abc import Callable, Collection, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from pathlib import Path
 from types import TracebackType
 from typing import ClassVar, Final, Self, TypeVar
@@ -61,6 +63,7 @@ _PACKAGES: Final = (
 )
 _CLUSTER_FILE: Final = "/etc/ctdbpy/cluster.yaml"
 _TIMEOUT_S: Final = 240.0
+_FAILBACK_POLL_S: Final = 2.0
 #: systemd waits this long for a mount, and then starts the daemon without it.
 _MOUNT_TIMEOUT_S: Final = 90
 #: Without an image, this stands in for the package's /usr/share/ctdb.
@@ -159,6 +162,8 @@ class Bed:
         self._fencing = fencing
         self._environ = environ or {}
         self._logs = logs
+        self._asked_s = 0.0
+        self._failback_waits = False
 
     def __enter__(self) -> Self:
         self.lab.up()
@@ -283,6 +288,29 @@ class Bed:
         else:
             self.lab.shell(host, f"kill -{signal} $(cat {GANESHA_PID_FILE})")
 
+    def balance(self) -> bool:
+        """Return `is_balanced`. While that is False, this calls `end_failback_wait`."""
+        if self.is_balanced():
+            return True
+        self.end_failback_wait()
+        return False
+
+    def end_failback_wait(self) -> None:
+        """If a failback has waited for SMB clients for some seconds, make it, which breaks their locks.
+
+        Call this repeatedly. It asks for the status only now and then, and ignores errors.
+        """
+        if self.flavour != "ctdbpy" or time.monotonic() - self._asked_s < _FAILBACK_POLL_S:
+            return
+        for host in self._running()[:1]:
+            with suppress(LabError):
+                status = self.lab.run(host, ["ctdbctl", "status", "--check"], timeout_s=20, check=False)
+                waited, self._failback_waits = self._failback_waits, "[failback_waits]" in status.stdout
+                if waited and self._failback_waits:
+                    self._failback_waits = False
+                    self.lab.run(host, ["ctdbctl", "ip", "distribute", "--now"], timeout_s=60, check=False)
+        self._asked_s = time.monotonic()
+
     def on_all_nodes(self, action: Callable[[str], _T]) -> list[_T]:
         """Call a function for all nodes at once."""
         with ThreadPoolExecutor(len(self.lab.nodes)) as pool:
@@ -313,8 +341,8 @@ class Bed:
         return found[1] == "true" if found else None
 
     def wait_balanced(self, timeout_s: float = _TIMEOUT_S) -> None:
-        """Wait until each node has one address, and all are healthy."""
-        wait_until("each node has one address", self.is_balanced, timeout_s=timeout_s, pause_s=0.3)
+        """Wait until each node has one address, and all are healthy. See `balance`."""
+        wait_until("each node has one address", self.balance, timeout_s=timeout_s, pause_s=0.3)
         self.lab.wait_for("n0", "ctdb nodestatus all", timeout_s=timeout_s)
 
     def wait_no_grace(self, timeout_s: float = _TIMEOUT_S) -> None:

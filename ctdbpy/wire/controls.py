@@ -381,6 +381,13 @@ _SPECS: Final = (
         "addresses.PublicIpList",
         "ours; what it serves if no other node can",
     ),
+    _live(
+        Control.PLAN_FAILBACK,
+        "addresses.PublicIpList",
+        "addresses.PublicIpList",
+        "ours; which of these addresses may move for balance",
+    ),
+    _live(Control.FAIL_BACK_IP, "addresses.PublicIp", Nothing, "ours; RELEASE_IP unless that breaks a lock"),
     _live(Control.RUN_ACTION, Text, Text, "ours; JSON; answers late"),
     _live(Control.PAUSE_CLUSTER, "extensions.PauseRequest", Nothing, "ours; answers late"),
     _live(Control.SET_REQUESTER, Text, Nothing, "ours"),

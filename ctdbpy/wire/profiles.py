@@ -31,6 +31,8 @@ PERSISTENT_HANDLES: Final = "persistent-handles"
 EARLY_COMMITS: Final = "early-commits"
 #: Feature: the node answers CHECK_HEALTH and GET_FALLBACK_IPS.
 HEALTH_CHECKS: Final = "health-checks"
+#: Feature: the node answers PLAN_FAILBACK and FAIL_BACK_IP, and as leader SRVID_FAILBACK_NOW.
+GUARDED_FAILBACK: Final = "guarded-failback"
 #: Feature: the node answers PAUSE_CLUSTER.
 CLUSTER_PAUSE: Final = "cluster-pause"
 #: Feature: the node reconciles itself with the desired state.

@@ -61,6 +61,8 @@ SRVID_TRAVERSE_PACE: Final = 0xF7C0 << 48
 SRVID_RECOVERY_WANTED: Final = 0xF7C1 << 48
 #: Our own, to the leader: a node's work for a recovery or a takeover run makes progress.
 SRVID_PROGRESS: Final = 0xF7C2 << 48
+#: Our own: as SRVID_TAKEOVER_RUN, but no failback of that run waits for locks or writers.
+SRVID_FAILBACK_NOW: Final = 0xF7C8 << 48
 #: Our own, to remote nodes: a `CommitNotice`.
 SRVID_COMMITTED: Final = 0xF7D0 << 48
 #: Our own, to the leader: a member's link to a remote member broke.

@@ -19,6 +19,8 @@ from ctdbpy.wire.codecs import Structure
 SILENCE_MS_MIN: Final = 200
 #: Nodes accept no lease of more than 600 s.
 PAUSE_TOLERANCE_MAX_S: Final = 300
+#: This value of NoIPFailback delays a failback. Older releases take it for 1, so they break no lock either.
+FAILBACK_WAITS: Final = 2
 
 _UPSTREAM_COUNT: Final = 62
 _LAYOUT: Final = struct.Struct(f"={_UPSTREAM_COUNT}I")
@@ -206,7 +208,11 @@ class Tunables(Structure):
     deterministic_public_ips: int = _obsolete("DeterministicIPs", 0)
     reclock_ping_period: int = _obsolete("ReclockPingPeriod", 60)
     no_ip_failback: int = _tunable(
-        "NoIPFailback", 0, "flag", "1: public addresses stay on their current node as long as it is healthy"
+        "NoIPFailback",
+        0,
+        "flag",
+        "1: public addresses stay on their current node as long as it is healthy; 2: only as long as a move "
+        "would break a lock or a writer of an SMB client, which `cluster init` sets",
     )
     disable_ip_failover: int = _obsolete("DisableIPFailover", 0)
     verbose_memory_names: int = _no_effect(

@@ -215,7 +215,7 @@ def test_a_pause_of_all_osds_costs_the_busiest_node_nothing_but_its_own_fault_is
         bed.lab.silence("n2", "ceph")
         wait_served_without(bed, "n2")
     bed.lab.mend("n2")
-    wait(bed, "the node is back", lambda: bed.is_balanced() and serves(bed), 180)
+    wait(bed, "the node is back", lambda: bed.balance() and serves(bed), 180)
     bed.wait_balanced()
     assert "'/cluster' does not answer" in said, "the load has not held up the probe during the pause"
 
@@ -230,7 +230,7 @@ def test_a_node_that_loses_its_storage_is_evicted_but_a_stall_of_all_moves_nothi
         wait_served_without(bed, "n2")
         assert "'/cluster' does not answer" in status(bed)
     bed.lab.mend("n2")
-    wait(bed, "the node is back", lambda: bed.is_balanced() and serves(bed), 180)
+    wait(bed, "the node is back", lambda: bed.balance() and serves(bed), 180)
     bed.wait_balanced()
     with session_kept(bed, "n0"), session_kept(bed, "n1"), session_kept(bed, "n2"):
         bed.storage.stall()
@@ -250,7 +250,7 @@ def test_a_node_that_boots_before_its_storage_is_ready_mounts_later(ceph_bed):
     bed.boot("n2")
     wait(bed, "the daemon retries", lambda: log.read_text().count("mounting again") > before, 240)
     bed.lab.mend("n2")
-    wait(bed, "the node is back", lambda: bed.is_balanced() and serves(bed), 240)
+    wait(bed, "the node is back", lambda: bed.balance() and serves(bed), 240)
 
 
 def test_an_nfs_server_that_ends_before_it_answers_keeps_no_capabilities():

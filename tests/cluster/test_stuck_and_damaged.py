@@ -100,5 +100,5 @@ def test_deleted_passwords_come_back_without_a_restart_of_the_daemon(bed):
         file.unlink()
         serves(bed)
         wait(bed, "logins work again", lambda: file.exists() and serves(bed), BUDGET_S)
-        wait(bed, "node 0 serves", lambda: bed.is_balanced() and serves(bed))
+        wait(bed, "node 0 serves", lambda: bed.balance() and serves(bed))
     assert bed.cluster.pid("n0") == pid and bed.user in bed.lab.shell("n0", "pdbedit -L")

@@ -17,6 +17,7 @@ from ctdbpy.config.parsing.addresses import parse_address, why_not_an_address
 from ctdbpy.config.schema.cluster_file import ClusterFile, ClusterNode, RawSetting
 from ctdbpy.config.schema.storage import file_system_of
 from ctdbpy.errors import ConfigError
+from ctdbpy.wire.tunables import FAILBACK_WAITS
 
 #: The file's name in messages about answers.
 SOURCE: Final = "cluster.yaml"
@@ -207,6 +208,9 @@ def cluster_file(
         ("storage driver", answers.storage_driver),
         ("fence by eviction", "yes" if file_system and file_system.evicts else ""),
     )
+    tunables = [("NoIPFailback", FAILBACK_WAITS)]
+    if answers.pause_tolerance_s is not None:
+        tunables.insert(0, ("PauseTolerance", answers.pause_tolerance_s))
     return ClusterFile(
         SOURCE,
         members,
@@ -216,7 +220,5 @@ def cluster_file(
             )
         ),
         (*(RawSetting("cluster", option, text) for option, text in cluster_settings if text), *settings),
-        tunables=()
-        if answers.pause_tolerance_s is None
-        else (("PauseTolerance", answers.pause_tolerance_s),),
+        tunables=tuple(tunables),
     )

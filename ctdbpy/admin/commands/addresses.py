@@ -6,19 +6,24 @@ from __future__ import annotations
 from contextlib import suppress
 from dataclasses import dataclass, replace
 
+from ctdbpy.admin.commands import holders
 from ctdbpy.admin.commands.answers import Answer, Done, pnn_or_none
 from ctdbpy.admin.commands.confirmation import predict, warned
 from ctdbpy.admin.commands.definition import Role, command
 from ctdbpy.admin.commands.pause import is_paused
-from ctdbpy.admin.commands.targets import SHORT_TIMEOUT_S, resolve_node
+from ctdbpy.admin.commands.targets import SHORT_TIMEOUT_S, reasons_of, resolve_node
 from ctdbpy.admin.maintenance import impact
 from ctdbpy.client import addresses
 from ctdbpy.client.connection import Refused
 from ctdbpy.client.nodes import Cluster, active
+from ctdbpy.client.quorum import profiles_of
+from ctdbpy.conditions import codes
 from ctdbpy.errors import ClientError, InvalidArgument, NotFound
 from ctdbpy.wire.addresses import AddrInfo, Connection, IfaceList, PublicIpInfo, SockAddr, TickleList
 from ctdbpy.wire.constants import UNKNOWN_PNN, NodeFlag, flag_names
 from ctdbpy.wire.controls import Control
+from ctdbpy.wire.profiles import GUARDED_FAILBACK
+from ctdbpy.wire.srvids import SRVID_FAILBACK_NOW
 
 _TEMPORARY = "until its daemon restarts; to keep this, change the configuration too"
 
@@ -192,11 +197,16 @@ def connections(cluster: Cluster, *, address: str, port: int = 0, node: int | No
 
 @command("Addresses", Role.OPERATE)
 def move(cluster: Cluster, *, address: str, node: int) -> Done:
-    """Move an address to a node. A later takeover run may move it again."""
+    """Move an address to a node, and name the SMB locks and writers that this breaks.
+
+    A later takeover run may move it again. 'ctdbctl ip holders' names them without a move.
+    """
     pnn = resolve_node(cluster.connection, node)
     ip = addresses.parse_address(address)
     if all(each.address != ip for each in addresses.addresses_of(cluster.connection, pnn)):
         raise NotFound(f"cannot move {ip} to node {pnn}: it is not among the public addresses of that node")
+    sources = [each.node for each in list_(cluster).addresses if each.address == ip.host and each.node != pnn]
+    broken = holders.before_move(cluster, [each for each in sources if each is not None], ip.host)
     try:
         addresses.keep_trying(
             cluster.connection,
@@ -208,7 +218,8 @@ def move(cluster: Cluster, *, address: str, node: int) -> Done:
         with suppress(ClientError):
             cluster.take_over()
         raise
-    return Done(f"{ip} is on node {pnn}", pnn, address=ip.host)
+    warning = holders.describe(broken)
+    return Done(f"{ip} is on node {pnn}", pnn, address=ip.host, warning=warning, holders=broken.holders)
 
 
 @command("Addresses", Role.ADMINISTER)
@@ -261,12 +272,41 @@ def _served(cluster: Cluster) -> set[str]:
 
 
 @command("Addresses", Role.OPERATE)
-def distribute(cluster: Cluster) -> Done:
-    """Redistribute the public addresses, and wait for the takeover run to finish."""
-    cluster.take_over()
+def distribute(cluster: Cluster, *, now: bool = False) -> Done:
+    """Redistribute the public addresses, and wait for the takeover run to finish.
+
+    Args:
+        now: Also make the failbacks that wait, although that breaks locks and writers of SMB clients.
+    """
+    broken = holders.HolderList()
+    if now:
+        broken = _fail_back_now(cluster)
+    else:
+        cluster.take_over()
     if is_paused(cluster):
         return Done("the cluster is paused, so addresses stay on their nodes until 'ctdbctl cluster resume'")
-    return Done("the public addresses are distributed")
+    done = "the public addresses are distributed"
+    report = reasons_of(cluster.connection)
+    for each in report.standing.entries if report else ():
+        if each.condition and each.condition.code == codes.FAILBACK_WAITS:
+            done += f", but {each.text}; see 'ctdbctl ip holders'"
+    return Done(done, warning=holders.describe(broken), holders=broken.holders)
+
+
+def _fail_back_now(cluster: Cluster) -> holders.HolderList:
+    """Make a takeover run in which no failback waits. Returns the holders at the moved addresses."""
+    leader = cluster.until("there is a leader", lambda: cluster.leader(0.0))
+    profile = profiles_of(cluster.connection).get(leader)
+    if profile is None or GUARDED_FAILBACK not in profile.features:
+        raise ClientError(
+            f"cannot fail back now: the leader, node {leader}, runs an older release; use 'ctdbctl ip move'"
+        )
+    before = {each.address: each.node for each in list_(cluster).addresses}
+    found = holders.before_move(cluster, active(cluster.nodes()))
+    cluster.take_over(SRVID_FAILBACK_NOW)
+    moved = {each.address for each in list_(cluster).addresses if each.node != before.get(each.address)}
+    broken = tuple(each for each in found.holders if each.address in moved)
+    return holders.HolderList(broken, len(broken), found.warnings if moved else ())
 
 
 @command("Addresses", Role.ADMINISTER)

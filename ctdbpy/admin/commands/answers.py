@@ -55,12 +55,33 @@ class AccessChange(Answer):
 
 
 @dataclass(frozen=True, slots=True)
+class Holder(Answer):
+    """An SMB client's handle that loses something if its connection ends, unless the client reclaims it.
+
+    Attributes:
+        address: The address that the client has connected to.
+        holds: Some of `lock` (a byte range), `writer`, `share mode` (it denies others to read or write) and
+            `cached locks` (its lease lets the client grant locks that the server does not know).
+    """
+
+    path: str
+    share: str
+    user: str
+    client: str
+    node: int
+    address: str | None
+    holds: tuple[str, ...]
+    name: str | None = None
+
+
+@dataclass(frozen=True, slots=True)
 class Done(Answer):
     """The result of a change. `done` describes it in a sentence; the other fields identify its target.
 
     Attributes:
         warning: Set if the change ends a service, loses the majority, or puts clients at risk.
         changes: For a dry run: who would gain and who would lose.
+        holders: For a move or a drain: the first 200 SMB locks and writers that it breaks.
     """
 
     done: str
@@ -69,12 +90,13 @@ class Done(Answer):
     address: str | None = None
     warning: str | None = None
     changes: tuple[AccessChange, ...] = ()
+    holders: tuple[Holder, ...] = ()
 
 
 def to_json_data(value: Any) -> Any:
     """Convert an answer to JSON data. Adds legacy field names, and omits unknown node names.
 
-    Only a dry run that has `changes` gets that field.
+    `Done` gets `changes` and `holders` only if it has some.
     """
     match value:
         case Answer():

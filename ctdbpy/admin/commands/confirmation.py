@@ -5,12 +5,13 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
 from ctdbpy.admin.checks.findings import format_nodes
+from ctdbpy.admin.commands import holders
 from ctdbpy.admin.commands.answers import Answer
 from ctdbpy.admin.commands.definition import DEFINITIONS, Command, Role, command
 from ctdbpy.admin.commands.targets import unknown_node_error
@@ -89,23 +90,25 @@ class Question(Answer):
 
 def question(cluster: Cluster, command: Command, arguments: Mapping[str, Any]) -> Question:
     """The question for a command with these arguments, in the present state of the cluster."""
-    return build_question(partial(ok_to_stop, cluster), command, arguments)
+    return build_question(lambda function, **given: function(cluster, **given), command, arguments)
 
 
-def build_question(
-    check: Callable[..., StopCheck], command: Command, arguments: Mapping[str, Any]
-) -> Question:
-    """Like `question`. `check` runs `ok_to_stop`, locally or through the API."""
+def build_question(run: Callable[..., Any], command: Command, arguments: Mapping[str, Any]) -> Question:
+    """Like `question`. `run` runs a command, locally or through the API."""
     definition, pnn = DEFINITIONS[command], arguments.get("node")
     if definition.confirmation is None:
         return Question(None)
     text = definition.confirmation.format_map(
         {**arguments, "node": "this node" if pnn is None else f"node {pnn}"}
     )
-    warning = _warning(check, command, pnn, str(arguments.get("address", "")))
+    warning = _warning(partial(run, ok_to_stop), command, pnn, str(arguments.get("address", "")))
     if warning:
         # The second clause describes the usual outcome, which does not apply.
         text = f"{re.split('[;:] ', text)[0]}. WARNING: {warning}"
+    if definition.names_holders:
+        with suppress(ClientError):  # The API may be that of an older release.
+            if broken := holders.describe(run(holders.drain_holders, node=pnn)):
+                text += f"; {broken}"
     return Question(text, warning)
 
 

@@ -53,6 +53,7 @@ class Definition:
     confirmation: str | None
     secrets: tuple[str, ...]
     impact: str
+    names_holders: bool
 
 
 #: The commands of the modules that have been imported so far. `table` imports all of them.
@@ -65,6 +66,7 @@ def command(
     *,
     confirm: str | None = None,
     impact: str = "",
+    names_holders: bool = False,
     read_only: bool = False,
     secrets: tuple[str, ...] = (),
     method: str = "",
@@ -76,6 +78,7 @@ def command(
         role: The role that a remote caller needs.
         confirm: The consequence that a user has to confirm, as a format string over the arguments.
         impact: The action of `ok_to_stop` that it amounts to. Its question then warns if service would end.
+        names_holders: Its question also names the SMB locks and writers on its node.
         read_only: It changes nothing although it needs more than VIEW. So it is not audited, has no request
             id, and may be retried on another node.
         secrets: Arguments to keep out of the audit log.
@@ -86,7 +89,9 @@ def command(
         assert all(name in function.__annotations__ for name in secrets), f"no such arguments: {secrets}"
         name = method or function.__name__.title().replace("_", "")
         is_change = role is not Role.VIEW and not read_only
-        DEFINITIONS[function] = Definition(service, name, role, is_change, confirm, secrets, impact)
+        DEFINITIONS[function] = Definition(
+            service, name, role, is_change, confirm, secrets, impact, names_holders
+        )
         return function
 
     return register

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Final
 
+from ctdbpy.admin.commands import holders
 from ctdbpy.admin.commands.answers import Answer, Done, pnn_or_none
 from ctdbpy.admin.commands.confirmation import predict, warned
 from ctdbpy.admin.commands.definition import Command, Role, command
@@ -261,6 +262,7 @@ def unban(cluster: Cluster, *, node: int | None = None, wait: bool = True) -> Do
     Role.OPERATE,
     confirm="{node} will be taken out of service: its addresses and clients go elsewhere",
     impact="stop",
+    names_holders=True,
 )
 def drain(
     cluster: Cluster,
@@ -272,6 +274,8 @@ def drain(
     by: str = "",
 ) -> Done:
     """Take a node out of service gracefully: move its addresses, let its clients leave, then stop it.
+
+    It names the SMB locks and writers that this breaks. 'ctdbctl ip holders' names them without a drain.
 
     Args:
         clients_limit_s: How long to wait for clients to leave.
@@ -285,6 +289,7 @@ def drain(
             f"cannot drain: give reason and name as one line of up to {TEXT_MAX} characters"
         )
     target_pnn = resolve_node(cluster.connection, node)
+    broken = holders.before_move(cluster, [target_pnn])
     with warned(cluster, drain, target_pnn) as warning:
         draining.drain(
             cluster.connection,
@@ -295,7 +300,8 @@ def drain(
             by=by or cluster.requester,
             on_progress=lambda progress: cluster.progress(f"it is drained: {progress.text}"),
         )
-    return Done(f"node {target_pnn} is out of service", target_pnn, warning=warning)
+    warning = "; ".join(filter(None, [warning, holders.describe(broken)])) or None
+    return Done(f"node {target_pnn} is out of service", target_pnn, warning=warning, holders=broken.holders)
 
 
 @command("Nodes", Role.OPERATE)

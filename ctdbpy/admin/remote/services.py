@@ -18,6 +18,7 @@ from ctdbpy.admin.commands import databases as _databases
 from ctdbpy.admin.commands import domain as _domain
 from ctdbpy.admin.commands import exports as _exports
 from ctdbpy.admin.commands import fences as _fences
+from ctdbpy.admin.commands import holders as _holders
 from ctdbpy.admin.commands import luns as _luns
 from ctdbpy.admin.commands import membership as _membership
 from ctdbpy.admin.commands import nas as _nas
@@ -70,6 +71,7 @@ class AddressesService(Service[C]):
     announce = Method(_addresses.announce)
     connection_add = Method(_addresses.connection_add)
     connection_delete = Method(_addresses.connection_delete)
+    holders = Method(_holders.holders)
     create = Method(_membership.create)
     destroy = Method(_membership.destroy)
 
@@ -137,6 +139,7 @@ class NodesService(Service[C]):
     pid = Method(_daemons.pid)
     process = Method(_daemons.process)
     reload = Method(_daemons.reload)
+    drain_holders = Method(_holders.drain_holders)
     remove = Method(_membership.remove)
     list = Method(_nodes.list_)
     ping = Method(_nodes.ping)

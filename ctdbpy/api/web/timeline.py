@@ -80,7 +80,14 @@ def replay(events: Sequence[Reason], present: Snapshot, now_us: int) -> Timeline
         period = Period(
             format_timestamp(wall_us),
             "STARTING" if index < starting else each.level.name,
-            each.findings[0].cause.value if each.findings else "",
+            next(
+                (
+                    found.cause.value
+                    for found in each.findings
+                    if found.condition.code != codes.FAILBACK_WAITS
+                ),
+                "",
+            ),
             each.headline,
             each.services,
             each.is_cut_off,

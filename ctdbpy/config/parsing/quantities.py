@@ -80,7 +80,7 @@ def parse_quantity(text: str, unit: str = "", *, multiple_of: int = 0) -> int:
 def format_quantity(value: int, unit: str) -> str:
     """Format a value with its unit."""
     if unit == "flag":
-        return f"{value} ({'yes' if value else 'no'})"
+        return str(value) if value > 1 else f"{value} ({'yes' if value else 'no'})"
     return f"{value} {unit}".rstrip()
 
 

@@ -10,6 +10,7 @@ from ctdbpy.core.components import Components
 from ctdbpy.core.controls.handlers import Handler, local_clients_only
 from ctdbpy.core.effects import AnnounceAddress, LogLevel
 from ctdbpy.core.failover.addresses import ADDRESS_REFUSED, IN_RECOVERY
+from ctdbpy.core.failover.failback import ADDRESS_HELD, HELD
 from ctdbpy.core.failover.table import AddressEntry
 from ctdbpy.core.inputs import PublicAddressEntry
 from ctdbpy.core.messaging.requests import OK, ControlReply, ControlRequest, HandlerResult, refuse
@@ -18,7 +19,7 @@ from ctdbpy.wire.constants import ControlFlag, RunState
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.names import why_not_interface
 from ctdbpy.wire.srvids import SRVID_START_IPREALLOCATE
-from ctdbpy.wire.structures import AddrInfo, Connection, Iface, PublicIp, SockAddr, TickleList
+from ctdbpy.wire.structures import AddrInfo, Connection, Iface, PublicIp, PublicIpList, SockAddr, TickleList
 
 #: The status that ctdbd returns for tickles of an unknown public address, and for a failed reload.
 _STATUS_FAILED = 1
@@ -147,6 +148,20 @@ async def _release(components: Components, request: ControlRequest, args: Public
         # This node does not know the address, so it does not have it.
         return OK
     return _to_reply(await components.addresses.release(entry, args.pnn))
+
+
+def _plan_failback(components: Components, _request: ControlRequest, wanted: PublicIpList) -> ControlReply:
+    free = components.failback.plan(each.address.canonical().host for each in wanted.ips)
+    ips = tuple(each for each in wanted.ips if each.address.canonical().host in free)
+    return ControlReply(data=PublicIpList(ips).pack())
+
+
+async def _fail_back(components: Components, _request: ControlRequest, args: PublicIp) -> ControlReply:
+    entry = _find(components, args.address)
+    if entry is None:
+        return OK
+    error = await components.addresses.release(entry, args.pnn, components.failback.is_held)
+    return refuse(error, ADDRESS_HELD) if error == HELD else _to_reply(error)
 
 
 async def _reply_when_done(work: Coroutine[Any, Any, str]) -> ControlReply:
@@ -278,6 +293,8 @@ HANDLERS: dict[Control, Handler] = {
     Control.ADD_PUBLIC_IP: _add_ip,
     Control.DEL_PUBLIC_IP: _del_ip,
     Control.RELEASE_IP: _release,
+    Control.PLAN_FAILBACK: _plan_failback,
+    Control.FAIL_BACK_IP: _fail_back,
     Control.TAKEOVER_IP: _takeover,
     Control.RELOAD_PUBLIC_IPS: _reload_ips,
     Control.START_IPREALLOCATE: _start_reallocate,

@@ -60,6 +60,10 @@ def _takeover_run(components: Components, message: SrvidMessage) -> None:
     components.takeovers.request(message)
 
 
+def _failback_now(components: Components, message: SrvidMessage) -> None:
+    components.takeovers.request(message, is_forced=True)
+
+
 def _disable_takeover_runs(components: Components, message: DisableMessage) -> None:
     components.takeovers.disable(message.timeout_s)
     _send_reply(components, message, components.state.pnn)
@@ -113,6 +117,7 @@ def _send_reply(components: Components, message: DisableMessage, result: int) ->
 _HANDLERS: Final[dict[int, tuple[Codec[Any] | None, Callable[[Components, Any], None]]]] = {
     srvids.SRVID_BANNING: (U32, _banning),
     srvids.SRVID_TAKEOVER_RUN: (StructureCodec[Any](SrvidMessage), _takeover_run),
+    srvids.SRVID_FAILBACK_NOW: (StructureCodec[Any](SrvidMessage), _failback_now),
     srvids.SRVID_DISABLE_TAKEOVER_RUNS: (StructureCodec[Any](DisableMessage), _disable_takeover_runs),
     srvids.SRVID_DISABLE_RECOVERIES: (StructureCodec[Any](DisableMessage), _disable_recoveries),
     srvids.SRVID_DISABLE_IP_CHECK: (U32, _disable_ip_check),

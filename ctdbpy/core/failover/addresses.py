@@ -22,6 +22,7 @@ from ctdbpy.core.deadlines import earliest
 from ctdbpy.core.effects import LogLevel, ReadPublicAddresses
 from ctdbpy.core.failover import smbd_sessions
 from ctdbpy.core.failover.address_operations import AddressOperations
+from ctdbpy.core.failover.failback import HELD
 from ctdbpy.core.failover.relapses import Relapses
 from ctdbpy.core.failover.route_repair import RouteRepair
 from ctdbpy.core.failover.silence import AddressSilence
@@ -57,6 +58,7 @@ _NFS_PORT: Final = 2049
 _BLOCKING_FLAGS: Final = int(NodeFlag.INACTIVE | NodeFlag.DISABLED)
 
 _Exclude = Callable[[], Awaitable[str]]
+_IsHeld = Callable[[str], Awaitable[bool]]
 _RunEvent = Callable[..., Promise[Any]]
 
 
@@ -239,10 +241,11 @@ class LocalAddresses:
 
     # -- releasing -----------------------------------------------------------------------------------
 
-    async def release(self, entry: AddressEntry, pnn: int) -> str:
+    async def release(self, entry: AddressEntry, pnn: int, is_held: _IsHeld | None = None) -> str:
         """Release an address that node `pnn` takes next.
 
         Returns "" when it has left this host, or an error.
+        is_held: is asked while the clients' requests are held back. If it says yes, the error is `HELD`.
         """
         if not entry.is_local and not self.operations.interfaces_with(entry.address):
             self._set_holder(entry, pnn)
@@ -250,9 +253,12 @@ class LocalAddresses:
         pending = self._releases.get(entry.address)
         if pending is None or not entry.is_releasing:
             entry.is_releasing = True
-            pending = self._runner.spawn(f"release {entry.address}", self._release(entry, pnn))
+            pending = self._runner.spawn(f"release {entry.address}", self._release(entry, pnn, is_held))
             self._releases[entry.address] = pending
         problem = await pending
+        if problem == HELD and is_held is None:
+            # This request has joined a failback, but is no failback itself.
+            return await self.release(entry, pnn)
         if not problem:
             self._set_holder(entry, pnn)
         return problem
@@ -262,7 +268,7 @@ class LocalAddresses:
         """True while an address is being released."""
         return not all(each.done for each in self._releases.values())
 
-    async def _release(self, entry: AddressEntry, pnn: int) -> str:
+    async def _release(self, entry: AddressEntry, pnn: int, is_held: _IsHeld | None) -> str:
         request_serial = self._next_serial(entry)
         if pnn != NOBODY:
             self._state.log(LogLevel.NOTICE, f"releases {cidr(entry)}: node {pnn} takes it over")
@@ -280,8 +286,11 @@ class LocalAddresses:
         ports = self._served_ports(entry)
         if ports:
             await self.operations.hold_replies(entry, ports)
+            must_stay = is_held is not None and await is_held(entry.address)
             if entry.request_serial != request_serial:
                 return SUPERSEDED
+            if must_stay:
+                return await self._cancel_release(entry)
         self._announce_release(entry)
         if ports:
             await self.operations.drain(entry)
@@ -300,6 +309,14 @@ class LocalAddresses:
         if interface and not scripts_first:
             self._runner.spawn(f"releaseip {entry.address}", self._run_releaseip(entry, interface))
         return ""
+
+    async def _cancel_release(self, entry: AddressEntry) -> str:
+        """Let the clients of an address go on. Assigning it again ends the hold of their requests."""
+        self._state.log(LogLevel.NOTICE, f"keeps {cidr(entry)}: {HELD}")
+        self._releases.pop(entry.address, None)
+        entry.is_releasing = False
+        await self.operations.assign(entry)
+        return HELD
 
     def _served_ports(self, entry: AddressEntry) -> tuple[int, ...]:
         """The ports on which local servers listen for an address, from the connections they registered.
@@ -545,6 +562,10 @@ class LocalAddresses:
             assert table.is_silent or not state.lease.presumed_dead, table.local
 
     # -- helpers -----------------------------------------------------------------------------------
+
+    def request_run(self, reason: str) -> None:
+        """Ask for a takeover run."""
+        self.takeover_run_reason = reason
 
     def request_rebalance(self) -> None:
         """This node can serve more addresses now: ask for a takeover run that may give it its share."""

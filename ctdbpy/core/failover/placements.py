@@ -60,7 +60,11 @@ class PlacementReasons:
             if owner in placement.address.available_on and placement.pnn is not None:
                 # The owner could have served it, so the address belongs where the plan puts it.
                 owner = pnn
-            if known is None or known.pnn != pnn or placement.is_move:
+            if placement.waits_for is not None:
+                # As its owner, that node gets the address in a later run, also of another leader.
+                if known is None or (known.pnn, _owner(known)) != (pnn, placement.waits_for):
+                    self.record_move(address, pnn, placement.reason, placement.waits_for)
+            elif known is None or known.pnn != pnn or placement.is_move:
                 self.record_move(address, pnn, placement.reason, owner)
             elif owner != _owner(known):
                 self.record_move(address, pnn, known.text, owner)

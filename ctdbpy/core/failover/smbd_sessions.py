@@ -59,6 +59,15 @@ def kill_stale(state: State) -> None:
     _kill(state, "this node was left out of the cluster")
 
 
+def pids_by_address(state: State) -> dict[str, set[int]]:
+    """By public address, the smbd processes that have a client there."""
+    found: dict[str, set[int]] = {}
+    for client in _smbds(state):
+        for connection in client.connections:
+            found.setdefault(connection.dst.host, set()).add(client.pid)
+    return found
+
+
 def _smbds(state: State) -> list[Client]:
     """The smbd processes that have had a client at a public address."""
     return [

@@ -17,6 +17,7 @@ from ctdbpy.core.effects import LogLevel
 from ctdbpy.core.failover.addresses import ADDRESS_REFUSED, IN_RECOVERY
 from ctdbpy.core.failover.allocation import Algorithm, AllocationPlan, Rules, allocate
 from ctdbpy.core.failover.carrier_wait import CarrierWait
+from ctdbpy.core.failover.failback import ADDRESS_HELD, FailbackWaits, balancing_moves
 from ctdbpy.core.failover.health_comparison import HealthComparison
 from ctdbpy.core.failover.moves import (
     NodeAddresses,
@@ -40,6 +41,7 @@ from ctdbpy.wire.constants import ControlFlag, NodeFlag
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.profiles import HEALTH_CHECKS
 from ctdbpy.wire.structures import IfaceList, PublicIpList
+from ctdbpy.wire.tunables import FAILBACK_WAITS
 
 #: The node's history keeps the reasons for at most this many moved addresses of a run; the log has all.
 HISTORY_MAX: Final = 20
@@ -70,6 +72,8 @@ class TakeoverRun:
         reasons: Knows the owners of addresses, and records the plan.
         comparison: Says which nodes are better than an unhealthy one.
         carrier_wait: Says which addresses still wait for their carrier.
+        failback: Says which moves for balance wait for locks or writers.
+        is_forced: Returns True if a request that this run serves lets no such move wait.
         homes: Reads the home nodes of addresses.
         verify_only: Move addresses only if one is unserved, or is on several nodes.
     """
@@ -83,6 +87,8 @@ class TakeoverRun:
     _reasons: PlacementReasons
     _comparison: HealthComparison
     _carrier_wait: CarrierWait
+    _failback: FailbackWaits
+    _is_forced: Callable[[], bool]
     _homes: Callable[[], Awaitable[Mapping[str, int]]]
     _verify_only: bool
 
@@ -106,6 +112,10 @@ class TakeoverRun:
         self.suspended: set[int] = set()
         #: Nodes that have addresses, and may be worse than the others only for a lost carrier.
         self._without_carrier: set[int] = set()
+        #: Addresses that move only if their node finds no lock and no writer when it releases them.
+        self._guarded: set[str] = set()
+        #: A node has kept such an address. Another run has to tell the other nodes.
+        self.was_refused = False
 
     # -- the run --------------------------------------------------------------------------------------
 
@@ -118,6 +128,7 @@ class TakeoverRun:
         if decision is None:
             return
         self._reasons.record_plan(decision.plan)
+        self._failback.report(decision.plan.waiting())
         if decision.survey.is_idle:
             return
         transfers = await self._slicer.run(transfers_of(decision.survey, decision.plan))
@@ -168,6 +179,7 @@ class TakeoverRun:
                 return None
             survey = self._restrict_to_better(survey, flags)
             plan = await self._slicer.run(allocate(survey.addresses, self._rules(rebalance, homes, flags)))
+            plan = await self._postpone_failback(survey, plan, nodes)
             if not self._check_continue():
                 return None
             if is_last or not self._has_new_requests():
@@ -188,6 +200,18 @@ class TakeoverRun:
         self._comparison.distrust_last_checks(self._without_carrier)
         unhealthy = {pnn for pnn, node_flags in flags.items() if node_flags == NodeFlag.UNHEALTHY}
         return survey.restricted_to(self._comparison.targets(survey.leaving(unhealthy)))
+
+    async def _postpone_failback(
+        self, survey: Survey, plan: AllocationPlan, nodes: list[int]
+    ) -> AllocationPlan:
+        """Take the moves for balance out of a plan if they could break locks or writers."""
+        self._guarded = set()
+        if self._state.tunables.no_ip_failback != FAILBACK_WAITS:
+            return plan
+        moves = [] if self._is_forced() else balancing_moves(survey, plan)
+        waiting = await self._failback.select_waiting(moves, nodes)
+        self._guarded = {each.address.ip for each in moves} - waiting
+        return plan.postponed(waiting)
 
     async def _run_transfers(self, transfers: Iterable[Transfer], views: dict[int, dict[str, int]]) -> None:
         """Send the requests for all addresses concurrently. The daemon can do other work between batches."""
@@ -220,7 +244,8 @@ class TakeoverRun:
             nodes=len(state.nodes),
             algorithm=Algorithm.of(state.tunables.ip_alloc_algorithm),
             no_takeover=bool(state.tunables.no_ip_takeover),
-            no_failback=bool(state.tunables.no_ip_failback),
+            no_failback=state.tunables.no_ip_failback not in (0, FAILBACK_WAITS),
+            resumes_failback=state.tunables.no_ip_failback == FAILBACK_WAITS,
             rebalance=rebalance,
             homes=homes,
             unavailable_reasons=unavailable_reasons(flags),
@@ -334,12 +359,20 @@ class TakeoverRun:
             if not self._check_continue():
                 return
         request = transfer.request.pack()
-        releases = [(pnn, self._call(pnn, Control.RELEASE_IP, request)) for pnn in transfer.holders]
+        is_guarded = transfer.request.address.host in self._guarded
+        opcode = Control.FAIL_BACK_IP if is_guarded else Control.RELEASE_IP
+        releases = [(pnn, self._call(pnn, opcode, request)) for pnn in transfer.holders]
         for pnn in unaware:
             self._notifications.append(
                 (pnn, Control.RELEASE_IP, self._call(pnn, Control.RELEASE_IP, request))
             )
-        released = [pnn for pnn, each in releases if self._check_reply(pnn, Control.RELEASE_IP, await each)]
+        released = []
+        for pnn, promise in releases:
+            reply = await promise
+            if is_guarded and reply.status == ADDRESS_HELD:
+                self.was_refused = True
+            elif self._check_reply(pnn, opcode, reply):
+                released.append(pnn)
         if not may_take(transfer, released) or not self._check_continue():
             return
         assert transfer.target is not None

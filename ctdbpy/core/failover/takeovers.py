@@ -18,6 +18,7 @@ from typing import Final
 from ctdbpy.core.deadlines import earliest
 from ctdbpy.core.effects import LogLevel
 from ctdbpy.core.failover.carrier_wait import CarrierWait
+from ctdbpy.core.failover.failback import FailbackWaits
 from ctdbpy.core.failover.health_comparison import HealthComparison
 from ctdbpy.core.failover.placements import PlacementReasons
 from ctdbpy.core.failover.takeover_run import TakeoverRun
@@ -56,6 +57,7 @@ HAND_OVER_RETRY_S: Final = 0.5
 class _Request:
     message: SrvidMessage
     at_s: float
+    is_forced: bool
 
 
 @dataclass(eq=False, repr=False)
@@ -80,6 +82,7 @@ class Takeovers:
     def __post_init__(self) -> None:
         self._comparison = HealthComparison(self._state, self._runner, self._routing, self.schedule)
         self._carrier_wait = CarrierWait(self._state)
+        self._failback = FailbackWaits(self._state, self._routing)
         self._requests: deque[_Request] = deque()
         self._disabled_since_s = 0.0
         self._disabled_until_s: float | None = None
@@ -101,10 +104,13 @@ class Takeovers:
 
     # -- requests -------------------------------------------------------------------------------------
 
-    def request(self, message: SrvidMessage) -> None:
-        """Another node or a tool requests a run. With srvid 0 it expects no answer."""
+    def request(self, message: SrvidMessage, *, is_forced: bool = False) -> None:
+        """Another node or a tool requests a run. With srvid 0 it expects no answer.
+
+        is_forced: no failback of that run waits for locks or writers.
+        """
         if len(self._requests) < REQUESTS_MAX:
-            self._requests.append(_Request(message, self._state.now_s))
+            self._requests.append(_Request(message, self._state.now_s, is_forced))
         if self._retry_s is not None:
             # After many failures the next run may be far away. A new request waits RecoverInterval at most.
             soon_s = self._state.now_s + max(self._state.tunables.recover_interval, 1)
@@ -252,6 +258,7 @@ class Takeovers:
         if self._last_flags:
             self._comparison.flags_changed((), ())
             self._carrier_wait = CarrierWait(state)
+            self._failback.report(())
         self._last_flags = ()
         self._rebalance.clear()
         if not state.active():
@@ -325,6 +332,8 @@ class Takeovers:
             self._reasons,
             self._comparison,
             self._carrier_wait,
+            self._failback,
+            lambda: any(each.is_forced for each in requests),
             self._homes,
             verify_only,
         )
@@ -335,6 +344,8 @@ class Takeovers:
             # The next run need not wait for the event scripts of this one.
             self._moving = None
             moving.resolve(None)
+        if run.was_refused:
+            self.schedule()
         if run.was_stopped:
             self._requests.extendleft(reversed(requests))
             if not self.is_scheduled:

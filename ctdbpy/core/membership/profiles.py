@@ -20,6 +20,7 @@ from ctdbpy.wire.profiles import (
     CLUSTER_PAUSE,
     DESIRED_STATE,
     EARLY_COMMITS,
+    GUARDED_FAILBACK,
     HEALTH_CHECKS,
     HISTORIES,
     PERSISTENT_HANDLES,
@@ -58,6 +59,7 @@ FEATURES: Final = (
     VERIFIED_COPIES,
     ARBITERS,
     CLUSTER_PAUSE,
+    GUARDED_FAILBACK,
 )
 
 

@@ -84,7 +84,7 @@ def restart_with_read_only_share(scene: Scene) -> None:
     """Then all daemons restart. The clients' share has to return while the other is still read-only."""
     share_read_only(scene)
     scene.bed.on_all_nodes(scene.bed.restart_daemon)
-    wait_until("each node has one address", scene.bed.is_balanced, timeout_s=120, pause_s=0.5)
+    wait_until("each node has one address", scene.bed.balance, timeout_s=120, pause_s=0.5)
     for address in scene.bed.addresses:
         scene.connect(address).close()
 

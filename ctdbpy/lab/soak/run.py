@@ -30,6 +30,7 @@ _RECENT_S: Final = 10.0
 _POLL_S: Final = 0.2
 #: Commands on the nodes cost CPU time, which a cluster that is not whole yet needs itself.
 _RETRY_S: Final = 3.0
+_NO_ADDRESS: Final = "has no address"
 _PROGRESS_S: Final = 60.0
 #: The cluster powers a fenced host on again, but only a few times a day. A soak has far more faults.
 #: The lab's Pacemaker leaves a host off, so the soak does not wait for that.
@@ -183,6 +184,9 @@ class Soak:
                         self._log(f"  the cluster has left {host} off; it gets its power back")
                 self._injector.undo_commands()
                 lacks = list(self._lacks_for_clients(since_s))
+                if self.nas.bed and any(each.endswith(_NO_ADDRESS) for each in lacks):
+                    # The SMB clients always have locks, so no failback would come by itself.
+                    self.nas.bed.end_failback_wait()
                 has_asked_nodes = not lacks or bool(self._injector.to_undo)
                 lacks = lacks or list(self._lacks_agents())
                 lacks = lacks or list(self._lacks_in_verdicts(worst)) or list(self._read_back())
@@ -202,7 +206,7 @@ class Soak:
         for address, hosts in answers.items():
             if len(hosts) != 1:
                 yield f"{address} is on {' and '.join(hosts) or 'no host'}"
-        yield from (f"{host} has no address" for host in self.nas.hosts if (host,) not in answers.values())
+        yield from (f"{host} {_NO_ADDRESS}" for host in self.nas.hosts if (host,) not in answers.values())
         for name, times in self.history.progress.items():
             if not times or times[-1] < recent_s:
                 errors = (

@@ -14,7 +14,7 @@ from ctdbpy.errors import ServiceError
 from ctdbpy.host.ip import connections
 from ctdbpy.host.ip.announcements import format_address
 from ctdbpy.host.ip.netlink import Netlink
-from ctdbpy.services.clients import hot_files, locking, traffic
+from ctdbpy.services.clients import holders, hot_files, locking, traffic
 from ctdbpy.services.clients.names import is_guess, matches_name, matches_path
 from ctdbpy.services.clients.smbstatus import SmbOpen, SmbStatus, join_path
 from ctdbpy.services.runtime import addresses, configured
@@ -75,6 +75,24 @@ class FileRows(TypedDict):
     """The first handles by path, and how many match in all."""
 
     rows: list[FileRow]
+    total: int
+
+
+class HolderRow(TypedDict):
+    """A handle that would lose something. holds: some of `holders.KINDS`. address: the client's target."""
+
+    path: str
+    shares: list[str]
+    users: list[str]
+    client: str | None
+    address: str | None
+    holds: list[str]
+
+
+class HolderRows(TypedDict):
+    """The first such handles, those with the most certain loss first, and how many there are."""
+
+    rows: list[HolderRow]
     total: int
 
 
@@ -176,6 +194,45 @@ def list_files(
     )
 
 
+@action("clients.holding_processes", script="50.samba", needs_trust=False)
+def list_holding_processes(event: ScriptEvent) -> list[int]:
+    """The pids of this node's smbds whose clients would lose something. The daemon asks before a failback."""
+    return sorted({int(each.process.partition(":")[2]) for each in _holding_handles(event, SmbStatus())})
+
+
+@action("clients.holders", script="50.samba", needs_trust=False)
+def list_holders(event: ScriptEvent, *, address: str, limit: int) -> HolderRows:
+    """The handles on this node that would lose something; with an address, those of its clients."""
+    targets: dict[tuple[str, int], set[str]] = {}
+    for socket in traffic.read_sockets():
+        endpoint = format_address(socket.client), socket.client_port
+        targets.setdefault(endpoint, set()).add(format_address(socket.address))
+    if address and not any(address in each for each in targets.values()):
+        return HolderRows(rows=[], total=0)
+    status = SmbStatus()
+    found = []
+    for handle in _holding_handles(event, status):
+        endpoints = [
+            each for session in status.sessions.get(handle.process, []) for each in session.endpoints
+        ]
+        used = sorted({target for each in endpoints for target in targets.get(each, ())})
+        if not address or address in used:
+            found.append((holders.held_by(handle), handle, address or next(iter(used), None)))
+    found.sort(key=lambda each: (holders.KINDS.index(each[0][0]), each[1].path))
+    rows = [
+        HolderRow(
+            path=handle.path,
+            shares=status.shares_of(handle),
+            users=status.users_of(handle) or [f"uid {handle.uid}"],
+            client=next(iter(status.clients_of(handle)), None),
+            address=target,
+            holds=kinds,
+        )
+        for kinds, handle, target in found[:limit]
+    ]
+    return HolderRows(rows=rows, total=len(found))
+
+
 @action("clients.close", script="50.samba")
 def close_handles(event: ScriptEvent, *, path: str, handles: list[str]) -> CloseResult:
     """Close these handles of a file or of its streams, on any node, and wait until they are gone."""
@@ -225,6 +282,12 @@ def read_paths(event: ScriptEvent, *, keys: list[str]) -> dict[str, str]:
 
 def _connect(event: ScriptEvent) -> Connection:
     return Connection(configured.daemon_socket(event), timeout_s=10.0)
+
+
+def _holding_handles(event: ScriptEvent, status: SmbStatus) -> list[SmbOpen]:
+    with _connect(event) as daemon:
+        pnn = daemon.pnn
+    return [each for each in status.read_opens() if _node_of(each.process) == pnn and holders.held_by(each)]
 
 
 def _node_of(process: str) -> int | None:

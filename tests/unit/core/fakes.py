@@ -29,6 +29,7 @@ from ctdbpy.core.effects import (
     ReplyToClient,
     ReportInternalError,
     ResumeAddresses,
+    RunAction,
     RunEvent,
     SendMessage,
     SilenceAddresses,
@@ -39,6 +40,7 @@ from ctdbpy.core.effects import (
     Unlisten,
 )
 from ctdbpy.core.inputs import (
+    ActionFinished,
     AddressDone,
     ClientConnected,
     ClientControlArrived,
@@ -240,6 +242,8 @@ class Harness:
         self.hold_events = False
         #: Events with these names do not end either.
         self.held_events: set[str] = set()
+        #: How node actions end. None if they hang.
+        self.action_result: ActionFinished | None = None
         #: For tests about defects. In all other tests a defect raises.
         self.keeps_defects = False
         self._reqid = 0
@@ -401,6 +405,8 @@ class Harness:
                     return [
                         ended if ended.status else replace(ended, text="", conditions=_reports(ended.text))
                     ]
+            case RunAction(request_id) if self.action_result is not None:
+                return [replace(self.action_result, request_id=request_id)]
             case AddAddress() | RemoveAddress():
                 return self.host.take(effect)
             case ProbeInterface(deed_id, address):

@@ -127,6 +127,8 @@ def test_our_own_numbers_are_far_from_upstreams() -> None:
         "GET_FALLBACK_IPS": 0x43540061,
         "RUN_ACTION": 0x43540062,
         "PAUSE_CLUSTER": 0x43540063,
+        "PLAN_FAILBACK": 0x43540064,
+        "FAIL_BACK_IP": 0x43540065,
         "SET_REQUESTER": 0x43540070,
     }
 
@@ -184,6 +186,7 @@ def test_sizes_are_checked_only_where_upstream_checks_them() -> None:
         *("REGISTER_SRVID", "DEREGISTER_SRVID", "SHUTDOWN", "LIST_TUNABLES", "UPTIME", "START_RECOVERY"),
         *("END_RECOVERY", "GET_CAPABILITIES", "TUNNEL_REGISTER", "TUNNEL_DEREGISTER"),
         # These have no fixed length.
+        "PLAN_FAILBACK",
         *("CONFIGURE", "AGREE", "COMMIT_HERE", "SET_REMOTE_MEMBERS", "RESUME", "RECLAIM"),
         *("SETVNNMAP", "DB_ATTACH", "DB_ATTACH_PERSISTENT", "DB_ATTACH_REPLICATED", "TRAVERSE_DATA"),
         *("SET_TUNABLE", "GET_TUNABLE", "SET_TCP_TICKLE_LIST", "UPDATE_RECORD", "SEND_GRATUITOUS_ARP"),

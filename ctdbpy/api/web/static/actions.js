@@ -67,6 +67,11 @@ const NODE_FORMS = {
   ] },
 };
 
+const DISTRIBUTE_FORM = {
+  hint: "Clients of addresses that move connect again.",
+  fields: [{ name: "now", label: "Also move addresses whose SMB clients then lose locks or writes", value: false }],
+};
+
 // Runs an action on a node, after a confirmation if it needs one.
 export function act(name, number) {
   const action = actionOf(name);
@@ -81,7 +86,7 @@ export function act(name, number) {
 }
 
 export function confirmClusterAction(name) {
-  openForm(name, { hint: name === "distribute" && "Clients of addresses that move connect again." });
+  openForm(name, name === "distribute" ? DISTRIBUTE_FORM : {});
 }
 
 // Shows an action's question and `fields`, and runs it with `values` and what `convert` makes of the entries.

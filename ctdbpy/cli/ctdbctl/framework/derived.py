@@ -10,7 +10,6 @@ A parameter without a default becomes an argument, any other an option: `clients
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping
-from functools import partial
 from typing import Any, Final, TypeVar, get_args, get_origin
 
 import click
@@ -96,9 +95,9 @@ def confirm(session: Session, function: Command, /, **arguments: object) -> None
     if not DEFINITIONS[function].confirmation or session.assume_yes or arguments.get("dry_run"):
         return
     # Imported here because most commands ask nothing.
-    from ctdbpy.admin.commands.confirmation import build_question, ok_to_stop
+    from ctdbpy.admin.commands.confirmation import build_question
 
-    question = build_question(partial(session.run, ok_to_stop), function, arguments)
+    question = build_question(session.run, function, arguments)
     session.confirm(str(question.text))
 
 

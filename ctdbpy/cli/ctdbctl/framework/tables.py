@@ -122,7 +122,9 @@ def _format_finding(each: Mapping[str, Any]) -> str:
     if each.get("muted"):
         subject = f" {each['subject']}" if each["subject"] else ""
         return f"MUTED: {each['code']}{subject}: {each['muted']}\n"
-    label = "RISK" if each.get("risk") and each["level"] == "OK" else each["level"]
+    label = each["level"]
+    if label == "OK":
+        label = "RISK" if each.get("risk") else "NOTE"
     repair = f"    repair: {each['repair']}\n" if each["repair"] else ""
     return f"{label}: {each['text']}{_format_age(each.get('since_at'))}{_format_code(each)}\n{repair}"
 

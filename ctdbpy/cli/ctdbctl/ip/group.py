@@ -9,6 +9,7 @@ from contextlib import closing
 import click
 
 from ctdbpy.admin.commands import addresses as commands
+from ctdbpy.admin.commands import holders
 from ctdbpy.cli.ctdbctl.framework.commands import (
     Answer,
     group,
@@ -22,6 +23,7 @@ from ctdbpy.cli.ctdbctl.framework.completers import complete_addresses, complete
 from ctdbpy.cli.ctdbctl.framework.derived import confirm, derive
 from ctdbpy.cli.ctdbctl.framework.remote import supports_api
 from ctdbpy.cli.ctdbctl.framework.session import Session, print_note
+from ctdbpy.cli.ctdbctl.framework.tables import format_table
 from ctdbpy.cli.ctdbctl.ip.service_programs import run_helper
 from ctdbpy.client import addresses
 from ctdbpy.client.addresses import parse_endpoint
@@ -32,11 +34,12 @@ from ctdbpy.host.ip.connections import RawSender
 from ctdbpy.host.ip.netlink import Netlink
 from ctdbpy.host.ip.raw_packets import tickle
 from ctdbpy.wire.addresses import Connection
+from ctdbpy.wire.text import printable
 
 ip = group(
     "Public addresses, their interfaces and connections.",
     sections={
-        "Show": ("list", "interfaces", "gateway"),
+        "Show": ("list", "holders", "interfaces", "gateway"),
         "Move": ("move", "distribute", "reload"),
         "Change": ("add", "remove"),
         "Change until the daemon restarts": ("delete",),
@@ -249,6 +252,33 @@ def _parse_connection(words: list[str]) -> Connection:
 
 derive(ip, commands.info)
 derive(ip, commands.interfaces)
+
+
+def _show_holders(session: Session, result: holders.HolderList) -> None:
+    session.show(result, _format_holders, verbatim=True)
+    for warning in result.warnings:
+        print_note(session.format_message(f"warning: {warning}"))
+
+
+def _format_holders(answer: Answer) -> str:
+    rows = [
+        {
+            "address": each["address"],
+            "node": each.get("name", each["node"]),
+            "client": each["client"],
+            "user": printable(each["user"]),
+            "holds": ", ".join(each["holds"]),
+            "path": printable(each["path"]),
+        }
+        for each in answer["holders"]
+    ]
+    if not rows:
+        return "" if answer["warnings"] else "no SMB client has a lock or a file open for writing\n"
+    more = answer["total"] - len(rows)
+    return format_table(rows) + (f"and {more} more\n" if more else "")
+
+
+derive(ip, holders.holders, positional=["address"], show=_show_holders)
 derive(ip, commands.link_state, overrides={"state": {"type": click.Choice(("up", "down"))}})
 derive(ip, commands.move)
 derive(ip, commands.reload, positional=["nodes"], wait=True)

@@ -45,7 +45,7 @@ def allocate_lcp2(table: Assignment) -> Iterator[int]:
     if table.rules.no_failback or table.rules.no_takeover:
         return
     if has_displaced:
-        owners.fail_back(table, empty)
+        owners.fail_back(table, range(table.rules.nodes) if table.rules.resumes_failback else empty)
         if empty := owners.underloaded(table, empty):
             yield from _Failback(table, distances, sorted(empty), owners.displaced(table)).run()
             empty = owners.underloaded(table, empty)

@@ -13,11 +13,15 @@ from ctdbpy.core.failover.slices import DECODE_COST, Sliced
 
 @dataclass(frozen=True, slots=True)
 class PlannedAddress:
-    """The node that is to serve an address, or None, and the reason."""
+    """The node that is to serve an address, or None, and the reason.
+
+    waits_for: The node to which the address would move for balance, if that move has to wait.
+    """
 
     address: AddressState
     pnn: int | None
     reason: str
+    waits_for: int | None = None
 
     @property
     def is_move(self) -> bool:
@@ -50,6 +54,19 @@ class AllocationPlan(Mapping[str, int | None]):
     def moves(self) -> tuple[PlannedAddress, ...]:
         """The addresses that change their node."""
         return tuple(each for each in self.placements.values() if each.is_move)
+
+    def waiting(self) -> list[str]:
+        """The addresses whose move is postponed."""
+        return [ip for ip, each in self.placements.items() if each.waits_for is not None]
+
+    def postponed(self, ips: Iterable[str]) -> AllocationPlan:
+        """The same plan, in which these addresses stay where they are for now."""
+        placements = dict(self.placements)
+        for ip in ips:
+            address, target = placements[ip].address, placements[ip].pnn
+            reason = f"stays on node {address.pnn}: a move to node {target} was a risk to locks or writers"
+            placements[ip] = PlannedAddress(address, address.pnn, reason, target)
+        return AllocationPlan(placements)
 
 
 def allocate(addresses: Iterable[AddressState], rules: Rules) -> Sliced[AllocationPlan]:

@@ -52,6 +52,7 @@ class Rules:
         nodes: Number of configured nodes, including deleted and dead ones.
         no_takeover: NoIPTakeover: an address without a node gets none.
         no_failback: NoIPFailback: an address never leaves a node that can serve it. Ignored by DETERMINISTIC.
+        resumes_failback: An owner gets its addresses back although it has some, since they may have waited.
         rebalance: Nodes to which addresses may move although they have some already. Only for LCP2.
         homes: Home nodes by IP address. Only for DETERMINISTIC; the rest is assigned round-robin.
         owners: By IP address, the node that has it or had to give it up. Ignored by DETERMINISTIC.
@@ -62,6 +63,7 @@ class Rules:
     algorithm: Algorithm = Algorithm.LCP2
     no_takeover: bool = False
     no_failback: bool = False
+    resumes_failback: bool = False
     rebalance: frozenset[int] = frozenset()
     homes: Mapping[str, int] = field(default_factory=dict)
     unavailable_reasons: Mapping[int, str] = field(default_factory=dict)

@@ -1,0 +1,115 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The SMB locks and writers that a move of an address, or a drain, breaks."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Final
+
+from ctdbpy.admin.commands.answers import Answer, Holder
+from ctdbpy.admin.commands.definition import Role, command
+from ctdbpy.admin.commands.targets import SHORT_TIMEOUT_S, resolve_node
+from ctdbpy.client import addresses
+from ctdbpy.client.connection import Connection
+from ctdbpy.client.nodes import Cluster, active
+from ctdbpy.errors import ClientError, NotFound
+from ctdbpy.wire.controls import Control
+from ctdbpy.wire.records import db_id_of
+
+LIMIT: Final = 200
+#: A move does not wait longer for smbstatus, which hangs while a record is locked.
+_MOVE_TIMEOUT_S: Final = 8.0
+_LIST_TIMEOUT_S: Final = 45.0
+#: How many handles a sentence names.
+_NAMES_MAX: Final = 5
+
+
+@dataclass(frozen=True, slots=True)
+class HolderList(Answer):
+    """The first 200 of `total` handles of each node. `warnings` say what is missing."""
+
+    holders: tuple[Holder, ...] = ()
+    total: int = 0
+    warnings: tuple[str, ...] = ()
+
+
+@command("Addresses", Role.VIEW)
+def holders(cluster: Cluster, *, address: str = "", node: int | None = None) -> HolderList:
+    """Show the SMB locks and writers that a move or a drain would break, and that a failback waits for.
+
+    Args:
+        address: Only those at this public address.
+        node: Only those on this node.
+    """
+    connection = cluster.connection
+    pnns = active(cluster.nodes())
+    if address:
+        ip = addresses.parse_address(address)
+        if all(each.address != ip for each in addresses.all_addresses(connection, pnns, SHORT_TIMEOUT_S)):
+            raise NotFound(f"cannot find {ip}: it is not a public address")
+        address = ip.host
+    if node is not None:
+        pnns = [pnn for pnn in pnns if pnn == resolve_node(connection, node)]
+    return _collect(connection, pnns, address, _LIST_TIMEOUT_S)
+
+
+@command("Nodes", Role.VIEW)
+def drain_holders(cluster: Cluster, *, node: int | None = None) -> HolderList:
+    """Show the SMB locks and writers that a drain would break. This gives up after a few seconds."""
+    return before_move(cluster, [resolve_node(cluster.connection, node)])
+
+
+def before_move(cluster: Cluster, pnns: list[int], address: str = "") -> HolderList:
+    """The holders on those of these nodes that are active. No error here keeps a move from being made."""
+    try:
+        serving = [pnn for pnn in active(cluster.nodes()) if pnn in pnns]
+        return _collect(cluster.connection, serving, address, _MOVE_TIMEOUT_S)
+    except ClientError as error:
+        return HolderList(warnings=(f"cannot list the SMB locks and writers: {error}",))
+
+
+def describe(found: HolderList) -> str | None:
+    """The warning about a move; None if it breaks nothing."""
+    parts = list(found.warnings)
+    if found.total:
+        names = [
+            f"'{each.path}' of {each.user} at {each.client} ({', '.join(each.holds)})"
+            for each in found.holders[:_NAMES_MAX]
+        ]
+        more = f" and {found.total - len(names)} more" if found.total > len(names) else ""
+        parts.insert(
+            0,
+            "this breaks SMB locks and writers, unless their clients reclaim them (Linux does not): "
+            f"{', '.join(names)}{more}",
+        )
+    return "; ".join(parts) or None
+
+
+def _collect(connection: Connection, pnns: list[int], address: str, timeout_s: float) -> HolderList:
+    # Imported here because the other commands about nodes and addresses have to start fast.
+    from ctdbpy.services.clients import actions, locking
+    from ctdbpy.services.runtime.node_actions import ask_nodes
+
+    if not pnns:
+        return HolderList()
+    asked = connection.pnn if connection.pnn in pnns else pnns[0]
+    attached = connection.ask(Control.GET_DBMAP, destnode=asked).entries
+    if all(each.db_id != db_id_of(locking.DATABASE) for each in attached):
+        return HolderList()  # Samba does not use the cluster.
+    arguments = {"address": address, "limit": LIMIT}
+    results, errors = ask_nodes(connection, pnns, actions.list_holders.name, arguments, timeout_s)
+    found = [
+        Holder(
+            path=row["path"],
+            share=" or ".join(row["shares"]),
+            user=" or ".join(row["users"]),
+            client=row["client"] or "an unknown address",
+            node=pnn,
+            address=row["address"],
+            holds=tuple(row["holds"]),
+        )
+        for pnn, result in sorted(results.items())
+        for row in result["rows"]
+    ]
+    warnings = (f"cannot list the SMB locks and writers of node {pnn}: {why}" for pnn, why in errors.items())
+    return HolderList(tuple(found), sum(each["total"] for each in results.values()), tuple(warnings))

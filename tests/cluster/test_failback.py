@@ -1,0 +1,153 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""In a new cluster no failback costs an SMB client a lock or a write. Planned moves name what they break."""
+
+from __future__ import annotations
+
+import json
+from contextlib import closing
+
+import pytest
+
+from ctdbpy.lab import wait_until
+from ctdbpy.lab.bed import Bed
+from ctdbpy.lab.clients import smb
+from ctdbpy.lab.clients.handles import HandleClient
+from ctdbpy.lab.clients.programs import LinuxClient
+from ctdbpy.lab.services import USER
+
+pytestmark = [pytest.mark.release, pytest.mark.timeout(900)]
+
+TIMEOUT_S = 90
+
+
+@pytest.fixture(scope="module")
+def bed():
+    with Bed(3, ["smb"]) as bed:
+        yield bed
+
+
+@pytest.fixture
+def address(bed):
+    """An address that has left its node. `fail_back` enables that node again."""
+    bed.wait_balanced()
+    (address,) = bed.holders()["n2"]
+    bed.ctl("node disable n2 --yes")
+    wait_until("the address has left", lambda: bed.host_of(address) not in ("n2", None), timeout_s=TIMEOUT_S)
+    with bed.lab.network("c0"):
+        yield address
+    bed.ctl("node resume n2")
+
+
+def fail_back(bed):
+    """Enable the node, and wait until the status says that its failback waits."""
+    bed.ctl("node enable n2")
+    wait_until("it waits", lambda: "[failback_waits]" in bed.ctl("status", check=False), timeout_s=TIMEOUT_S)
+
+
+def wait_for_failback(bed, address):
+    wait_until("the address is back", lambda: bed.host_of(address) == "n2", timeout_s=TIMEOUT_S, pause_s=0.5)
+
+
+def held(answer):
+    return {each["path"].rpartition("/")[2]: each["holds"] for each in json.loads(answer)["holders"]}
+
+
+def test_a_failback_waits_for_a_lock_and_comes_when_only_readers_are_left(bed, address):
+    with closing(HandleClient(address, bed.share)) as client:
+        client.close_file(client.open("read"))
+        client.connection.call(smb.create("read", smb.READ, smb.OPEN, leased=True))
+        handle = client.open("locked")
+        client.lock(handle)
+        fail_back(bed)
+        assert bed.ctl("status --check").startswith("OK")
+        assert "waits" in bed.ctl("ip distribute")
+        assert held(bed.ctl(f"--json ip holders {address}")) == {"locked": ["lock", "writer", "cached locks"]}
+        assert "/cluster/share/locked" in bed.ctl("ip holders")
+        client.lock(handle, smb.UNLOCK)
+        client.close_file(handle)
+        wait_for_failback(bed, address)
+    assert "failback_waits" not in bed.ctl("status")
+
+
+def test_a_lock_that_comes_after_the_first_check_keeps_the_address_and_its_connection(bed, address):
+    host = bed.host_of(address)
+    # This smbstatus answers late, so that the test can take a lock when the answer is already known.
+    late = '/var/tmp/smbstatus "$@"; test -e /run/checked && exit; touch /run/checked; sleep 1'
+    bed.lab.shell(
+        host,
+        f"""
+        cp /usr/bin/smbstatus /var/tmp
+        printf '%s\\n' '#!/bin/sh' '{late}' >/var/tmp/late
+        chmod +x /var/tmp/late; mount --bind /var/tmp/late /usr/bin/smbstatus
+        """,
+    )
+    try:
+        with closing(HandleClient(address, bed.share)) as client:
+            bed.cluster.tool("n2", "enable")
+            bed.lab.wait_for(host, "test -e /run/checked", timeout_s=TIMEOUT_S)
+            handle = client.open("late")
+            client.lock(handle)
+            wait_until("the node keeps it", lambda: f"keeps {address}" in bed.cluster.log(host).read_text(), timeout_s=30)
+            client.write(handle, b"mine")
+            client.lock(handle, smb.UNLOCK)
+            assert bed.host_of(address) == host
+            HandleClient(address, bed.share).close()
+    finally:
+        bed.lab.shell(host, "umount -l /usr/bin/smbstatus")
+    wait_for_failback(bed, address)
+
+
+def test_one_command_makes_the_failback_now_and_names_what_it_breaks(bed, address):
+    with closing(HandleClient(address, bed.share)) as client:
+        client.open("forced")
+        fail_back(bed)
+        assert "forced" in held(bed.ctl("--json ip distribute --now"))
+        assert bed.host_of(address) == "n2"
+
+
+def test_a_move_and_a_drain_name_their_own_holders_and_go_on(bed, address):
+    host = bed.host_of(address)
+    (other,) = set(bed.holders()[host]) - {address}
+    (third,) = {"n0", "n1"} - {host}
+    with (
+        closing(HandleClient(address, bed.share)) as moved,
+        closing(HandleClient(other, bed.share)) as drained,
+    ):
+        moved.lock(moved.open("moved"))
+        drained.open("drained", sharing=0)
+        said = bed.ctl(f"ip move {address} {third}", check=False)
+        assert f"'/cluster/share/moved' of {USER} at " in said and "drained" not in said
+        assert bed.host_of(address) == third
+        assert "/cluster/share/drained" in bed.ctl(f"node drain {host}", check=False)
+        answer = bed.ctl(f"--json node drain {host} --yes")
+        bed.ctl(f"node resume {host}")
+    assert held(answer) == {"drained": ["writer", "share mode", "cached locks"]}
+
+
+@pytest.mark.long
+def test_linux_keeps_a_lock_that_only_it_knows_and_loses_no_write(bed, address):
+    with LinuxClient(bed, address, ["smb"]) as client:
+        client.run("echo 0 >/mnt/smb/count")
+        hold = "flock 3; echo locked; until test -e ~/{0}; do sleep 0.5; done"
+        add = (
+            f"set -e; exec 3<>/mnt/smb/count; {hold.format('add')}; echo 1 >&3; sync /mnt/smb/count; echo ok"
+        )
+        client.run("echo 0 >/mnt/smb/guard")
+        logs = [
+            client.start(add, "add"),
+            client.start(f"exec 3</mnt/smb/guard; {hold.format('end')}", "guard"),
+        ]
+        wait_until(
+            "both are locked", lambda: all("locked" in each.read_text() for each in logs), timeout_s=60
+        )
+        host = bed.host_of(address)
+        fail_back(bed)
+        client.run("touch ~/add")
+        wait_until("the write is done", lambda: "ok" in logs[0].read_text(), timeout_s=60)
+        only_cached = {"guard": ["cached locks"]}
+        wait_until("it is closed", lambda: held(bed.ctl("--json ip holders")) == only_cached, timeout_s=60)
+        bed.ctl("ip distribute")
+        assert bed.host_of(address) == host
+        client.run("touch ~/end")
+        wait_for_failback(bed, address)
+        assert client.run("cat /mnt/smb/count").strip() == "1"
