@@ -151,3 +151,33 @@ def test_linux_keeps_a_lock_that_only_it_knows_and_loses_no_write(bed, address):
         client.run("touch ~/end")
         wait_for_failback(bed, address)
         assert client.run("cat /mnt/smb/count").strip() == "1"
+
+
+def test_durable_handles_carry_a_lock_through_a_move_only_after_share_continuous(bed, address):
+    def reclaims_lock(name):
+        with closing(HandleClient(address, "kept")) as client:
+            handle = client.open(name)
+            client.lock(handle)
+            (target,) = {"n0", "n1"} - {bed.host_of(address)}
+            bed.ctl(f"ip move {address} {target}")
+            client.reconnect()
+            try:
+                client.reclaim(handle)
+                client.lock(handle, smb.UNLOCK)
+            except (smb.SmbError, smb.Disconnected):  # Samba 4.17 ends the connection.
+                return False
+            return True
+
+    bed.ctl("share add kept /cluster/kept --write-through")
+    assert not reclaims_lock("before")
+    bed.ctl("share continuous kept --durable --yes")
+    assert reclaims_lock("after")
+    assert "durable, write-through" in bed.ctl("share list")
+    dump = bed.ctl("dump")
+    assert "continuous: durable" in dump and "write through: yes" in dump
+    bed.lab.path("n0", "/run/nas.yaml").write_text(dump)
+    bed.ctl("apply /run/nas.yaml --yes")
+    assert bed.ctl("dump") == dump
+    assert "could lock the same range" in bed.ctl("export add /cluster/kept 10.78.0.0/24", check=False)
+    bed.ctl("share set kept --no-write-through")
+    assert "write-through" not in bed.ctl("share list")

@@ -264,7 +264,7 @@ def _ended_continuous(
         if prune and share_key in document.entries and share_key not in file.values:
             yield continuous.key, None
         elif continuous.is_on and (prune or share_key in file.values):
-            yield continuous.key, replace(continuous, is_on=False)
+            yield continuous.key, Continuous(continuous.share, is_on=False)
 
 
 def _pruned(file: NasFile, document: Document, *, is_member: bool) -> Iterator[tuple[str, Value | None]]:

@@ -79,6 +79,7 @@ class SmbShare(Answer):
         deny: The users and @groups who may not connect, even if another list has them.
         admits_all: Users who are in none of its lists may connect.
         writes_through: smbd acknowledges a write only when the file system has stored it.
+        is_durable: `share continuous` has given it durable handles, and no persistent ones.
     """
 
     share: str
@@ -109,6 +110,7 @@ class SmbShare(Answer):
     deny: tuple[str, ...] = ()
     admits_all: bool = False
     writes_through: bool = False
+    is_durable: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -174,6 +176,7 @@ def list_(cluster: Cluster) -> SmbShares:
                 is_browseable=each["is_browseable"],
                 allow=tuple(wanted.allow if wanted.valid_users == each["allow"] else each["allow"]),
                 is_continuous=each["is_continuous"],
+                is_durable=document.is_on(Continuous(each["share"])) and not each["is_continuous"],
                 writes_through=each.get("writes_through", False),
                 is_managed=each["is_managed"],
                 size_bytes=usage.size_bytes,
@@ -566,7 +569,7 @@ def groups(cluster: Cluster, *, part: str = "") -> Choices:
 
 
 @command("Shares", Role.ADMINISTER)
-def continuous(cluster: Cluster, *, share: str, off: bool = False) -> HandlesSet:
+def continuous(cluster: Cluster, *, share: str, off: bool = False, durable: bool = False) -> HandlesSet:
     """Make a share continuously available: its open files and locks survive the loss of a node.
 
     That needs Samba 4.25, and restarts smbd for the first such share. With an older Samba the share gets
@@ -574,11 +577,15 @@ def continuous(cluster: Cluster, *, share: str, off: bool = False) -> HandlesSet
 
     Args:
         off: Grant no persistent handles on it any more, and stop syncing.
+        durable: Only durable handles, with any Samba. They carry locks through a planned move, but not
+            through the loss of a node. smbd is not restarted, and writes are not synced.
     """
+    if off and durable:
+        raise InvalidArgument(f"cannot change {share!r}: give --durable or --off, not both")
 
     def edit(current: Current) -> Changes:
         names = [each for each in current.sections if each.casefold() == share.casefold()]
-        return put(Continuous(names[0] if names else share, is_on=not off))
+        return put(Continuous(names[0] if names else share, is_on=not off, durable=durable))
 
     outcome = change(cluster, edit, with_shares=True)
     outcome.require_success(f"cannot change {share!r}")
@@ -586,6 +593,8 @@ def continuous(cluster: Cluster, *, share: str, off: bool = False) -> HandlesSet
         text = f"new connections to {share!r} get no persistent handles"
     elif outcome.handles == "persistent":
         text = f"{share!r} is continuously available for new connections"
+    elif durable:
+        text = f"{share!r} has durable handles for new connections, which survive a drain or a move"
     else:
         text = f"{share!r} has durable handles, which survive a drain; the loss of a node needs Samba 4.25"
     return HandlesSet(text, None if off else outcome.handles, outcome.warning)

@@ -44,7 +44,15 @@ _LISTS: Final[dict[str, type[Value]]] = {
 }
 #: The parser needs about 0.5 kB for each value. 3,000 shares with all their fields stay below this.
 _VALUES_MAX: Final = 200_000
-_TOP: Final = ("domain", "services", "local open ids", "continuous shares", "next id", *_LISTS)
+_TOP: Final = (
+    "domain",
+    "services",
+    "local open ids",
+    "continuous shares",
+    "durable shares",
+    "next id",
+    *_LISTS,
+)
 #: Names that an entry can have beside its fields.
 _EXTRAS: Final = {"shares": ["continuous"], "alerts": ["url"]}
 
@@ -102,15 +110,16 @@ def format_file(document: Document, domain: Domain | None) -> str:
     if domain:
         lines += ["domain:", *(f"  {each}" for each in format_value(domain))]
     services = [each.script for each in document.values(Service) if each.is_on]
-    by_hand = [each.share for each in document.values(Continuous) if each.is_on]
+    continuous = {Share.key_for(each.share): each for each in document.values(Continuous) if each.is_on}
+    by_hand = [each for each in continuous.values() if not document.get(Share, each.share)]
     for name, items in (
         ("services", [each for each in services if not (domain and each == entries.WINBIND)]),
-        ("continuous shares", [each for each in by_hand if not document.get(Share, each)]),
+        ("continuous shares", [each.share for each in by_hand if not each.durable]),
+        ("durable shares", [each.share for each in by_hand if each.durable]),
     ):
         lines += [f"{name}: [{', '.join(map(quoted, items))}]"] if items else []
     if document.is_on(LocalOpenIds()):
         lines.append("local open ids: yes")
-    continuous = set(map(Share.key_for, by_hand))
     lines += [f"next id: {each.id}" for each in document.values(NextId)]
     for name, kind in _LISTS.items():
         values: list[Any] = document.values(kind)
@@ -118,7 +127,7 @@ def format_file(document: Document, domain: Domain | None) -> str:
         for value in values:
             first, *rest = format_value(value.for_file())
             if value.key in continuous:
-                rest.append("continuous: yes")
+                rest.append("continuous: durable" if continuous[value.key].durable else "continuous: yes")
             lines += [f"  - {first}", *(f"    {each}" for each in rest)]
     return "".join(f"{_escaped(line)}\n" for line in lines)
 
@@ -177,6 +186,8 @@ def _read(file: NasFile, tree: Tree) -> None:
         _add(file, NextId(_convert(int, "next id", number)), number)
     for item in _items(top.get("continuous shares")):
         _add(file, Continuous(_text(item, "a share")), item)
+    for item in _items(top.get("durable shares")):
+        _add(file, Continuous(_text(item, "a share"), durable=True), item)
     for name, kind in _LISTS.items():
         if len(items := _items(top.get(name))) > kind.LIMIT:
             raise _Invalid(top[name], f"it has {len(items)} {name}; the most is {kind.LIMIT}")
@@ -184,10 +195,17 @@ def _read(file: NasFile, tree: Tree) -> None:
             extra: dict[str, Tree | None] = dict.fromkeys(_EXTRAS.get(name, ()))
             value = _record(kind, item, extra)
             _add(file, value, item)
-            if (flag := extra.get("continuous")) and _convert(bool, "continuous", flag):
-                _add(file, Continuous(value.name), flag)
+            if flag := extra.get("continuous"):
+                _add_continuous(file, value.name, flag)
             if url := extra.get("url"):
                 file.urls[value.identity] = _text(url, "'url'").strip()
+
+
+def _add_continuous(file: NasFile, share: str, flag: Tree) -> None:
+    if _text(flag, "'continuous'").strip().lower() == "durable":
+        _add(file, Continuous(share, durable=True), flag)
+    elif _convert(bool, "continuous", flag):
+        _add(file, Continuous(share), flag)
 
 
 def _add(file: NasFile, value: Value, tree: Tree) -> None:

@@ -55,6 +55,7 @@ def format_rows(entries: list[Answer], *columns: str) -> str:
             "access": describe_access(each)
             + (", guests" if each.get("admits_guests") else "")
             + (", continuous" if each.get("is_continuous") else "")
+            + (", durable" if each.get("is_durable") else "")
             + (", write-through" if each.get("writes_through") and not each["is_continuous"] else "")
             + "".join(f", {name}" for name in each.get("purposes", ()))
             + (", snapshots" if each.get("snapshots") else "")
@@ -141,23 +142,31 @@ derive(share, shares.undo_setup)
 @supports_api
 @click.argument("name", metavar="SHARE")
 @click.option("--off", is_flag=True, help="Grant no persistent handles on it any more, and stop syncing.")
+@click.option(
+    "--durable",
+    is_flag=True,
+    help="Only durable handles, with any Samba. They carry locks through a planned move, but not through the "
+    "loss of a node. smbd is not restarted, and writes are not synced.",
+)
 @click.option("--this-node", is_flag=True, hidden=True, expose_value=False)
 @click.option("--step", type=click.Choice(["try", "on", "off"]), hidden=True)
 @yes_option
 @click.pass_obj
-def continuous(session: Session, name: str, off: bool, step: str | None) -> None:
+def continuous(session: Session, name: str, off: bool, durable: bool, step: str | None) -> None:
     """Make a share continuously available: its open files and locks survive the loss of a node.
 
     That needs Samba 4.25. With an older one the share gets durable handles, which survive a drain.
     """
     if step:
         raise ClientError("cannot change the share from a node with an older release: upgrade that one first")
-    if not off:
-        session.confirm(
-            f"Programs on the nodes will no longer see the locks of {name!r}. With Samba 4.25, smbd restarts "
-            "for the first such share, which ends all SMB connections"
+    consequence = f"Programs on the nodes will no longer see the locks of {name!r}"
+    if not durable:
+        consequence += (
+            ". With Samba 4.25, smbd restarts for the first such share, which ends all SMB connections"
         )
-    session.show_result(session.run(shares.continuous, share=name, off=off))
+    if not off:
+        session.confirm(consequence)
+    session.show_result(session.run(shares.continuous, share=name, off=off, durable=durable))
 
 
 @share.command("test")

@@ -23,6 +23,7 @@ from ctdbpy.services.nas.kinds.export import release_0_4
 from ctdbpy.services.nas.kinds.export.model import GLUSTER, Export
 from ctdbpy.services.nas.kinds.samba_setup import SambaSetup
 from ctdbpy.services.nas.kinds.service import Service
+from ctdbpy.services.nas.kinds.share.handles import Continuous
 from ctdbpy.services.nas.kinds.share.model import Share
 from ctdbpy.services.nfs import client_rules, export_table
 from ctdbpy.services.nfs.client_rules import Rule
@@ -67,6 +68,14 @@ def _older_share(share: Share) -> Fields:
         stored["options"] = SYNCED_WRITES | share.options
         stored["own"] = {"options": share.options}
     return stored
+
+
+@older_fields.register
+def _older_continuous(continuous: Continuous) -> Fields:
+    """An older release would turn persistent handles on, and restart smbd. With "off" it changes nothing."""
+    if continuous.is_on and continuous.durable:
+        return {"is_on": False, "own": {"is_on": True}}
+    return {}
 
 
 @older_fields.register

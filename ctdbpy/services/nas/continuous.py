@@ -73,15 +73,15 @@ def run(event: ScriptEvent) -> None:
     event.output.append(kind)
 
 
-def check(event: ScriptEvent, name: str, *, is_on: bool) -> str:
+def check(event: ScriptEvent, name: str, *, is_on: bool, durable: bool = False) -> str:
     """The kind of handles that a share can have. Raises ServiceError if it can have none."""
-    return _plan(event, _read(event), name, is_on=is_on)[0]
+    return _plan(event, _read(event), name, is_on=is_on, durable=durable)[0]
 
 
-def change(event: ScriptEvent, name: str, *, is_on: bool) -> tuple[str, bool]:
+def change(event: ScriptEvent, name: str, *, is_on: bool, durable: bool = False) -> tuple[str, bool]:
     """Change a share's settings. Returns the kind of handles, and whether any was missing."""
     configuration = _read(event)
-    kind, required = _plan(event, configuration, name, is_on=is_on)
+    kind, required = _plan(event, configuration, name, is_on=is_on, durable=durable)
     is_missing = bool(_missing_settings(configuration, required))
     if is_missing:
         _apply(event, configuration, required)
@@ -89,9 +89,9 @@ def change(event: ScriptEvent, name: str, *, is_on: bool) -> tuple[str, bool]:
     return kind, is_missing
 
 
-def missing_settings(configuration: SambaConfiguration, share: str) -> list[str]:
+def missing_settings(configuration: SambaConfiguration, share: str, *, durable: bool) -> list[str]:
     """What a share lacks of the settings that `change` has given it."""
-    is_persistent = PERSISTENT in configuration.sections["global"]
+    is_persistent = PERSISTENT in configuration.sections["global"] and not durable
     return _missing_settings(configuration, {share: CONTINUOUS_SHARE if is_persistent else DURABLE_SHARE})
 
 
@@ -111,15 +111,17 @@ def start_rpc_on_demand() -> None:
 
 
 def _plan(
-    event: ScriptEvent, configuration: SambaConfiguration, name: str, *, is_on: bool
+    event: ScriptEvent, configuration: SambaConfiguration, name: str, *, is_on: bool, durable: bool
 ) -> tuple[str, _Sections]:
     """The kind of handles, and the settings that they need. Raises ServiceError if there can be none."""
     share = _find_share(configuration, name)
-    is_persistent = PERSISTENT in configuration.sections["global"]
+    knows_persistent = PERSISTENT in configuration.sections["global"]
+    is_persistent = knows_persistent and not durable
     kind = PERSISTENT_KIND if is_persistent else "durable"
+    not_persistent = {CONTINUOUS: "no"} if knows_persistent else {}
     if not is_on:
         # The other settings stay: they change how smbd keeps the locks that clients hold at this moment.
-        return kind, {share: {CONTINUOUS: "no"}} if is_persistent else {}
+        return kind, {share: not_persistent} if not_persistent else {}
     if configuration.has_local_open_ids:
         raise ServiceError(EXCLUDES_DURABLE_HANDLES)
     conflict = _nfs_conflict(event, configuration, share)
@@ -129,7 +131,7 @@ def _plan(
         return kind, {"global": GLOBAL_SETTINGS, share: CONTINUOUS_SHARE}
     if configuration.value(share, "oplocks") == "no":
         raise ServiceError("with 'oplocks = no', smbd grants no durable handles")
-    return kind, {share: DURABLE_SHARE}
+    return kind, {share: DURABLE_SHARE | not_persistent}
 
 
 def _read(event: ScriptEvent) -> SambaConfiguration:

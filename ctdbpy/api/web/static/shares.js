@@ -93,7 +93,7 @@ function renderRow(row, status) {
   ] };
 }
 
-const featuresOf = (row) => [row.admits_guests && "guests", row.is_continuous && "continuous", row.writes_through && !row.is_continuous && "write-through", ...(row.purposes ?? []), row.sec, row.snapshots && "snapshots", row.quota_bytes && "quota"].filter(Boolean);
+const featuresOf = (row) => [row.admits_guests && "guests", row.is_continuous && "continuous", row.is_durable && "durable", row.writes_through && !row.is_continuous && "write-through", ...(row.purposes ?? []), row.sec, row.snapshots && "snapshots", row.quota_bytes && "quota"].filter(Boolean);
 
 // In Samba's lists, %S is the share's name. For [homes], that is the name of its user.
 const nameIn = (row) => (name) => name.replace("%S", row.share.toLowerCase() === "homes" ? "its owner" : row.share);
@@ -201,6 +201,9 @@ export const FORMS = {
   "share-snapshot": (share) => openForm("share-snapshot", { subject: share, values: { share } }),
   "share-continuous": (share) => openForm("share-continuous", {
     staysOpen: true, subject: share, values: { share, off: shareOf(share).is_continuous },
+    fields: shareOf(share).is_continuous ? [] : [
+      { name: "durable", label: "Only for planned moves (durable handles)", value: false, help: "smbd does not restart, and writes are not synced." },
+    ],
     question: shareOf(share).is_continuous
       ? "this turns it off: open files will no longer survive the loss of a node. Have clients close their files first"
       : "this turns it on: open files and locks will survive the loss of a node. For the first such share smbd restarts, which ends all SMB connections",

@@ -193,13 +193,13 @@ class Samba(Protocol):
 class Handles(Protocol):
     """Samba's settings for open files that survive a failover."""
 
-    def check_continuous(self, share: str, *, is_on: bool) -> str:
+    def check_continuous(self, share: str, *, is_on: bool, durable: bool) -> str:
         """The kind of handles that a share can have. Raises if it can have none."""
 
-    def set_continuous(self, share: str, *, is_on: bool) -> tuple[str, bool]:
+    def set_continuous(self, share: str, *, is_on: bool, durable: bool) -> tuple[str, bool]:
         """Change a share's settings. Returns the kind of its handles, and whether any setting was missing."""
 
-    def missing_settings(self, configuration: SambaConfiguration, share: str) -> list[str]:
+    def missing_settings(self, configuration: SambaConfiguration, share: str, *, durable: bool) -> list[str]:
         """What a share has lost of those settings."""
 
     def check_local_open_ids(self) -> None:

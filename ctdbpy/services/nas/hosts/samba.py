@@ -159,16 +159,16 @@ class SambaHandles:
 
     options: ScriptOptions
 
-    def check_continuous(self, share: str, *, is_on: bool) -> str:
+    def check_continuous(self, share: str, *, is_on: bool, durable: bool) -> str:
         with self.options.loaded() as event:
-            return continuous.check(event, share, is_on=is_on)
+            return continuous.check(event, share, is_on=is_on, durable=durable)
 
-    def set_continuous(self, share: str, *, is_on: bool) -> tuple[str, bool]:
+    def set_continuous(self, share: str, *, is_on: bool, durable: bool) -> tuple[str, bool]:
         with self.options.loaded() as event:
-            return continuous.change(event, share, is_on=is_on)
+            return continuous.change(event, share, is_on=is_on, durable=durable)
 
-    def missing_settings(self, configuration: SambaConfiguration, share: str) -> list[str]:
-        return continuous.missing_settings(configuration, share)
+    def missing_settings(self, configuration: SambaConfiguration, share: str, *, durable: bool) -> list[str]:
+        return continuous.missing_settings(configuration, share, durable=durable)
 
     def check_local_open_ids(self) -> None:
         open_ids.require_possible(setup.read_configuration())

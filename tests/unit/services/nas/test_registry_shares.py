@@ -284,3 +284,12 @@ def test_a_release_without_write_through_goes_on_syncing():
 def test_an_option_cannot_undo_write_through(old, option):
     with pytest.raises(InvalidArgument, match="cannot write through with the option"):
         replace(SYNCED, options=option).check(old)
+
+
+def test_a_release_without_durable_shares_does_not_take_one_for_persistent():
+    document, durable = Document(), Continuous("docs", durable=True)
+    document.propose({durable.key: durable})
+    assert document.find(durable) == durable
+    stored = document.entries[durable.key].wanted
+    del stored["durable"], stored["own"]
+    assert document.find(durable) == Continuous("docs", is_on=False)

@@ -29,7 +29,10 @@ _WITNESS_SCRIPT: Final = "47.samba-dcerpcd"
 
 @dataclass(frozen=True, slots=True)
 class Continuous(Switch):
-    """Whether a share is continuously available. That share may have been made by hand."""
+    """Whether a share is continuously available. That share may have been made by hand.
+
+    durable: It gets only durable handles, also where Samba has persistent ones.
+    """
 
     KIND = "continuous"
     LIMIT = 200
@@ -37,6 +40,7 @@ class Continuous(Switch):
 
     share: str
     is_on: bool = True
+    durable: bool = False
 
     @classmethod
     def key_for(cls, name: str) -> str:
@@ -54,7 +58,7 @@ class Continuous(Switch):
 
     def completed(self, old: Continuous | None) -> Continuous:
         """Keep the old value, so that another spelling of the name is no change."""
-        if old is not None and old.is_on:
+        if old is not None and old.is_on and old.durable == self.durable:
             return old
         return self
 
@@ -86,7 +90,11 @@ def ask(questions: Questions, document: DesiredState, changes: Changes) -> None:
 def answer(host: Host, changes: Changes, check: NodeCheck) -> None:
     """Raise ServiceError unless this node's Samba can have these switches."""
     for continuous in select(Continuous, changes).values():
-        check["handles"] = host.handles.check_continuous(continuous.share, is_on=continuous.is_on)
+        kind = host.handles.check_continuous(
+            continuous.share, is_on=continuous.is_on, durable=continuous.durable
+        )
+        if check["handles"] != PERSISTENT_KIND:  # That one decides whether the nodes' Sambas have to agree.
+            check["handles"] = kind
     if LocalOpenIds() in changes.values():
         host.handles.check_local_open_ids()
 
@@ -135,7 +143,7 @@ def report_drift(run: Run, configuration: SambaConfiguration) -> None:
     """Report continuous shares that have lost one of their settings."""
     for value in run.document.values(Continuous):
         if value.is_on and run.is_applied(value) and value.share in configuration.sections:
-            missing = run.host.handles.missing_settings(configuration, value.share)
+            missing = run.host.handles.missing_settings(configuration, value.share, durable=value.durable)
             if missing:
                 run.conditions.append(
                     codes.SHARE_NOT_CONTINUOUS(share=value.share, settings=", ".join(missing))
@@ -145,7 +153,9 @@ def report_drift(run: Run, configuration: SambaConfiguration) -> None:
 def _set_continuous(run: Run, value: Continuous) -> str:
     """Change a share's settings. Returns a word if a rollback has to change them back."""
     with run.host.cluster.locked():
-        kind, is_changed = run.host.handles.set_continuous(value.share, is_on=value.is_on)
+        kind, is_changed = run.host.handles.set_continuous(
+            value.share, is_on=value.is_on, durable=value.durable
+        )
     if value.is_on and kind == PERSISTENT_KIND:
         run.host.scripts.enable(_WITNESS_SCRIPT, run.document)
     return kind if is_changed else ""
