@@ -87,7 +87,11 @@ def test_a_lock_that_comes_after_the_first_check_keeps_the_address_and_its_conne
             bed.lab.wait_for(host, "test -e /run/checked", timeout_s=TIMEOUT_S)
             handle = client.open("late")
             client.lock(handle)
-            wait_until("the node keeps it", lambda: f"keeps {address}" in bed.cluster.log(host).read_text(), timeout_s=30)
+            wait_until(
+                "the node keeps it",
+                lambda: f"keeps {address}" in bed.cluster.log(host).read_text(),
+                timeout_s=30,
+            )
             client.write(handle, b"mine")
             client.lock(handle, smb.UNLOCK)
             assert bed.host_of(address) == host

@@ -53,6 +53,7 @@ _DOUBLINGS_MAX: Final = 10
 #: Maximum number of addresses that one log line names.
 LOGGED_MAX: Final = 20
 _NFS_PORT: Final = 2049
+_SMB_PORT: Final = 445
 
 #: Flags of a node that may serve no address. An int for speed: it is tested after every input.
 _BLOCKING_FLAGS: Final = int(NodeFlag.INACTIVE | NodeFlag.DISABLED)
@@ -284,6 +285,9 @@ class LocalAddresses:
             if entry.request_serial != request_serial:
                 return SUPERSEDED
         ports = self._served_ports(entry)
+        if is_held is not None:
+            # Also keep new clients out. One could take a lock while the event scripts run.
+            ports = tuple(sorted({*ports, _SMB_PORT}))
         if ports:
             await self.operations.hold_replies(entry, ports)
             must_stay = is_held is not None and await is_held(entry.address)

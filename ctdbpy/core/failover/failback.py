@@ -42,7 +42,7 @@ from ctdbpy.wire.tunables import FAILBACK_WAITS
 ADDRESS_HELD: Final = -errno.EBUSY
 HELD: Final = "SMB clients may have locks or files open for writing at this address"
 
-#: Clients wait for at most this time while the node asks Samba. The host lets them go on after 10 s.
+#: Clients wait for at most this time while the node asks Samba. The host's hold lasts longer.
 HOLD_TIMEOUT_S: Final = 5.0
 #: The pause between two checks grows with the time that a failback has waited.
 PAUSE_MIN_S: Final = 5.0

@@ -76,7 +76,10 @@ class Scene:
     @property
     def is_client_disturbed(self):
         is_told_to_exit = any(each.srvid == SMBD for each in of_kind(self.holder.effects, SendMessage))
-        return is_told_to_exit or bool(of_kind(self.holder.effects, DrainConnections))
+        return is_told_to_exit or self.address in self.addresses_of(DrainConnections)
+
+    def addresses_of(self, kind):
+        return [each.address for each in of_kind(self.holder.effects, kind)]
 
 
 @pytest.mark.parametrize("algorithm", Algorithm)
@@ -86,7 +89,7 @@ def test_only_the_address_with_a_lock_waits_and_it_returns_when_the_lock_is_gone
     scene.cluster.advance(20)
     assert scene.cluster.holders() == scene.before | {scene.address: [scene.pnn]}
     assert scene.waiting == [scene.address]
-    assert not scene.is_client_disturbed and not of_kind(scene.holder.effects, HoldReplies)
+    assert not scene.is_client_disturbed and scene.address not in scene.addresses_of(HoldReplies)
     scene.holder.action_result = UNLOCKED
     scene.cluster.advance(8)
     assert scene.cluster.holders() == scene.before
@@ -100,6 +103,14 @@ def test_without_the_setting_a_failback_asks_nothing():
     scene = Scene(LOCKED, mode=0).bring_owner_back()
     assert scene.place == scene.owner
     assert not of_kind(scene.holder.effects, RunAction)
+
+
+def test_no_new_client_gets_in_while_an_unused_address_fails_back():
+    scene = Scene(None)
+    scene.cluster.tell(scene.holder, scene.holder.hang_up(SMBD))
+    scene.bring_owner_back()
+    assert scene.place == scene.owner
+    assert [each.ports for each in of_kind(scene.holder.effects, HoldReplies)] == [(445,)]
 
 
 def test_a_client_without_locks_delays_nothing():
@@ -127,7 +138,7 @@ def test_a_lock_that_comes_between_the_question_and_the_move_keeps_the_address(s
     scene.cluster.advance(failback.HOLD_TIMEOUT_S + 1)
     assert scene.place == scene.pnn and scene.waiting == [scene.address]
     assert not scene.is_client_disturbed
-    assert [each.address for each in of_kind(scene.holder.effects, AddAddress)] == [scene.address]
+    assert scene.addresses_of(AddAddress) == [scene.address]
     for node in scene.cluster.nodes:
         assert node.node.components.addresses.table.entries[scene.address].pnn == scene.pnn
 
