@@ -63,7 +63,7 @@ _PACKAGES: Final = (
 )
 _CLUSTER_FILE: Final = "/etc/ctdbpy/cluster.yaml"
 _TIMEOUT_S: Final = 240.0
-_FAILBACK_POLL_S: Final = 2.0
+_FAILBACK_POLL_S: Final = 3.0
 #: systemd waits this long for a mount, and then starts the daemon without it.
 _MOUNT_TIMEOUT_S: Final = 90
 #: Without an image, this stands in for the package's /usr/share/ctdb.
@@ -290,10 +290,12 @@ class Bed:
 
     def balance(self) -> bool:
         """Return `is_balanced`. While that is False, this calls `end_failback_wait`."""
-        if self.is_balanced():
-            return True
-        self.end_failback_wait()
-        return False
+        held = sorted(self.holders().values())
+        is_balanced = held == [[address] for address in self.addresses]
+        # While nodes start, a question would only take their CPU time.
+        if not is_balanced and sum(map(len, held)) == len(self.addresses):
+            self.end_failback_wait()
+        return is_balanced
 
     def end_failback_wait(self) -> None:
         """If a failback has waited for SMB clients for some seconds, make it, which breaks their locks.
