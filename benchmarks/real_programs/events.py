@@ -32,8 +32,14 @@ class Scene:
         self._bed = bed
         self._ports = ports
         self._drained = ""
-        #: What the last event's commands have printed.
+        self.forget()
+
+    def forget(self) -> None:
+        """Begin to note what the next event does."""
+        #: What its commands have printed.
         self.output = ""
+        #: The nodes between which an address has gone back and forth.
+        self.involved: set[str] = set()
         #: After a power loss, the time until the address accepted connections again.
         self.outage_s: float | None = None
 
@@ -95,6 +101,7 @@ class Scene:
     def restart(self) -> None:
         host = self._affected()
         self._bed.restart_daemon(host)
+        self.involved = {host, self._affected()}
         self._wait_healthy(host)
         self._wait_for_failback()
 

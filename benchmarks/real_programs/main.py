@@ -127,7 +127,7 @@ def _run_round(
     chosen = dict.fromkeys([*_expand(programs), *workload.PROBES])
     with Workload(bed, clients, chosen, pause_s=given.pause, patience_s=given.patience) as work:
         before = scene.places()
-        scene.output, scene.outage_s = "", None
+        scene.forget()
         with work.event():
             event.cause(scene)
         if has_nfs:
@@ -137,7 +137,9 @@ def _run_round(
         outcome = work.finish()
     title = event.title if programs == "all" else f"{event.title} ({programs})"
     crashes = bed.storage.crashes()[known_crashes:]
-    return Round(_DAEMONS[bed.flavour], title, outcome, before, after, scene.outage_s, crashes)
+    return Round(
+        _DAEMONS[bed.flavour], title, outcome, before, after, scene.involved, scene.outage_s, crashes
+    )
 
 
 def _expand(text: str) -> list[str]:

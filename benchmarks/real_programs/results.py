@@ -22,13 +22,14 @@ and their maximum. A bystander is at a node whose addresses have not changed."""
 
 @dataclass(frozen=True, slots=True)
 class Round:
-    """`before` and `after`: the node of each address. `crashes`: those of the storage's servers."""
+    """`before` and `after`: the node of each address. `involved`: see `Scene`. `crashes`: of the storage."""
 
     daemon: str
     title: str
     report: Report
     before: Sequence[str | None]
     after: Sequence[str | None]
+    involved: set[str]
     outage_s: float | None
     crashes: Sequence[str]
 
@@ -49,7 +50,9 @@ class Round:
         changed = {
             node for move in zip(self.before, self.after, strict=True) if move[0] != move[1] for node in move
         }
-        sides = [side for side, node in zip(SIDES, self.after, strict=True) if node not in changed]
+        sides = [
+            side for side, node in zip(SIDES, self.after, strict=True) if node not in changed | self.involved
+        ]
         return [
             each
             for each in self.report.outcomes
