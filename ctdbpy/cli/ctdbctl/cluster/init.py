@@ -230,6 +230,7 @@ def _wait_and_report(session: Session, setup: bootstrap.ClusterSetup, share: tup
 
 def _format_result(answer: Answer) -> str:
     verdict = answer["verdict"]
-    text = format_findings(verdict["findings"]) or f"{verdict['text']}\n"
+    text = f"{verdict['text']}\n" if verdict["level"] == "OK" else ""
+    text += format_findings(verdict["findings"])
     text += "".join(f"{each}\n" for each in answer["notes"])
     return text + "".join(f"next: {each}\n" for each in answer["to_do"])
