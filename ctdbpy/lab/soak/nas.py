@@ -277,14 +277,6 @@ class Nas:
         texts = (path.read_text(encoding="utf-8", errors="replace") for path in logs)
         return [reason for text in texts for reason in re.findall(r"PANIC \(pid \d+\): (.*) in \d", text)]
 
-    def mds_crashes(self) -> int:
-        """Return how often Ceph's MDS has crashed."""
-        logs = [self.lab.path(host, "/var/log/ceph/ceph-mds.a.log") for host in self.lab.layout.servers]
-        text = b"".join(path.read_bytes() for path in logs if path.exists())
-        # It also dumps its recent events when it is told to restart.
-        restarts = re.findall(rb"^\d.* respawn!$", text, re.MULTILINE)
-        return text.count(b"--- end dump of recent events") - len(restarts)
-
     def _unit_events(self, host: str) -> list[tuple[float, str, int]]:
         return unit.read_events(self.lab.path(host, DAEMON_OUTPUT).read_text("utf-8", "replace"))
 

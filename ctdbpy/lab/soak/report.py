@@ -66,8 +66,8 @@ def results(soak: Soak) -> Iterator[tuple[str, str, bool | None]]:
         yield "late writes of lost nodes", f"{late}; only fencing prevents them", None
     for reason, count in Counter(soak.nas.samba_panics()).most_common(5):
         yield "panics of Samba", f"{count}: {reason}", None
-    if count := soak.nas.mds_crashes():
-        yield "crashes of Ceph's MDS", str(count), None
+    for crash in soak.nas.storage.crashes() if soak.nas.storage else ():
+        yield "crash of a storage server", crash, None
     for check in (*checkers.CHECKERS, NEEDS_A_HUMAN):
         found = [f"burst {burst}: {each.text}" for name, burst, each in soak.violations if name == check]
         yield check, f"{len(found)}, first in {found[0]}" if found else "none", not found
