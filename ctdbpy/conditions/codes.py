@@ -1853,6 +1853,28 @@ CEPH_FUSE_PAGE_CACHE: Final = _code(
     subject="mount_point",
     risk=Risk.PROVEN,
 )
+CEPH_FUSE_FEW_THREADS: Final = _code(
+    "ceph_fuse_few_threads",
+    _WARNING,
+    "ceph-fuse has only {count} threads at '{mount_point}', so calls that wait for a lost node can stall "
+    "all others",
+    "Each call that waits for another CephFS client takes one thread. When all are taken, clients of this "
+    "node also wait for files that the lost node has never used.",
+    "on all nodes, add 'max_threads=1000' to the mount's options in /etc/fstab, and mount it again",
+    subject="mount_point",
+    risk=Risk.POSSIBLE,
+)
+CEPH_EVICTION_RESTARTS_MDS: Final = _code(
+    "ceph_eviction_restarts_mds",
+    _WARNING,
+    "a failover may have to restart the MDS, because an eviction can crash that of Ceph {release}; "
+    "Ceph 19.2.4 and 20.2.2 have the repair",
+    "This MDS crashes if it closes a session whose stat waits. If such a stat cannot end, the storage driver "
+    "restarts the MDS first. All clients of the file system then wait until it is back.",
+    "upgrade the MDS to a release with Ceph's pull request 62630, such as 19.2.4 or 20.2.2",
+    subject="release",
+    risk=Risk.POSSIBLE,
+)
 O2CB_INVALID: Final = _code(
     "o2cb_invalid",
     _ERROR,

@@ -130,6 +130,17 @@ EVICT: Final = Action(
     end="it mounts again. The sessions of its next boot are spared",
     look_alike="its daemon is restarted, or its host is paused within `PauseTolerance`",
 )
+RESTART_MDS: Final = Action(
+    purpose=Purpose.FAILOVER,
+    scope=Scope.CLUSTER,
+    step="Ceph's MDS is restarted before an eviction that "
+    "[would crash it](../troubleshooting/known-issues.md#cephfs)",
+    evidence="the MDS has that fault, and a `stat` of the lost client waits for that client itself; or it "
+    "still waits 15 s before Ceph's own timeout",
+    delay_s=2.0,
+    end="the MDS or its standby serves again",
+    look_alike="the `stat` waits for another client",
+)
 KILL_NFS_SERVER: Final = Action(
     purpose=Purpose.FAILOVER,
     scope=Scope.SERVER,

@@ -145,6 +145,7 @@ def test_on_cephfs_a_session_whose_stat_waits_for_another_lost_node_is_evicted_a
         take_over(lab, "n1", "/cluster/deep/file")
         lab.wait_for("ceph", "test $(ceph tell mds.nas:0 session ls | grep -c '\"hostname\"') = 3")
         assert lab.shell("ceph", "pgrep -x ceph-mds") == mds
+        assert "respawn!" not in lab.path("ceph", "/var/log/ceph/ceph-mds.a.log").read_text()
 
 
 def test_on_cephfs_a_session_that_a_node_opens_while_it_is_cut_off_is_fenced():

@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.admin.checks import mount_options
+from ctdbpy.admin.checks import ceph_release, mount_options
 from ctdbpy.admin.checks.findings import Finding, Level, doubtful, finding, invalid, note
 from ctdbpy.admin.checks.network import firewall_problems, interface_of
 from ctdbpy.admin.checks.o2cb import check_ocfs2
@@ -312,6 +312,11 @@ def _check_ocfs2(host: Host) -> Iterator[Finding]:
 @check(Host, Scope.CONFIG_IN_USE)
 def _check_mounts(_host: Host) -> Iterator[Finding]:
     return map(finding, mount_options.find_risks())
+
+
+@check(Host, Scope.CONFIG_IN_USE)
+def _check_ceph_release(host: Host) -> Iterator[Finding]:
+    return map(finding, ceph_release.find_risks(host.configuration.settings.storage_driver))
 
 
 @check(Host, Scope.CONFIG_IN_USE)

@@ -6,6 +6,7 @@ from __future__ import annotations
 import mmap
 import os
 import re
+import shutil
 import tempfile
 from collections.abc import Iterator, Mapping
 from pathlib import Path
@@ -13,6 +14,7 @@ from typing import Final
 
 from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition
+from ctdbpy.config.schema.fuse_clients import limits_threads
 from ctdbpy.config.schema.mounts import Mount, read_mounts
 from ctdbpy.errors import ProgramError, ServiceError
 from ctdbpy.programs import run_forked
@@ -22,6 +24,9 @@ _TIMEOUT_S: Final = 10.0
 _ON: Final = ("on", "yes", "true", "enable", "1")
 _OLD_DATA: Final = "clients can read old data under a lock"
 _LATE_WRITES: Final = "a node that was evicted can go on changing files"
+#: The default is that of libfuse since 3.12.
+_FUSE_THREADS_DEFAULT: Final = 10
+_FUSE_THREADS_MIN: Final = 100
 #: By kind of mount: an option that it must not have, and why.
 _FORBIDDEN: Final = {
     "ceph": ("recover_session=clean", _LATE_WRITES),
@@ -94,8 +99,13 @@ def _check_ceph_fuse(mount: Mount) -> Iterator[Condition]:
 
     if run_forked(map_file, timeout_s=_TIMEOUT_S, title="mmap").status == 0:
         yield codes.CEPH_FUSE_PAGE_CACHE(mount_point=mount.mount_point)
-    if locations.fuse_options(mount).get("client_reconnect_stale") in _ON:
+    options = locations.fuse_options(mount)
+    if options.get("client_reconnect_stale") in _ON:
         yield _unsafe(mount, "with client_reconnect_stale", _LATE_WRITES)
+    given = re.search(r"\bmax_threads=(\d+)", options.get("o", ""))
+    count = int(given[1]) if given else _FUSE_THREADS_DEFAULT
+    if count < _FUSE_THREADS_MIN and limits_threads(Path(shutil.which("ceph-fuse") or "")):
+        yield codes.CEPH_FUSE_FEW_THREADS(mount_point=mount.mount_point, count=count)
 
 
 def _check_gluster(mount: Mount) -> Iterator[Condition]:

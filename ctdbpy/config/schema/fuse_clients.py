@@ -32,6 +32,14 @@ def fuse_command(mount: Mount, table: Mapping[str, Mount]) -> tuple[str, ...]:
     return ()
 
 
+def limits_threads(program: Path) -> bool:
+    """True if this ceph-fuse takes the option `max_threads`. With libfuse 2, it has no limit."""
+    try:
+        return b"fuse_loop_cfg_set_max_threads" in program.read_bytes()
+    except OSError:
+        return False
+
+
 def parse_options(words: tuple[str, ...]) -> dict[str, str]:
     """The options of a command, with "_" in their names."""
     options: dict[str, str] = {}

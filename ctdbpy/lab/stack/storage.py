@@ -12,8 +12,10 @@ import shutil
 import uuid
 from abc import ABC, abstractmethod
 from collections.abc import Mapping, Sequence
+from pathlib import Path
 from typing import ClassVar, Final
 
+from ctdbpy.config.schema.fuse_clients import limits_threads
 from ctdbpy.errors import LabError
 from ctdbpy.lab.lab import Lab
 from ctdbpy.lab.namespaces.guest import SHARED_DISK
@@ -229,7 +231,10 @@ class CephFs(ClusterFileSystem):
         for host in self._lab.nodes:
             for name in (_CEPH_CONF, _CEPH_KEYS):
                 shutil.copy(self._lab.path("ceph", name), self._lab.path(host, name))
-        self._write_fstab(*self._fstab)
+        source, kind, options = self._fstab
+        if kind == "fuse.ceph" and limits_threads(Path(self._lab.layout.image, "usr/bin/ceph-fuse")):
+            options += ",max_threads=1000"
+        self._write_fstab(source, kind, options)
         self.wait_healthy()
 
     def boot_script(self, host: str) -> str:

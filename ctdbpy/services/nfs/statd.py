@@ -28,5 +28,5 @@ def _evict(event: ScriptEvent) -> None:
     from ctdbpy.daemon.helpers.storage_drivers import cephfs
 
     driver = cephfs.create(options_of(configured.settings(event).storage_driver or ""), 0, lambda _ids: ())
-    if count := driver.release_servers(event.arguments):
-        event.output.append(f"CephFS sessions of the NFS server that has ended are evicted: {count}")
+    if summary := driver.release_servers(event.arguments):
+        event.output.append(summary)

@@ -27,6 +27,7 @@ from ctdbpy.config.parsing.addresses import is_local_address
 from ctdbpy.config.schema.mounts import Mount, read_mounts
 from ctdbpy.config.schema.storage import CEPHFS, mounts_of
 from ctdbpy.core.effects import LostBoot
+from ctdbpy.daemon.helpers.storage_drivers import mds_stats
 from ctdbpy.daemon.helpers.storage_drivers.coverage import find_gap
 from ctdbpy.daemon.helpers.storage_drivers.driver import (
     SILENT,
@@ -39,6 +40,7 @@ from ctdbpy.daemon.helpers.storage_drivers.driver import (
 from ctdbpy.daemon.helpers.storage_drivers.evicted_smbds import EvictedSmbds
 from ctdbpy.daemon.helpers.storage_drivers.libceph import CephClient, CephError
 from ctdbpy.errors import HostError
+from ctdbpy.policy import actions
 from ctdbpy.waiting import attempts, sleep_until
 from ctdbpy.wire.profiles import NO_ADDRESS
 
@@ -54,7 +56,10 @@ _POLL_S: Final = 0.05
 #: One attempt waits this long for a client's stat. Attempts stop waiting this long before Ceph's own timeout.
 _STAT_WAIT_S: Final = 5.0
 _BEFORE_TIMEOUT_S: Final = 15.0
-_STAT: Final = re.compile(r"client_request\(client\.(\d+):\d+ (?:getattr|lookup) ")
+_STAT_POLL_S: Final = 0.1
+#: One attempt waits this long for an MDS that restarts.
+_RESTART_WAIT_S: Final = 15.0
+_RESTARTED: Final = "the MDS was restarted first, because this release of Ceph would have crashed"
 #: While an MDS does not answer, the monitors are asked at this interval whether it still has its rank.
 _MDS_WATCH_S: Final = 0.5
 #: How long a host has to accept or refuse a connection.
@@ -136,6 +141,13 @@ class Session(NamedTuple):
     pid: str = ""
 
 
+class Eviction(NamedTuple):
+    """`is_closed`: the MDSs have closed the sessions. `has_restarted`: an MDS was restarted for that."""
+
+    is_closed: bool
+    has_restarted: bool = False
+
+
 class CephFsDriver(EvictingDriver):
     """Keeps connections to the monitors and to each active MDS. It has no session of its own."""
 
@@ -166,6 +178,7 @@ class CephFsDriver(EvictingDriver):
         self._mounts: list[Mount] = []
         #: By pnn and `LostBoot.expires_s`: the mounts that attempts to fence this loss have found.
         self._found: dict[tuple[int, float], set[str]] = {}
+        self._versions: dict[Rank, str] = {}
 
     def prepare(self) -> Prepared:
         own = hosts_in(self._ceph.addresses())
@@ -284,12 +297,15 @@ class CephFsDriver(EvictingDriver):
         if boot.has_rebooted and not sessions:
             return ""
         summary = f"sessions from {', '.join(hosts)} evicted: {len({each.client_id for each in sessions})}"
-        if not self._evict_when_idle(sessions, boot.expires_s - _BEFORE_TIMEOUT_S):
+        eviction = self._evict_without_crash(sessions, boot.expires_s - _BEFORE_TIMEOUT_S)
+        if eviction.has_restarted:
+            summary += f"; {_RESTARTED}"
+        if not eviction.is_closed:
             return f"{summary}; the MDS has not freed their locks yet, so NFSv4 clients may lose theirs"
         return summary
 
-    def release_servers(self, pids: Collection[str]) -> int:
-        """Evict the sessions of NFS-Ganeshas that had these pids on this host. Returns their number.
+    def release_servers(self, pids: Collection[str]) -> str:
+        """Evict the sessions of NFS-Ganeshas that had these pids on this host. Returns what was done.
 
         CephFS would keep their locks and capabilities for 300 s.
         """
@@ -298,8 +314,18 @@ class CephFsDriver(EvictingDriver):
             for each in _from(self._sessions(), hosts_in(self._ceph.addresses()))
             if each.server_pid in pids and each.hostname == socket.gethostname()
         ]
-        self._evict_when_idle(dead, math.inf)
-        return len({each.client_id for each in dead})
+        if not dead:
+            return ""
+        count = len({each.client_id for each in dead})
+        summary = f"CephFS sessions of the NFS server that has ended are evicted: {count}"
+        if self._evict_without_crash(dead, math.inf).has_restarted:
+            summary += f"; {_RESTARTED}"
+        return summary
+
+    def faulty_versions(self) -> list[str]:
+        """The versions of the MDSs in use that an eviction can crash. Raises HostError."""
+        versions = {self._version(each.rank) for each in self._sessions()}
+        return sorted(filter(mds_stats.crashes_on_eviction, versions))
 
     @property
     def _ceph(self) -> CephClient:
@@ -373,31 +399,79 @@ class CephFsDriver(EvictingDriver):
             if each["state"] != "closed"
         ]
 
-    def _evict_when_idle(self, sessions: Collection[Session], until_s: float) -> bool:
-        """Like `_evict`, but a client's turn comes only when none of its stats waits, or at `until_s`.
+    def _evict_without_crash(self, sessions: Collection[Session], until_s: float) -> Eviction:
+        """Like `_evict`, also where an MDS would crash on a client's waiting stat (`mds_stats`).
 
-        The MDS of Ceph 18.2.7 crashes if it closes such a session. The stat usually waits for another lost
-        client, and ends with the eviction of that one. Raises HostError if it has not ended yet.
+        Such a client's turn comes when its stat has ended, which often takes the eviction of another client.
+        A stat that waits for its own client never ends, so the MDS is restarted first. It is also restarted
+        for a stat that still waits at `until_s`. Raises HostError if this attempt has not come that far.
         """
         is_closed = True
-        if not sessions:
-            return is_closed
-        for _ in attempts(_POLL_S, _STAT_WAIT_S):
-            waiting = self._waiting_clients(sessions) if time.monotonic() < until_s else set()
+        for _ in attempts(_STAT_POLL_S, _STAT_WAIT_S):
+            stats = self._dangerous_stats(sessions)
+            old = {pair for pair in stats if pair[1].age_s >= actions.RESTART_MDS.delay_s}
+            waiting = {stat.client_id for _rank, stat in stats}
+            is_late = time.monotonic() >= until_s
+            if is_late and not old:
+                waiting = set()  # A host that runs may never be without a request.
+            if (is_late and old) or any(self._waits_only_for(waiting, *pair) for pair in old):
+                is_closed &= self._evict_in_restart(sessions, {rank for rank, _stat in stats})
+                return Eviction(is_closed, has_restarted=True)
             is_closed &= self._evict([each for each in sessions if each.client_id not in waiting])
             if not (sessions := [each for each in sessions if each.client_id in waiting]):
-                return is_closed
+                return Eviction(is_closed)
         raise HostError(
             f"client {next(iter(sessions)).client_id} has a request that waits for another client"
         )
 
-    def _waiting_clients(self, sessions: Iterable[Session]) -> set[int]:
-        """The clients that have a stat in flight at the ranks of these sessions."""
-        found = set()
+    def _dangerous_stats(self, sessions: Collection[Session]) -> list[tuple[Rank, mds_stats.Stat]]:
+        """The stats of these sessions that wait at an MDS with the fault."""
+        found = []
         for rank in {each.rank for each in sessions}:
+            clients = {each.client_id for each in sessions if each.rank == rank}
             with suppress(HostError):  # Its tracking of requests may be turned off.
-                found |= clients_with_stats(self._ask(rank, "dump_ops_in_flight"))
+                if mds_stats.crashes_on_eviction(self._version(rank)):
+                    stats = mds_stats.stats_in(self._ask(rank, "dump_ops_in_flight"))
+                    found += [(rank, stat) for stat in stats if stat.client_id in clients]
         return found
+
+    def _version(self, rank: Rank) -> str:
+        if rank not in self._versions:
+            self._versions[rank] = str(self._ask(rank, "version").get("version", ""))
+        return self._versions[rank]
+
+    def _waits_only_for(self, clients: set[int], rank: Rank, stat: mds_stats.Stat) -> bool:
+        try:
+            awaited = mds_stats.awaited_clients(stat, partial(self._ask, rank))
+        except HostError:
+            return False
+        return bool(awaited) and awaited <= clients
+
+    def _evict_in_restart(self, sessions: Collection[Session], ranks: set[Rank]) -> bool:
+        """Like `_evict`, but the MDSs of these ranks restart first, and so forget all requests.
+
+        The old MDS must not see the blocklist entries. Its successor must, or it waits for these clients.
+        """
+        for rank in ranks:
+            assert rank.gid is not None, "it has answered"
+            _in_background(partial(self._ceph.order_mds, rank.gid, "respawn"))
+        self._wait_for_ranks(ranks.isdisjoint, "has not restarted")
+        with ThreadPoolExecutor(_PARALLEL_MAX) as pool:
+            list(pool.map(self._blocklist, {each.address for each in sessions}))
+        filesystems = {rank.fs for rank in ranks}
+        self._wait_for_ranks(
+            lambda now: all(rank.gid is not None for rank in now if rank.fs in filesystems),
+            "is not back from its restart",
+        )
+        clients = {each.client_id for each in sessions}
+        loaded = [each for each in self._sessions() if each.client_id in clients]
+        return self._evict(self._wait_until_closed(loaded, _BLOCKLIST_WAIT_S))
+
+    def _wait_for_ranks(self, is_ready: Callable[[list[Rank]], bool], problem: str) -> None:
+        for _ in attempts(_POLL_S, _RESTART_WAIT_S):
+            if is_ready(self._ranks()):
+                return
+        raise HostError(f"the MDS {problem} in {_RESTART_WAIT_S:g} s")
 
     def _evict(self, sessions: Collection[Session]) -> bool:
         """Returns False if an MDS has not closed them yet. Their writes are refused even so."""
@@ -452,11 +526,6 @@ def opened_before(
         if each.opened_s <= time_s or (if_unknown and (each.is_reconnecting or each.rank not in settled))
     }
     return [each for each in sessions if each.client_id in clients]
-
-
-def clients_with_stats(dump: Any) -> set[int]:
-    """The clients with a getattr or lookup in the answer to `dump_ops_in_flight`."""
-    return {int(found[1]) for op in (dump or {}).get("ops", ()) if (found := _STAT.match(op["description"]))}
 
 
 def is_any_blocked(addresses: Iterable[str], blocklist: Iterable[str]) -> bool:

@@ -65,17 +65,21 @@ class CephClient:
     def ask_monitors(self, prefix: str, **arguments: object) -> Any:
         """Send a command to the monitors, and return the JSON of its answer. Raises HostError."""
         call, free = self._rados.rados_mon_command, self._rados.rados_buffer_free
-        return _command(call, free, (self._cluster,), prefix, arguments)
+        return _parse(_command(call, free, (self._cluster,), prefix, arguments))
 
     def ask_mds(self, gid: int, prefix: str, **arguments: object) -> Any:
         """The same for one MDS. If that is dead, the call may never return."""
+        return _parse(self.order_mds(gid, prefix, **arguments))
+
+    def order_mds(self, gid: int, prefix: str, **arguments: object) -> str:
+        """Like `ask_mds`, for a command whose answer is plain text."""
         call, free = self._cephfs.ceph_mds_command, self._cephfs.ceph_buffer_free
         return _command(call, free, (self._mount, str(gid).encode()), prefix, arguments)
 
 
 def _command(
     call: Any, free: Any, target: tuple[object, ...], prefix: str, arguments: Mapping[str, object]
-) -> Any:
+) -> str:
     command = c_char_p(json.dumps({"prefix": prefix, "format": "json", **arguments}).encode())
     buffers = [(c_void_p(), c_size_t()), (c_void_p(), c_size_t())]
     outputs = [byref(each) for buffer in buffers for each in buffer]
@@ -85,6 +89,10 @@ def _command(
         free(data)
     if status:
         raise CephError(f"Ceph refuses '{prefix}': {text.strip() or os.strerror(abs(status))}", abs(status))
+    return answer
+
+
+def _parse(answer: str) -> Any:
     return json.loads(answer) if answer.strip() else None
 
 

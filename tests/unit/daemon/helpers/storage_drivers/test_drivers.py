@@ -11,7 +11,6 @@ from ctdbpy.daemon.helpers.storage_drivers.cephfs import (
     CephFsDriver,
     Rank,
     Session,
-    clients_with_stats,
     hosts_in,
     is_any_blocked,
     opened_before,
@@ -127,12 +126,6 @@ def test_other_gluster_volumes_do_not_count_unless_they_share_the_bricks_process
 def test_each_started_gluster_volume_needs_a_quorum(status, replicas, redundancy, quorum, is_safe):
     options = {f"quorum-{name}": value for name, value in quorum.items()}
     assert (not quorum_risk(volumes(volume("nas", replicas, status, redundancy, options)))) is is_safe
-
-
-def test_only_a_getattr_or_lookup_holds_up_an_eviction():
-    requests = ("4349:119 getattr XsFa #0x1", "7:2 lookup #0x1/a", "8:3 open #0x1", "9:4 lookupino #0x1")
-    dump = {"ops": [{"description": f"client_request(client.{each} 2026-01-01)"} for each in requests]}
-    assert (clients_with_stats(dump), clients_with_stats(None)) == ({4349, 7}, set())
 
 
 @pytest.mark.parametrize("host", ["10.0.0.1", "[fd00::1]"])
