@@ -167,7 +167,7 @@ class Sqlite(Program):
 
 
 class Tar(Program):
-    """Unpacks `TREE` into a new folder."""
+    """Unpacks a small tree into a new folder."""
 
     def step(self, number: int) -> str:
         os.mkdir(f"{self.own}/{number}")
@@ -176,7 +176,7 @@ class Tar(Program):
 
 
 class Rsync(Program):
-    """Copies `TREE` into a new folder."""
+    """Copies a small tree into a new folder."""
 
     def step(self, number: int) -> str:
         _run("rsync", "-rt", f"{_SOURCE}/", f"{self.own}/{number}")
