@@ -19,9 +19,9 @@ from ctdbpy.host.ip.announcements import format_address
 from ctdbpy.host.ip.connections import attach_filter
 from ctdbpy.host.ip.tcp_probes import unreachable
 from ctdbpy.net.rpc import oncrpc
-from ctdbpy.services.nfs.handover import rpc_packets
+from ctdbpy.services.nfs import rpc_packets
 from ctdbpy.services.nfs.handover.core.model import Reclaims
-from ctdbpy.services.nfs.handover.rpc_packets import CALL, HEAD, REPLY
+from ctdbpy.services.nfs.rpc_packets import CALL, HEAD, REPLY
 
 _ETH_P_ALL: Final = 3
 _SO_RCVBUFFORCE: Final = 33

@@ -20,8 +20,8 @@ from ctdbpy.host.ip.announcements import format_address
 from ctdbpy.host.ip.connections import attach_filter
 from ctdbpy.host.ip.raw_packets import ETHERTYPE_IPV4, ETHERTYPE_IPV6
 from ctdbpy.net.rpc import oncrpc
-from ctdbpy.services.nfs.handover import rpc_packets
-from ctdbpy.services.nfs.handover.rpc_packets import ACCEPT, CALL, HEAD, REJECT, Instruction
+from ctdbpy.services.nfs import rpc_packets
+from ctdbpy.services.nfs.rpc_packets import ACCEPT, CALL, HEAD, REJECT, Instruction
 from ctdbpy.wire.xdr import XdrReader
 
 _COMPOUND: Final = 1
