@@ -1470,6 +1470,15 @@ NFS_CACHE_NEEDS_RESTART: Final = _code(
     "drain each such node in turn, restart its ctdbpyd, and resume it",
     risk=Risk.PROVEN,
 )
+NFS_WAITERS_SLEEP: Final = _code(
+    "nfs_waiters_sleep",
+    _WARNING,
+    "{problem}",
+    "NFS-Ganesha does not notice that a client of another node, or an SMB client, has freed a lock.",
+    "{fix}",
+    subject="version",
+    risk=Risk.POSSIBLE,
+)
 NFS_LOCKS_AT_RISK: Final = _code(
     "nfs_locks_at_risk",
     _WARNING,

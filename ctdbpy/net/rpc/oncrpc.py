@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""A small ONC-RPC client: single calls over TCP or UDP.
+"""A small ONC-RPC client: single calls over TCP or UDP, or several over one connection.
 
 Source: RFC 5531 (RPC), RFC 1833 (port mapper: version 2 for IPv4, 3 and 4 for all).
 """
@@ -118,6 +118,28 @@ def call(
     except ServiceError as error:
         kind, reason = type(error), str(error)
     raise kind(f"cannot call {service.name} at '{address}' by {transport}: {reason}")
+
+
+class Connection:
+    """A TCP connection to a service with a known port. `source` is as for `call`.
+
+    Its creation and its calls raise OSError, also after the timeout, and ServiceError.
+    """
+
+    def __init__(self, address: str, service: RpcService, *, source: str | None, timeout_s: float) -> None:
+        assert service.port is not None, "the caller knows the port"
+        self._service = service
+        self._timeout_s = timeout_s
+        self._socket = _connect(address, service.port, "tcp", source, timeout_s)
+
+    def call(self, procedure: int, arguments: bytes, credential: bytes = _AUTH_NONE) -> XdrReader:
+        """Call a procedure and return its result."""
+        xid = int.from_bytes(os.urandom(4), "big")
+        message = encode_call(xid, self._service, procedure, arguments, credential)
+        return _call_tcp(self._socket, xid, message, time.monotonic() + self._timeout_s)
+
+    def close(self) -> None:
+        self._socket.close()
 
 
 def port_of(address: str, service: RpcService, transport: str, *, timeout_s: float) -> int:

@@ -12,6 +12,7 @@ from ctdbpy.errors import ServiceError
 from ctdbpy.services.nfs import address_events, handover_client, rpc_checks
 from ctdbpy.services.nfs.export_gate import file_server_of
 from ctdbpy.services.nfs.local_state import is_forwarding
+from ctdbpy.services.nfs.servers import ganesha_waiters
 from ctdbpy.services.nfs.servers.base import NfsServer, ServerProfile
 from ctdbpy.services.nfs.servers.ganesha import Ganesha
 from ctdbpy.services.nfs.servers.selection import configured_server, custom_callout
@@ -33,6 +34,7 @@ def run(event: ScriptEvent) -> None:
             event.output.extend(_option_warnings(event, server))
             event.conditions.extend(server.configuration_warnings())
             if isinstance(server, Ganesha):
+                event.conditions.extend(ganesha_waiters.configuration_warnings(server))
                 event.conditions.extend(server.configuration().stale_cache_warnings(_watched_directories()))
         case "startup":
             _start(event, configured_server(event))

@@ -20,8 +20,8 @@ from ctdbpy.services.nfs import kerberos, setup
 from ctdbpy.services.nfs.export_gate import file_server_of
 from ctdbpy.services.nfs.export_table import Export
 from ctdbpy.services.nfs.local_state import is_forwarding, state_dir
-from ctdbpy.services.nfs.locking import nlm_forwarding
-from ctdbpy.services.nfs.servers import ganesha_acls, ganesha_cache
+from ctdbpy.services.nfs.locking import nlm_forwarding, waker
+from ctdbpy.services.nfs.servers import ganesha_acls, ganesha_cache, ganesha_waiters
 from ctdbpy.services.nfs.servers.base import NfsServer
 from ctdbpy.services.nfs.servers.ganesha import Ganesha
 from ctdbpy.services.nfs.servers.kernel import KernelServer
@@ -131,6 +131,8 @@ def write_file(event: ScriptEvent, server: NfsServer) -> None:
     """Update the server's file. If that fails, it keeps the old one, and the status has a warning."""
     with checks.tolerate_check_errors(event), checks.locked(state_dir(event) / "exports.lock"):
         _write_file(event, server)
+        if isinstance(server, Ganesha):
+            ganesha_waiters.configure(server)
 
 
 def withdraw(event: ScriptEvent, server: NfsServer) -> None:
@@ -148,6 +150,7 @@ def monitor(event: ScriptEvent, server: NfsServer) -> None:
         follow_accounts(event)
         if isinstance(server, Ganesha):
             event.conditions.extend(ganesha_cache.conditions(server))
+            event.conditions.extend(ganesha_waiters.conditions(server) + waker.conditions(event))
             exports = _WRITTEN.read(event) or []
             event.conditions.extend(ganesha_acls.check(server, exports))
     except (CtdbpyError, OSError) as error:

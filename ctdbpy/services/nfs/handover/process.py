@@ -37,6 +37,7 @@ from ctdbpy.services.nfs.handover.core.model import LOCK_NODE, is_address
 from ctdbpy.services.nfs.handover.daemon_link import DaemonLink
 from ctdbpy.services.nfs.handover.local_server import LocalServer
 from ctdbpy.services.nfs.locking.status_relay import StatusRelay
+from ctdbpy.services.nfs.locking.waker import Waker
 from ctdbpy.services.nfs.sentinel_locks import Sentinel
 from ctdbpy.services.runtime import checks, configured, log
 from ctdbpy.services.runtime.event import ScriptEvent
@@ -147,7 +148,7 @@ class HandoverProcess:
     def run(self) -> None:
         """Step the machine until it exits. Raises what a thread has raised."""
         relay, locker = StatusRelay(self._event), self._spawn(self._hold_sentinels)
-        for source in (self._follow_daemon, self._follow_database, self._follow_clients):
+        for source in (self._follow_daemon, self._follow_database, self._follow_clients, self._wake_waiters):
             self._spawn(source)
         for source in (self._local.watch, self._firewall.watch, self._accept_requests, relay.serve_forever):
             self._spawn(source)
@@ -287,6 +288,12 @@ class HandoverProcess:
             self._must_lock.wait(self._sentinels.pause_s(time.monotonic(), roles))
             self._must_lock.clear()
         self._sentinels.step(time.monotonic(), ())
+
+    def _wake_waiters(self) -> None:
+        def may_grant() -> bool:
+            return self._is_idle and self._machine.state.is_in_service
+
+        Waker(self._event, lambda: (self._local.server, self._local.lock_port), may_grant).serve_forever()
 
     def _sentinels_of(self, role: str) -> list[Sentinel]:
         return self._local.server.sentinels(role) if self._local.traits.release_timeout_s else []
