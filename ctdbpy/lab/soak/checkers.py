@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import math
 from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
@@ -10,7 +11,7 @@ from dataclasses import dataclass
 from itertools import groupby, pairwise
 from typing import Final, TypeVar
 
-from ctdbpy.lab.soak.history import Burst, History, Hold, Level, Size
+from ctdbpy.lab.soak.history import WAITER_RETRY_S, Burst, History, Hold, Level, Size
 
 #: The verdict may lag by a MonitorInterval and the time until a check counts as hung. This has a margin.
 VERDICT_LAG_S: Final = 35.0
@@ -18,6 +19,8 @@ VERDICT_LAG_S: Final = 35.0
 STANDSTILL_S: Final = 10.0
 #: A client works if it never waits for longer than this.
 _WAIT_MAX_S: Final = 3.0
+#: A Linux client that waits for a lock asks again within this time.
+NEXT_TRY_S: Final = 30.0
 #: By field of `Size`: how much it may grow while one daemon runs.
 _GROWTH_MAX: Final = {
     "memory_kb": 8 << 10,
@@ -60,6 +63,17 @@ def two_holders(history: History) -> Iterator[Violation]:
 def lost_locks(history: History) -> Iterator[Violation]:
     """No server refuses the reclaim of an NFS lock, or revokes one."""
     return (Violation(each.at_s, each.text) for each in history.lock_losses if not each.is_stolen)
+
+
+def sleeping_waiters(history: History) -> Iterator[Violation]:
+    """While nothing is broken, no server refuses a free lock to a waiter until the client's next try.
+
+    Refusals are counted, because a waiter gets none while it waits for a grace period.
+    """
+    for wait in history.waits:
+        refusals = [each for each in wait.refusals_s if not _has_fault(history, each, each)]
+        if (refused_s := len(refusals) * WAITER_RETRY_S) > NEXT_TRY_S:
+            yield Violation(wait.freed_s, f"{wait.client} was refused a free lock for {refused_s:.0f} s")
 
 
 def lost_sessions(history: History) -> Iterator[Violation]:
@@ -142,6 +156,7 @@ def crashes(history: History) -> Iterator[Violation]:
 CHECKERS: Final[dict[str, Callable[[History], Iterator[Violation]]]] = {
     "two holders": two_holders,
     "lost NFS locks": lost_locks,
+    "sleeping waiters": sleeping_waiters,
     "lost sessions": lost_sessions,
     "lost updates": lost_updates,
     "lost writes and commits": lost_writes,
@@ -200,9 +215,13 @@ def _stale_read(hold: Hold, expected: int, is_late: bool) -> Violation:
 
 def _is_undisturbed(history: History, since_s: float, until_s: float) -> bool:
     """Return whether there was no fault between two moments, and each client has worked all the time."""
-    if any(each.began_s < until_s and (each.healed_s or until_s) > since_s for each in history.bursts):
+    if _has_fault(history, since_s, until_s):
         return False
     return all(longest_wait_s(each, since_s, until_s) <= _WAIT_MAX_S for each in history.progress.values())
+
+
+def _has_fault(history: History, since_s: float, until_s: float) -> bool:
+    return any(each.began_s < until_s and (each.healed_s or math.inf) > since_s for each in history.bursts)
 
 
 def _holds_by_file(history: History) -> Iterable[list[Hold]]:

@@ -1,13 +1,17 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """What clients and observers have seen in a soak. Times are those of `time.monotonic`.
 
-Threads only append to the lists, and change only the `Hold` that they have made.
+Threads only append to the lists, and change only the `Hold` or `Wait` that they have made.
 """
 
 from __future__ import annotations
 
 from dataclasses import dataclass, field
 from enum import IntEnum
+from typing import Final
+
+#: A waiter's pause between two requests.
+WAITER_RETRY_S: Final = 2.0
 
 
 @dataclass(slots=True)
@@ -37,6 +41,19 @@ class LockLoss:
     at_s: float
     text: str
     is_stolen: bool
+
+
+@dataclass(slots=True)
+class Wait:
+    """An NFS client waits for a lock whose holder has freed it at `freed_s`. Nobody else wants that lock.
+
+    `refusals_s`: the answers since then that it is still taken. `ended_s`: the grant, or an error.
+    """
+
+    client: str
+    freed_s: float
+    refusals_s: list[float] = field(default_factory=list)
+    ended_s: float | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -138,6 +155,7 @@ class History:
     errors: list[tuple[float, str, str]] = field(default_factory=list)
     holds: list[Hold] = field(default_factory=list)
     lock_losses: list[LockLoss] = field(default_factory=list)
+    waits: list[Wait] = field(default_factory=list)
     read_backs: list[ReadBack] = field(default_factory=list)
     arp_rounds: list[ArpRound] = field(default_factory=list)
     verdicts: list[Verdict] = field(default_factory=list)

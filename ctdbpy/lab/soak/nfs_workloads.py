@@ -2,7 +2,8 @@
 """The NFS clients of a soak.
 
 For each version and address there are a lock holder and its rival (`Lockers`), and an appender. The appenders
-of one version share a file: each locks it, asks for its size, and writes a record there.
+of one version share a file: each locks it, asks for its size, and writes a record there. `nfs_waiters` has
+the clients that wait for locks.
 """
 
 from __future__ import annotations
@@ -22,6 +23,7 @@ from ctdbpy.lab.bed import EXPORT, Bed
 from ctdbpy.lab.clients.nfs import MOUNTS, Nfs3Mount, NfsError, NfsHost, NfsMount, UnmountedError
 from ctdbpy.lab.clients.nfs.lockers import Lockers
 from ctdbpy.lab.soak.history import History, LockLoss, ReadBack
+from ctdbpy.lab.soak.nfs_waiters import NfsWaiters
 
 _LOCKERS_INTERVAL_S: Final = 0.5
 _APPEND_INTERVAL_S: Final = 1.0
@@ -45,6 +47,7 @@ class NfsWorkloads:
         self._read_addresses = itertools.cycle(bed.addresses)
         versions = bed.storage.failover_nfs_versions
         self._lockers = Lockers(bed, versions, interval_s=_LOCKERS_INTERVAL_S, log=self._on_problem)
+        self._waiters = NfsWaiters(bed, history, stopping, self._on_error)
         self._problems_s: dict[str, float] = {}
         self.appends: dict[int, list[tuple[str, int]]] = {version: [] for version in versions}
         self.errors: list[str] = []
@@ -55,7 +58,7 @@ class NfsWorkloads:
         return sum(len(each.reclaims_s) for each in self._lockers.mounts.values())
 
     def loops(self) -> Iterator[Callable[[], None]]:
-        """Start the holders and rivals, and yield one function for each appender."""
+        """Start the holders and rivals, and yield one function for each appender and each waiter."""
         self._hosts.callback(self._lockers.close)
         self._lockers.start()
         self._history.progress |= {str(each): times for each, times in self._lockers.progress.items()}
@@ -65,6 +68,8 @@ class NfsWorkloads:
             self._history.progress[name] = []
             host = self._hosts.enter_context(NfsHost(self._bed.lab, patience_s=math.inf))
             yield partial(self._run_appender, name, host, version, address)
+        self._hosts.callback(self._waiters.close)
+        yield from self._waiters.loops()
 
     def close(self) -> None:
         self._hosts.close()
@@ -111,10 +116,13 @@ class NfsWorkloads:
                         mount.close(file)
                     self._append(mount, version, self._history.progress[name])
                 except NfsError as error:
-                    self._history.errors.append((time.monotonic(), name, str(error)))
-                    if (text := f"{name} got {error}") not in self.errors:
-                        self._log(f"    {text}")
-                    self.errors.append(text)
+                    self._on_error(name, error)
+
+    def _on_error(self, name: str, error: NfsError) -> None:
+        self._history.errors.append((time.monotonic(), name, str(error)))
+        if (text := f"{name} got {error}") not in self.errors:
+            self._log(f"    {text}")
+        self.errors.append(text)
 
     def _append(self, mount: NfsMount, version: int, progress: list[float]) -> None:
         """The file stays open, since an open would make the server drop what it has cached."""

@@ -46,6 +46,9 @@ def results(soak: Soak) -> Iterator[tuple[str, str, bool | None]]:
             f"{len(each):,} appends by NFSv{version}" for version, each in nfs.appends.items()
         )
         yield "acknowledged by NFS", f"{appends}, {nfs.reclaims:,} reclaims", None
+        if waits_s := [each.ended_s - each.freed_s for each in history.waits if each.ended_s]:
+            median_s = statistics.median(waits_s)
+            yield "waits for a freed NFS lock", f"{len(waits_s):,}, {median_s:.1f} s (median)", None
         yield (
             "errors of NFS clients",
             f"{len(nfs.errors)}, first: {nfs.errors[0]}" if nfs.errors else "none",

@@ -215,6 +215,9 @@ class Soak:
                     if each == name and at_s > since_s
                 )
                 yield f"{name} does not work ({next(errors, 'no answer')})"
+        for wait in self.history.waits:
+            if wait.ended_s is None and wait.freed_s < recent_s:
+                yield f"{wait.client} does not get a free lock"
         granted = {
             each.file for each in self.history.holds[-200:] if each.granted_s > recent_s and each.written
         }

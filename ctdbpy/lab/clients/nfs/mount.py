@@ -119,8 +119,12 @@ class NfsMount(ABC):
         """Open a file by its path in the export. One that exists keeps its content."""
 
     @abstractmethod
-    def lock(self, file: NfsFile, offset: int = 0, length: int = 0) -> bool:
-        """Ask for a write lock; length 0 is up to the end. Returns False if another owner has it."""
+    def lock(self, file: NfsFile, offset: int = 0, length: int = 0, *, is_waiting: bool = False) -> bool:
+        """Ask for a write lock; length 0 is up to the end. Returns False if another owner has it.
+
+        is_waiting: ask as for a program that waits. The server may then queue the request, and the caller
+        has to repeat it until it succeeds.
+        """
 
     @abstractmethod
     def unlock(self, file: NfsFile, offset: int = 0, length: int = 0) -> None:

@@ -72,15 +72,16 @@ class Nfs3Mount(NfsMount):
         self.files.append(file)
         return file
 
-    def lock(self, file: NfsFile, offset: int = 0, length: int = 0) -> bool:
+    def lock(self, file: NfsFile, offset: int = 0, length: int = 0, *, is_waiting: bool = False) -> bool:
         for _ in self._attempts():
             with self._state_lock:
-                status = self._request_lock(file, offset, length, is_reclaim=False)
+                status = self._request_lock(file, offset, length, is_reclaim=False, is_waiting=is_waiting)
                 if status is _Nlm.GRANTED:
                     file.locks.add((offset, length))
             if status is not _Nlm.DENIED_GRACE_PERIOD:
                 break
-        if status not in (_Nlm.GRANTED, _Nlm.DENIED):
+        refusal = _Nlm.BLOCKED if is_waiting else _Nlm.DENIED
+        if status not in (_Nlm.GRANTED, refusal):
             raise NfsError(errno.ENOLCK, f"the lock got {status.name}")
         return status is _Nlm.GRANTED
 
@@ -171,10 +172,12 @@ class Nfs3Mount(NfsMount):
                     file.locks.discard(lock)
                     file.lost = f"its reclaim got {answer}"
 
-    def _request_lock(self, file: NfsFile, offset: int, length: int, *, is_reclaim: bool) -> _Nlm:
-        exclusive_without_waiting = uints(False, True)
+    def _request_lock(
+        self, file: NfsFile, offset: int, length: int, *, is_reclaim: bool, is_waiting: bool = False
+    ) -> _Nlm:
+        exclusive = uints(is_waiting, True)
         lock = self._describe_lock(file, offset, length)
-        return self._call_nlm(_LOCK, exclusive_without_waiting + lock + uints(is_reclaim, _OWN_STATE))
+        return self._call_nlm(_LOCK, exclusive + lock + uints(is_reclaim, _OWN_STATE))
 
     def _describe_lock(self, file: NfsFile, offset: int, length: int) -> bytes:
         owner = opaque(f"{file.owner}@{self.host.name}".encode()) + uint(file.owner)

@@ -39,7 +39,7 @@ _CLAIM_NULL, _CLAIM_PREVIOUS, _CLAIM_FH = 0, 1, 4
 _NO_CREATE, _CREATE_UNCHECKED = uint(0), uints(1, 0)
 _ACCESS_READ, _ACCESS_BOTH = 1, 3
 _ANONYMOUS_STATEID: Final = bytes(16)
-_WRITE_LOCK: Final = 2
+_WRITE_LOCK, _WAITING_WRITE_LOCK = 2, 4
 _TO_THE_END: Final = (1 << 64) - 1
 #: EXCHGID4_FLAG_SUPP_MOVED_REFER and BIND_PRINC_STATEID.
 _CLIENT_FLAGS: Final = 0x101
@@ -80,9 +80,10 @@ class Nfs4Mount(NfsMount):
         self._persist(attempt)
         return file
 
-    def lock(self, file: NfsFile, offset: int = 0, length: int = 0) -> bool:
+    def lock(self, file: NfsFile, offset: int = 0, length: int = 0, *, is_waiting: bool = False) -> bool:
+        kind = _WAITING_WRITE_LOCK if is_waiting else _WRITE_LOCK
         try:
-            self._with_state(file, lambda: self._request_lock(file, offset, length, is_reclaim=False))
+            self._with_state(file, lambda: self._request_lock(file, offset, length, kind, is_reclaim=False))
         except NfsError as error:
             if error.status != Status.DENIED:
                 raise
@@ -160,13 +161,15 @@ class Nfs4Mount(NfsMount):
         reply = self._in_session(_put(file.handle), self._opening(file, _NO_CREATE + claim))
         file.open_stateid, file.lock_stateid = _read_stateid(reply), b""
 
-    def _request_lock(self, file: NfsFile, offset: int, length: int, *, is_reclaim: bool) -> None:
+    def _request_lock(
+        self, file: NfsFile, offset: int, length: int, kind: int = _WRITE_LOCK, *, is_reclaim: bool
+    ) -> None:
         if file.lock_stateid:
             locker = uint(False) + file.lock_stateid + uint(0)
         else:
             owner = self._client_id + opaque(b"lock %d" % file.owner)
             locker = uints(True, 0) + file.open_stateid + uint(0) + owner
-        request = uints(_LOCK, _WRITE_LOCK, is_reclaim) + hypers(offset, length or _TO_THE_END) + locker
+        request = uints(_LOCK, kind, is_reclaim) + hypers(offset, length or _TO_THE_END) + locker
         reply = self._in_session(_put(file.handle), request) if is_reclaim else self._on_file(file, request)
         file.lock_stateid = _read_stateid(reply)
         file.locks.add((offset, length))

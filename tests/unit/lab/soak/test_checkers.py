@@ -19,6 +19,7 @@ from ctdbpy.lab.soak.history import (
     ReadBack,
     Size,
     Verdict,
+    Wait,
 )
 
 A, B = "10.78.0.200", "10.78.0.201"
@@ -52,6 +53,10 @@ def read_back(acknowledged, found):
     return History(read_backs=[ReadBack(0, "commits", "n0", frozenset(acknowledged), frozenset(found))])
 
 
+def refused(times_s, healed_s=10.0):
+    return History(waits=[Wait("the waiter", 5, list(times_s))], bursts=[Burst(1, 0, healed_s)])
+
+
 def reset(client, at_s, *undisturbed):
     return History(
         bursts=[Burst(3, 10, 20, 30, undisturbed=list(undisturbed))],
@@ -79,6 +84,7 @@ WRONG = {
     "a lock that is gone": ("two holders", held(replace(FIRST, is_taken=True))),
     "a rival with an NFS lock": ("two holders", History(lock_losses=[LockLoss(1, "granted", True)])),
     "a refused reclaim": ("lost NFS locks", History(lock_losses=[LockLoss(1, "NO_GRACE", False)])),
+    "a waiter that sleeps on a free lock": ("sleeping waiters", refused(range(6, 60, 2))),
     "a reset without an agent": ("lost sessions", reset("iSCSI", 15, "n0", "n1")),
     "a reset beside a failover": ("lost sessions", reset(A, 25, "n0")),
     "an old number": ("lost updates", held(FIRST, replace(SECOND, found=1))),
@@ -110,6 +116,10 @@ RIGHT = {
     "an unanswered write that happened": held(INTERRUPTED, replace(SECOND, found=3), THIRD),
     "an unanswered write that did not": held(INTERRUPTED, SECOND, THIRD),
     "a late write without fencing": held(*LATE_WRITE, stops_late_writes=False),
+    "a waiter until the server's next poll": refused(range(12, 24, 2)),
+    "a waiter during a fault": refused(range(6, 60, 2), healed_s=50.0),
+    "a waiter during a fault that lasts": refused(range(6, 60, 2), healed_s=None),
+    "a waiter around a grace period": refused([12, 14, 100, 102]),
     "an unacknowledged commit": read_back("ab", "abc"),
     "a move during one request": answered(("n0",), ("n0", "n1"), ("n1",), (), ("n0", "n1")),
     "OK just after a failure": judged(OK, working_until_s=90),
