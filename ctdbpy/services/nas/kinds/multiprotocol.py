@@ -92,5 +92,5 @@ def _note_locks(plan: Plan, export: Export, share: str, *, is_managed: bool) -> 
         )
     plan.note(
         f"{both}: byte-range locks hold between SMB and NFS, but SMB's share modes and Deny entries "
-        f"do not bind NFS clients; {caching}"
+        f"do not bind NFS clients; {caching}; SMB clients may get no notification of changes by NFS"
     )
