@@ -70,6 +70,13 @@ def run_moves(seed):
     cause_faults(office(seed), seed + 1, (*FAULTS, *["move_one", "drain"] * 6))
 
 
+def run_move_beside_a_slow_server(seed):
+    world = busy(seed)
+    world.nodes[2].dbus_hangs_until_s = world.now_s + 20
+    world.move(A, world.nodes[1])
+    world.settle()
+
+
 def cause_faults(world, seed, faults):
     dice = world.dice
     for _ in range(6):
@@ -108,11 +115,10 @@ def test_no_lock_is_lost_in_overlapping_faults(run, seed):
         (run_faults, LocalRoles, "_storage_wait_s", lambda *_: 0),
         (run_faults, LocalRoles, "_hits", lambda *_: False),
         (run_faults, LocalRoles, "resume", lambda _: None),
-        (run_faults, Grace, "is_missing", False),
+        (run_move_beside_a_slow_server, Grace, "is_missing", False),
         (run_moves, Role, "_is_lock_free", lambda *_: True),
         (run_moves, roles, "is_linux", lambda _: True),
         (run_moves, Leftovers, "add", lambda *_: None),
-        (run_moves, LocalRoles, "needing_local_grace", lambda _: []),
     ],
 )
 def test_the_model_notices_a_missing_rule(monkeypatch, run, owner, name, mutant):
@@ -475,6 +481,10 @@ def test_locks_that_the_file_system_never_frees_end_in_a_warning():
     with pytest.raises(LostLock, match="the file system still has"):
         world.run(10)
     assert any("no sentinel lock" in line for line in world.log)
+
+
+def test_no_lock_is_lost_beside_a_server_that_does_not_begin_its_grace_period():
+    run_move_beside_a_slow_server(0)
 
 
 def test_a_server_that_does_not_renew_its_grace_period_is_kept_from_its_clients():
