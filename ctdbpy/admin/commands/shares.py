@@ -79,7 +79,7 @@ class SmbShare(Answer):
         deny: The users and @groups who may not connect, even if another list has them.
         admits_all: Users who are in none of its lists may connect.
         writes_through: smbd acknowledges a write only when the file system has stored it.
-        is_durable: `share continuous` has given it durable handles, and no persistent ones.
+        is_durable: Its durable handles can keep locks, and it has no persistent ones.
     """
 
     share: str
@@ -176,7 +176,7 @@ def list_(cluster: Cluster) -> SmbShares:
                 is_browseable=each["is_browseable"],
                 allow=tuple(wanted.allow if wanted.valid_users == each["allow"] else each["allow"]),
                 is_continuous=each["is_continuous"],
-                is_durable=document.is_on(Continuous(each["share"])) and not each["is_continuous"],
+                is_durable=each.get("is_durable", False) and not each["is_continuous"],
                 writes_through=each.get("writes_through", False),
                 is_managed=each["is_managed"],
                 size_bytes=usage.size_bytes,

@@ -62,7 +62,7 @@ class PlacementReasons:
                 owner = pnn
             if placement.waits_for is not None:
                 # As its owner, that node gets the address in a later run, also of another leader.
-                if known is None or (known.pnn, _owner(known)) != (pnn, placement.waits_for):
+                if known is None or (known.text, _owner(known)) != (placement.reason, placement.waits_for):
                     self.record_move(address, pnn, placement.reason, placement.waits_for)
             elif known is None or known.pnn != pnn or placement.is_move:
                 self.record_move(address, pnn, placement.reason, owner)

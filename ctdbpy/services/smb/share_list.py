@@ -15,7 +15,7 @@ from ctdbpy.services.runtime.domain_state import member_name
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.smb import configuration_cache, direct_shares, smbd
 from ctdbpy.services.smb.setup import SCRIPT, current_configuration
-from ctdbpy.services.smb.smb_conf import MANAGED, MODULES, SambaConfiguration, split_list
+from ctdbpy.services.smb.smb_conf import DURABLE_SHARE, MANAGED, MODULES, SambaConfiguration, split_list
 
 
 class ShareEntry(TypedDict):
@@ -36,6 +36,8 @@ class ShareEntry(TypedDict):
     is_checked: NotRequired[bool]
     modules: NotRequired[list[str]]
     writes_through: NotRequired[bool]
+    #: Its durable handles can keep locks.
+    is_durable: NotRequired[bool]
     #: The directory above, if the path depends on the user.
     parent: NotRequired[str]
     #: The VFS module with which smbd reaches it without a mount, and what the last health check has found.
@@ -107,6 +109,7 @@ def _describe(
         is_browseable=configuration.value(name, "browseable") == "yes",
         is_continuous=configuration.value(name, "continuous availability") == "yes",
         writes_through=configuration.writes_through(name),
+        is_durable=all(configuration.value(name, each) == text for each, text in DURABLE_SHARE.items()),
         is_managed=sections[name].get(MANAGED) == "yes",
         is_mounted=served is not None and not served.is_parent,
         is_checked=served is not None or is_probed,
