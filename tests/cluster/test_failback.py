@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 import json
-from contextlib import closing
+from contextlib import closing, contextmanager
 
 import pytest
 
@@ -52,6 +52,23 @@ def held(answer):
     return {each["path"].rpartition("/")[2]: each["holds"] for each in json.loads(answer)["holders"]}
 
 
+@contextmanager
+def replaced_smbstatus(bed, host, script):
+    """Inside the block, this line of shell runs in place of smbstatus. The real one is in /var/tmp."""
+    bed.lab.shell(
+        host,
+        f"""
+        cp /usr/bin/smbstatus /var/tmp
+        printf '%s\\n' '#!/bin/sh' '{script}' >/var/tmp/replaced
+        chmod +x /var/tmp/replaced; mount --bind /var/tmp/replaced /usr/bin/smbstatus
+        """,
+    )
+    try:
+        yield
+    finally:
+        bed.lab.shell(host, "umount -l /usr/bin/smbstatus; rm /var/tmp/replaced")
+
+
 def test_a_failback_waits_for_a_lock_and_comes_when_only_readers_are_left(bed, address):
     with closing(HandleClient(address, bed.share)) as client:
         client.close_file(client.open("read"))
@@ -73,31 +90,32 @@ def test_a_lock_that_comes_after_the_first_check_keeps_the_address_and_its_conne
     host = bed.host_of(address)
     # This smbstatus answers late, so that the test can take a lock when the answer is already known.
     late = '/var/tmp/smbstatus "$@"; test -e /run/checked && exit; touch /run/checked; sleep 1'
-    bed.lab.shell(
-        host,
-        f"""
-        cp /usr/bin/smbstatus /var/tmp
-        printf '%s\\n' '#!/bin/sh' '{late}' >/var/tmp/late
-        chmod +x /var/tmp/late; mount --bind /var/tmp/late /usr/bin/smbstatus
-        """,
-    )
-    try:
-        with closing(HandleClient(address, bed.share)) as client:
-            bed.cluster.tool("n2", "enable")
-            bed.lab.wait_for(host, "test -e /run/checked", timeout_s=TIMEOUT_S)
-            handle = client.open("late")
-            client.lock(handle)
-            wait_until(
-                "the node keeps it",
-                lambda: f"keeps {address}" in bed.cluster.log(host).read_text(),
-                timeout_s=30,
-            )
-            client.write(handle, b"mine")
-            client.lock(handle, smb.UNLOCK)
-            assert bed.host_of(address) == host
-            HandleClient(address, bed.share).close()
-    finally:
-        bed.lab.shell(host, "umount -l /usr/bin/smbstatus")
+    with replaced_smbstatus(bed, host, late), closing(HandleClient(address, bed.share)) as client:
+        bed.cluster.tool("n2", "enable")
+        bed.lab.wait_for(host, "test -e /run/checked", timeout_s=TIMEOUT_S)
+        handle = client.open("late")
+        client.lock(handle)
+        log = bed.cluster.log(host)
+        wait_until("the node keeps it", lambda: f"keeps {address}" in log.read_text(), timeout_s=30)
+        client.write(handle, b"mine")
+        client.lock(handle, smb.UNLOCK)
+        assert bed.host_of(address) == host
+        HandleClient(address, bed.share).close()
+    wait_for_failback(bed, address)
+
+
+def test_a_lock_that_smbstatus_leaves_out_keeps_the_address(bed, address):
+    """It does that if the file's record migrates meanwhile."""
+    host = bed.host_of(address)
+    blind = '/var/tmp/smbstatus "$@" | sed "/unlisted/d; /Locked files/d"; echo >>/run/checks'
+    with replaced_smbstatus(bed, host, blind), closing(HandleClient(address, bed.share)) as client:
+        client.close_file(client.open("unlisted"))
+        handle = client.connection.call(smb.create("unlisted", smb.READ, smb.OPEN)).handle
+        client.connection.call(smb.lock(handle, 0, 10, smb.LOCK_NOW))
+        fail_back(bed)
+        bed.lab.wait_for(host, "test $(wc -l </run/checks) -gt 3", timeout_s=TIMEOUT_S)
+        client.connection.call(smb.lock(handle, 0, 10, smb.UNLOCK))
+        assert bed.host_of(address) == host
     wait_for_failback(bed, address)
 
 

@@ -14,17 +14,20 @@ from ctdbpy.errors import ServiceError
 from ctdbpy.host.ip import connections
 from ctdbpy.host.ip.announcements import format_address
 from ctdbpy.host.ip.netlink import Netlink
-from ctdbpy.services.clients import holders, hot_files, locking, traffic
+from ctdbpy.services.clients import descriptors, holders, hot_files, locking, traffic
 from ctdbpy.services.clients.names import is_guess, matches_name, matches_path
 from ctdbpy.services.clients.smbstatus import SmbOpen, SmbStatus, join_path
 from ctdbpy.services.runtime import addresses, configured
 from ctdbpy.services.runtime.actions import action
 from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.services.smb import configuration_cache
 from ctdbpy.wire.records import db_id_of
 
 #: Rates are measured over this time.
 _SAMPLE_S: Final = 1.0
 _RANGES_MAX: Final = 5
+#: How often smbstatus is asked while it leaves out a file that the kernel knows to be open.
+_READS_MAX: Final = 3
 #: How long smbd may take to close a file. It does not answer, so smbstatus is polled.
 _CLOSE_TIMEOUT_S: Final = 5.0
 
@@ -197,7 +200,8 @@ def list_files(
 @action("clients.holding_processes", script="50.samba", needs_trust=False)
 def list_holding_processes(event: ScriptEvent) -> list[int]:
     """The pids of this node's smbds whose clients would lose something. The daemon asks before a failback."""
-    return sorted({int(each.process.partition(":")[2]) for each in _holding_handles(event, SmbStatus())})
+    handles, doubtful = _holding_handles(event, SmbStatus())
+    return sorted({_pid_of(each) for each in handles} | doubtful)
 
 
 @action("clients.holders", script="50.samba", needs_trust=False)
@@ -211,7 +215,7 @@ def list_holders(event: ScriptEvent, *, address: str, limit: int) -> HolderRows:
         return HolderRows(rows=[], total=0)
     status = SmbStatus()
     found = []
-    for handle in _holding_handles(event, status):
+    for handle in _holding_handles(event, status)[0]:
         endpoints = [
             each for session in status.sessions.get(handle.process, []) for each in session.endpoints
         ]
@@ -284,10 +288,30 @@ def _connect(event: ScriptEvent) -> Connection:
     return Connection(configured.daemon_socket(event), timeout_s=10.0)
 
 
-def _holding_handles(event: ScriptEvent, status: SmbStatus) -> list[SmbOpen]:
+def _holding_handles(event: ScriptEvent, status: SmbStatus) -> tuple[list[SmbOpen], set[int]]:
+    """This node's handles that would lose something, and the pids that may have such a handle unlisted."""
     with _connect(event) as daemon:
         pnn = daemon.pnn
-    return [each for each in status.read_opens() if _node_of(each.process) == pnn and holders.held_by(each)]
+    configuration = configuration_cache.load(event)
+    directories = [each.directory for each in configuration.shares()] if configuration else []
+    before = descriptors.read(directories)
+    handles: dict[tuple[str, str], SmbOpen] = {}
+    for _ in range(_READS_MAX):
+        handles |= {
+            (each.handle, each.path): each for each in status.read_opens() if _node_of(each.process) == pnn
+        }
+        listed = {(_pid_of(each), each.file_name.rpartition("/")[2]) for each in handles.values()}
+        now = descriptors.read(directories)
+        unlisted = {each for each in now if (each.pid, each.name) not in listed}
+        # A file that was opened meanwhile is no reason for another try, or a busy node would need them all.
+        if unlisted.isdisjoint(before):
+            break
+    doubtful = {each.pid for each in now if each.is_writable or each in unlisted}
+    return [each for each in handles.values() if holders.held_by(each)], doubtful
+
+
+def _pid_of(handle: SmbOpen) -> int:
+    return int(handle.process.partition(":")[2])
 
 
 def _node_of(process: str) -> int | None:

@@ -3,8 +3,13 @@
 
 from __future__ import annotations
 
+import os
+from contextlib import ExitStack
+from pathlib import Path
+
 import pytest
 
+from ctdbpy.services.clients import descriptors
 from ctdbpy.services.clients.holders import held_by
 from ctdbpy.services.clients.smbstatus import SmbOpen
 
@@ -29,3 +34,23 @@ READ, WRITE, DELETE, ATTRIBUTES = 0x120089, 0x12019F, 0x10080, 0x80
 )
 def test_only_a_reader_that_shares_the_file_has_nothing_to_lose(access, deny, oplock, locks, held):
     assert held_by(SmbOpen("0:7", 1000, "/fs", "a", "a", access, deny, oplock, 0, locks)) == held
+
+
+def test_the_kernel_names_the_files_of_shares_that_are_open_for_their_data(tmp_path):
+    (tmp_path / "share/folder").mkdir(parents=True)
+    (tmp_path / "link").symlink_to("share")
+    with ExitStack() as stack:
+        for name, flags in (
+            ("share/folder/read", os.O_CREAT | os.O_RDONLY),
+            ("share/written", os.O_CREAT | os.O_WRONLY),
+            ("share/written", os.O_PATH),
+            ("share/folder", os.O_DIRECTORY),
+            ("share/locking.tdb.0", os.O_CREAT | os.O_RDWR),
+            ("shared", os.O_CREAT | os.O_RDWR),
+        ):
+            stack.callback(os.close, os.open(tmp_path / name, flags))
+        (tmp_path / "share/written").unlink()
+        found = descriptors.read([f"{tmp_path}/link"], Path("/proc/self/comm").read_text().strip())
+    assert found == {
+        descriptors.Descriptor(os.getpid(), *each) for each in (("read", False), ("written", True))
+    }
