@@ -3,13 +3,14 @@
 
 Three Linux machines mount the test bed with default options, each at its own address. An event hits the first
 address. The programs run there and at the second address, and probes measure a bystander's open and lock. All
-rounds of a daemon use one bed, and each round has new folders. ctdbd serves only SMB. A round takes about a
-minute.
+rounds of a daemon use one bed, and each round has new folders. ctdbd serves only SMB. A round takes one to
+five minutes.
 """
 
 from __future__ import annotations
 
 import argparse
+import itertools
 import os
 import shutil
 import signal
@@ -36,6 +37,8 @@ from ctdbpy.lab.stack import StackSpec, images
 _LOGS: Final = Path(__file__).resolve().parents[2] / ".dev/programs"
 _DAEMONS: Final = {"debian": "ctdbd", "ctdbpy": "ctdbpyd"}
 _PORTS: Final = {"smb": 445, "nfs": 2049}
+#: They open thousands of paths, which smbd resolves on ceph-fuse one after the other.
+_SLOW_BY_SMB: Final = ("git", "rsync")
 _SETS: Final = {"all": workload.ALL, "no-locks": workload.WITHOUT_LOCKS}
 
 
@@ -125,7 +128,10 @@ def _run_round(
     if has_nfs:
         bed.wait_no_grace()
     chosen = dict.fromkeys([*_expand(programs), *workload.PROBES])
-    with Workload(bed, clients, chosen, pause_s=given.pause, patience_s=given.patience) as work:
+    skipped = list(itertools.product(("smb", WRITE_THROUGH), _SLOW_BY_SMB)) if given.quick else []
+    with Workload(
+        bed, clients, chosen, skipped=skipped, pause_s=given.pause, patience_s=given.patience
+    ) as work:
         before = scene.places()
         scene.forget()
         with work.event():
@@ -186,6 +192,7 @@ def _parser() -> argparse.ArgumentParser:
         metavar="LIST",
         help="programs and sets, with commas (default: all); each further --programs gets rounds of its own",
     )
+    add("--quick", action="store_true", help="no git and rsync by SMB, which take minutes on two cores")
     add("--only", choices=FLAVOURS, help="only this daemon")
     add("--samba", choices=images.RELEASES, default="4.25", help="its version (default: %(default)s)")
     add(

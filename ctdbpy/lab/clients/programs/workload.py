@@ -85,6 +85,7 @@ class Workload:
 
     - clients: by side, which is "affected", "other" or "third". All need the same mounts.
     - programs: keys of `worker.PROGRAMS`. Each runs on those of its sides that are given.
+    - skipped: pairs of a protocol and a program that does not run on it.
     - pause_s: between two runs of git, tar or rsync.
     - patience_s: how long the programs may take to begin, to go on after an event, and to end.
     """
@@ -95,6 +96,7 @@ class Workload:
         clients: Mapping[str, LinuxClient],
         programs: Collection[str] = ALL,
         *,
+        skipped: Collection[tuple[str, str]] = (),
         pause_s: float = 5.0,
         patience_s: float = 150.0,
     ) -> None:
@@ -106,7 +108,7 @@ class Workload:
         self._steps: dict[Job, list[Step]] = {
             Job(protocol, side, program): []
             for protocol, side, program in itertools.product(self._mounts, clients, programs)
-            if side in worker.PROGRAMS[program].sides
+            if side in worker.PROGRAMS[program].sides and (protocol, program) not in skipped
         }
         self._clients = {side: clients[side] for side in sorted({job.side for job in self._steps})}
         self._lines_read = dict.fromkeys(self._clients, 0)
@@ -158,7 +160,8 @@ class Workload:
         self._set_flag(worker.STOP)
         self._wait_for(_has_ended)
         self.__exit__()
-        return Report([outcome for protocol in self._mounts for outcome in self._check(protocol)])
+        protocols = dict.fromkeys(job.protocol for job in self._steps)
+        return Report([outcome for protocol in protocols for outcome in self._check(protocol)])
 
     def _check(self, protocol: str) -> Iterator[Outcome]:
         lab, node, folder = self._bed.lab, self._live_node(), self._folder_on_nodes(protocol)
