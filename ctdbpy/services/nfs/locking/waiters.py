@@ -100,9 +100,12 @@ class Waiters:
         if waiter is None or (result := oncrpc.decode_reply(xid, message.data)) is None:
             return
         result.opaque()  # The cookie.
-        self.forget(waiter)
-        if result.uint() == BLOCKED and len(self) < WAITERS_MAX:
-            self._asked_s[waiter], self._due_s[waiter] = now_s, now_s + INTERVAL_S
+        if result.uint() != BLOCKED:
+            self.forget(waiter)
+        elif waiter in self._due_s or len(self) < WAITERS_MAX:
+            self._asked_s[waiter] = now_s
+            # A retry must not put it off, or a client that asks often would never be due.
+            self._due_s.setdefault(waiter, now_s + INTERVAL_S)
 
 
 def _parse_call(procedure: int, message: Message) -> tuple[Waiter, bool]:

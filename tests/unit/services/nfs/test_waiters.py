@@ -83,6 +83,13 @@ def test_only_a_request_that_this_hosts_server_still_has_in_its_queue_is_a_waite
     assert not noted(*messages)
 
 
+def test_a_client_that_asks_often_is_due_all_the_same():
+    found = noted(call(), reply(BLOCKED))
+    for message in (call(xid=2), reply(BLOCKED, xid=2)):
+        found.note(message, waiters.INTERVAL_S - 0.1)
+    assert found.take_due(waiters.INTERVAL_S, 9)
+
+
 def test_a_message_that_is_cut_short_is_ignored():
     for size in range(HEAD.size, len(call().data)):
         assert not noted(replace(call(), data=call().data[:size]), reply(BLOCKED))
