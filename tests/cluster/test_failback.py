@@ -91,14 +91,15 @@ def test_a_lock_that_comes_after_the_first_check_keeps_the_address_and_its_conne
     # This smbstatus answers late, so that the test can take a lock when the answer is already known.
     late = '/var/tmp/smbstatus "$@"; test -e /run/checked && exit; touch /run/checked; sleep 1'
     with replaced_smbstatus(bed, host, late), closing(HandleClient(address, bed.share)) as client:
+        # The first check would find the descriptor of a file that is opened late.
+        client.close_file(client.open("late"))
+        handle = client.connection.call(smb.create("late", smb.READ, smb.OPEN)).handle
         bed.cluster.tool("n2", "enable")
         bed.lab.wait_for(host, "test -e /run/checked", timeout_s=TIMEOUT_S)
-        handle = client.open("late")
-        client.lock(handle)
+        client.connection.call(smb.lock(handle, 0, 10, smb.LOCK_NOW))
         log = bed.cluster.log(host)
         wait_until("the node keeps it", lambda: f"keeps {address}" in log.read_text(), timeout_s=30)
-        client.write(handle, b"mine")
-        client.lock(handle, smb.UNLOCK)
+        client.connection.call(smb.lock(handle, 0, 10, smb.UNLOCK))
         assert bed.host_of(address) == host
         HandleClient(address, bed.share).close()
     wait_for_failback(bed, address)
