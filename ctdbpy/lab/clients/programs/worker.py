@@ -302,6 +302,8 @@ class Holder(Program):
 
     def _gets_lock(self) -> bool:
         with open(os.open(self.common, os.O_RDWR | os.O_CREAT, 0o666), "r+b", buffering=0) as file:
+            if not os.fstat(file.fileno()).st_size:
+                return False  # The holder writes once it has the lock. Until then the lock is free.
             try:
                 fcntl.lockf(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
             except OSError as error:
