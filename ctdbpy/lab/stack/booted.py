@@ -405,7 +405,10 @@ class BootedLab:
             timeout_s=_PROVISION_TIMEOUT_S,
         )
         self.client.wait_for(f"host -t srv _ldap._tcp.{domain.REALM}")
-        self.client.wait_for(f"smbclient -L {controller.public} -U Administrator%{domain.ADMIN_PASSWORD}")
+        login = f"-U Administrator%{domain.ADMIN_PASSWORD}"
+        self.client.wait_for(f"smbclient -L {controller.public} {login}")
+        # The LDAP server listens only when it has made its TLS keys.
+        controller.wait_for(f"samba-tool user list -H ldap://{controller.public} {login}")
 
     def _create_cephfs(self) -> None:
         self.ceph.wait_for("systemctl is-active multi-user.target")
