@@ -60,6 +60,7 @@ from ctdbpy.core.messaging.routing import ControlRouter
 from ctdbpy.core.procedures import Runner
 from ctdbpy.core.records.attaches import Attaches
 from ctdbpy.core.records.commits import Commits
+from ctdbpy.core.records.directories import Directories
 from ctdbpy.core.records.freezes import Freezes
 from ctdbpy.core.records.histories import Histories
 from ctdbpy.core.records.lock_holders import FreezeBlockers
@@ -159,6 +160,7 @@ class Components:
         self.seqnums = Seqnums(state, self.routing)
         self.traverses = Traverses(state, self.routing, self.jobs)
         self.vacuum = Vacuum(state, self.runner, self.routing, self.jobs)
+        self.directories = Directories(state, self.routing, self.jobs, self.freezes, self.vacuum)
         self.addresses: LocalAddresses = LocalAddresses(state, self.runner, self.events.run)
         self.address_repair = AddressRepair(state, self.runner, self.addresses)
         self.connections = TickleLists(state, self.routing, self.addresses.table)

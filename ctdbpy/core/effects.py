@@ -173,6 +173,17 @@ class JobKind(Enum):
     VACUUM_SCAN -                             parts: rec_data (key, header) of empty records owned here
     FREELIST_SIZE  -                             last: u32 free areas in the file, adjacent ones merged
     REPACK      -                             -      rewrite the file without them, if that is quick
+
+    The jobs of a directory rebuild (`store.directory`) have only a last answer:
+
+    SCAN_COPIES      `DirectoryPlan`          `RangeRequests`
+    LEARN_RANGES     ranges with lmasters     -
+    NEXT_REPORTS     -                        `Batches` of reports; none after the last
+    ADD_REPORT       a report of node `pnn`   -
+    NEXT_ORPHANS     -                        `Batches` of keys; none if all orphans are here
+    READ_COPIES      keys                     the first of their records
+    ADD_ORPHANS      records of node `pnn`    -
+    STORE_DIRECTORY  -                        -      write the result in the open transaction
     """
 
     UPDATE = "update"
@@ -196,6 +207,14 @@ class JobKind(Enum):
     VACUUM_SCAN = "vacuum_scan"
     FREELIST_SIZE = "free_areas"
     REPACK = "repack"
+    SCAN_COPIES = "scan copies"
+    LEARN_RANGES = "learn ranges"
+    NEXT_REPORTS = "next reports"
+    ADD_REPORT = "add report"
+    NEXT_ORPHANS = "next orphans"
+    READ_COPIES = "read copies"
+    ADD_ORPHANS = "add orphans"
+    STORE_DIRECTORY = "store directory"
 
 
 @dataclass(frozen=True, slots=True)

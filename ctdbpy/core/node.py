@@ -122,6 +122,9 @@ class Node:
                 components.flag_reasons.set_clock(wall_offset_s)
             case inputs.ClientConnected(client_id, pid, uid, program):
                 self.state.clients[client_id] = Client(client_id, pid, uid, program)
+                if program.startswith("smbstatus"):
+                    # It reads each lease in the cluster once, which would take them all from their users.
+                    self.state.records.set_observer(client_id)
                 return self._has_joined
             case inputs.ClientGone(client_id):
                 self._client_gone(client_id)
@@ -368,6 +371,8 @@ class Node:
         state = self.state
         database = state.databases.get(fault.db_id)
         where = f"{database.name!r}" if database else f"database {fault.db_id:#010x}"
+        if database is not None and fault.kind in ("dmaster", "unstorable"):
+            database.full_rebuild_reason = "its file may be damaged"
         if fault.kind == "dmaster":
             text = fault.text or (
                 f"this node and node {fault.pnn} disagree on the dmaster of a record in {where} "

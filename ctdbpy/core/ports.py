@@ -26,6 +26,15 @@ class RecordEngine(Protocol):
         has_ranges: the lmaster of a range of keys is the node that uses it first (docs/decisions/033).
         """
 
+    def assign_ranges(self, numbers: bytes, pnn: int) -> bytes:
+        """Give those ranges that have no lmaster to node `pnn`, or to this one if that is not in the map.
+
+        Returns pairs of a range and its lmaster. All numbers are u32. Raises ProtocolError.
+        """
+
+    def learn_ranges(self, pairs: bytes) -> None:
+        """Note what `assign_ranges` has returned on other nodes. Raises ProtocolError."""
+
     def set_nodes(self, flags: tuple[int, ...]) -> None:
         """Flags of each configured node, by pnn: for broadcasts, and to refuse calls while inactive."""
 
@@ -97,6 +106,9 @@ class RecordEngine(Protocol):
     def set_push_targets(self, pnns: tuple[int, ...], older: tuple[int, ...]) -> None:
         """Set the other nodes that a push waits for. `older`: those that do not know PUSH_RECORD_STORE."""
 
+    def has_pushes(self, db_id: int) -> bool:
+        """True if this node has sent or stored a pushed record of this database since it started."""
+
     def tdb_seqnum(self, db_id: int) -> int:
         """The number of changes to the file, as counted by libtdb."""
 
@@ -129,11 +141,12 @@ class RecordEngine(Protocol):
         Returns True if it was deleted.
         """
 
-    def try_delete(self, db_id: int, key: bytes, rsn: int) -> bool:
+    def try_delete(self, db_id: int, key: bytes, rsn: int, keeps_header: bool) -> bool:
         """Delete this node's stale copy of a record, because the record's lmaster asks (TRY_DELETE_RECORDS).
 
         Returns True if there is no copy (any more). Returns False, and does nothing, if the chain is locked,
         the copy has a higher rsn or read-only flags, or this node is its dmaster.
+        keeps_header: delete only the data (TRY_EMPTY_RECORDS).
         """
 
     def vacuum_fetch(self, db_id: int, key: bytes) -> None:
@@ -171,6 +184,9 @@ class RecordEngine(Protocol):
 
     def has_srvid(self, client_id: int, srvid: int) -> bool:
         """True if this client has registered the srvid."""
+
+    def set_observer(self, client_id: int) -> None:
+        """From now on, this client's reads leave the records with their owners."""
 
     def defer_calls(self, client_id: int) -> None:
         """Queue the client's new calls for records, until `resume_calls`."""

@@ -38,6 +38,7 @@ from ctdbpy.wire.constants import (
     RunState,
     flag_names,
 )
+from ctdbpy.wire.directory import DirectoryPlan
 from ctdbpy.wire.link_security import LinkStates
 from ctdbpy.wire.lock_holders import LockHolders
 from ctdbpy.wire.profiles import Profile
@@ -170,6 +171,12 @@ class Peer:
     def is_active(self) -> bool:
         return not int.__and__(self.flags, _INACTIVE)
 
+    @property
+    def is_drained(self) -> bool:
+        """True if it is disabled and stopped, as at the end of a drain, and neither banned nor lost."""
+        is_disabled = bool(self.flags & NodeFlag.PERMANENTLY_DISABLED)
+        return is_disabled and self.flags & NodeFlag.INACTIVE == NodeFlag.STOPPED
+
 
 @dataclass(slots=True)
 class Client:
@@ -186,6 +193,8 @@ class Client:
     connections: list[Connection] = field(default_factory=list)
     #: It has had a connection at a public address.
     has_served: bool = False
+    #: It has had a connection at another address, which does not end when this node leaves the cluster.
+    has_fixed_address: bool = False
     #: By database: how many persistent updates of the old kind this client has open.
     updates: dict[int, int] = field(default_factory=dict)
     #: The databases whose transaction lock this client held when the node last checked.
@@ -228,6 +237,10 @@ class Database:
     #: If this node was banned or stopped with this copy: the copy's generation then. Unset when a recovery
     #: replaces the copy.
     inactive_generation: int = INVALID_GENERATION
+    #: Why the next recovery has to rebuild all of this volatile database, and not only its directory.
+    full_rebuild_reason: str = ""
+    #: The directory rebuild that this node has prepared, until its recovery ends. Any node may commit it.
+    prepared: DirectoryPlan | None = None
     counts_seqnum: bool = False
     #: The client that waits for its TRANS3_COMMIT, 0 if there is none.
     committing: int = 0
@@ -508,6 +521,9 @@ class State:
         self.recmode = mode
         if mode is RecoveryMode.ACTIVE:
             self.recovering_since_s = self.now_s
+        else:
+            for database in self.databases.values():
+                database.prepared = None
         self.membership.drop_map()
         self.records.set_recovery(mode is RecoveryMode.ACTIVE)
 
@@ -535,6 +551,7 @@ class State:
     def shut_out(self, pnns: frozenset[int]) -> None:
         """The current generation continues without these remote nodes, which have been members of it."""
         self.sites.shut_out = (self.generation, pnns)
+        self.require_full_rebuild("records of remote nodes were reclaimed")
         self.records.shut_out(tuple(sorted(pnns)))
 
     def shut_out_nodes(self) -> frozenset[int]:
@@ -547,8 +564,17 @@ class State:
         # If this node was banned or stopped during the commit, other nodes can still use the result.
         is_inactive_copy = self.is_inactive and database.is_volatile
         database.inactive_generation = generation if is_inactive_copy else INVALID_GENERATION
+        if generation not in (INVALID_GENERATION, database.generation):
+            database.full_rebuild_reason = ""
+            if database.prepared is not None and database.prepared.generation != generation:
+                database.prepared = None
         database.generation = generation
         self.records.set_db_generation(database.db_id, generation)
+
+    def require_full_rebuild(self, reason: str) -> None:
+        """The next recovery has to rebuild all databases in full."""
+        for database in self.databases.values():
+            database.full_rebuild_reason = reason
 
     def request_recovery(self, reason: str) -> None:
         """The cluster is not consistent: ask for a recovery. The leader learns of it by the recovery mode."""

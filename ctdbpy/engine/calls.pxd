@@ -25,6 +25,8 @@ cdef enum:
     CALL_WANT_READONLY = 4
     CALL_READ_IN_PLACE = 0x10000
     CALL_IF_EMPTY = 0x20000
+    # Ours: CALL_READ_IN_PLACE for FETCH_WITH_HEADER. With that flag, older releases would send no header.
+    CALL_HEADER_IN_PLACE = 0x40000
 
 cdef enum CallId:
     CALL_NULL = 0xFF000001

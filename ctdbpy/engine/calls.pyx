@@ -60,7 +60,8 @@ cdef class PendingCalls(PacketQueues):
 
         client_id: the client that made the call; 0 if the engine itself did.
         """
-        cdef uint32_t slot, flags = load32(p + AT_CALL_FLAGS) & ~<uint32_t>CALL_READ_IN_PLACE
+        cdef uint32_t slot, own_flags = CALL_READ_IN_PLACE | CALL_HEADER_IN_PLACE
+        cdef uint32_t flags = load32(p + AT_CALL_FLAGS) & ~own_flags
         cdef PendingCall *pending
         cdef Conn *conn
         cdef char *q
@@ -89,10 +90,10 @@ cdef class PendingCalls(PacketQueues):
         if conn != NULL:
             conn.waiting += 1
             conn.waiting_bytes += n
-        pending.in_place = not self.remote.empty() and self.may_read_in_place(db, conn, pending)
+        pending.in_place = self.may_read_in_place(db, conn, pending)
         if pending.in_place:
             # The answer may be too old for a later call, so queueing behind this one would gain nothing.
-            flags |= CALL_READ_IN_PLACE
+            flags |= CALL_READ_IN_PLACE if load32(p + AT_CALL_ID) == CALL_FETCH else CALL_HEADER_IN_PLACE
         elif self.fetch_collapse:
             self.keybuf.assign(key, keylen)
             db.in_flight[self.keybuf]
@@ -110,17 +111,20 @@ cdef class PendingCalls(PacketQueues):
         store32(q + AT_CALL_FLAGS, flags)
 
     cdef cbool may_read_in_place(self, Db *db, Conn *conn, PendingCall *pending) noexcept nogil:
-        """True if this node is remote, and the call can do with the data while the record stays where it is.
+        """True if the record stays where it is, and the call gets only its content.
 
-        A client that also locks records needs the record here: smbd caches the locks and leases of its open
-        files until the local TDB changes. It lists directories on a second connection, which only reads.
-        FETCH_WITH_HEADER needs the record, too, because smbd ignores an answer that names another dmaster.
+        That holds for all reads of an observer, and for some on a remote node. There, a client that also
+        locks records needs the record itself: smbd caches the locks and leases of its open files until the
+        local TDB changes. It lists directories on a second connection, which only reads.
 
-        Source: docs/decisions/020.
+        Source: docs/decisions/020 and 040.
         """
-        cdef uint32_t lmaster
-        if conn == NULL or conn.locks_records or pending.readonly \
-                or load32(pending.packet.data() + AT_CALL_ID) != CALL_FETCH:
+        cdef uint32_t lmaster, callid = load32(pending.packet.data() + AT_CALL_ID)
+        if conn == NULL or pending.readonly:
+            return False
+        if conn.is_observer:
+            return callid == CALL_FETCH or callid == CALL_FETCH_WITH_HEADER
+        if self.remote.empty() or conn.locks_records or callid != CALL_FETCH:
             return False
         # All lmasters are at the main site.
         lmaster = self.lmaster(db, pending.key.data(), <uint32_t>pending.key.size())

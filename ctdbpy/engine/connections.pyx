@@ -65,7 +65,7 @@ cdef class ConnectionTable:
             self.slots.push_back(conn)
         conn.kind = kind
         conn.fd = fd
-        conn.dirty = conn.blocked = conn.closing = conn.locks_records = False
+        conn.dirty = conn.blocked = conn.closing = conn.locks_records = conn.is_observer = False
         conn.packets_in = 0
         conn.waiting = 0
         conn.waiting_bytes = 0

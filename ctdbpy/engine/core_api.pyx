@@ -47,6 +47,14 @@ cdef tuple latency_tuple(Latency *latency):
     return (latency.num, latency.min, latency.max, latency.total)
 
 
+cdef cbool is_stale(Header *copy, uint64_t rsn, uint32_t pnn) noexcept:
+    """True if the copy on node `pnn` is no newer than an empty record with this rsn."""
+    if copy.dmaster == pnn or copy.flags & RO_FLAGS:
+        return False
+    # A pushed copy has the rsn from before its change, which may be that of the empty record.
+    return copy.rsn < rsn if copy.flags & PERSISTENT else copy.rsn <= rsn
+
+
 cdef size_t count_packets(unordered_map[string, deque[QueuedPacket]] *queues):
     cdef size_t count = 0
     it = queues.begin()
@@ -326,8 +334,8 @@ cdef class CoreApi(RemoteRecords):
         self.unlock(db, p, keylen)
         return deleted
 
-    def try_delete(self, uint32_t db_id, bytes key not None, uint64_t rsn):
-        """Delete this node's stale copy at the lmaster's request. True if no copy remains."""
+    def try_delete(self, uint32_t db_id, bytes key not None, uint64_t rsn, cbool keeps_header=False):
+        """Delete this node's stale copy, or only its data, at the lmaster's request. True if that is gone."""
         cdef Db *db = self.require_db(db_id)
         cdef Header stored
         cdef char *p = key
@@ -339,14 +347,14 @@ cdef class CoreApi(RemoteRecords):
                 or not self.lock(db, p, keylen):
             return False
         found = self.read(db, p, keylen, &stored)
-        if found == RECORD_FOUND and stored.flags & PERSISTENT:
-            # A pushed copy has the rsn from before its change, which may be that of the empty record.
-            stored.rsn += 1
-        # Absent includes data that is shorter than a header. That is deleted, too.
-        if found == RECORD_ABSENT \
-                or (found == RECORD_FOUND and stored.rsn <= rsn and stored.dmaster != self.pnn
-                    and not stored.flags & RO_FLAGS):
+        if found == RECORD_ABSENT:
+            # That includes data that is shorter than a header.
             deleted = self.erase(db, p, keylen)
+        elif found == RECORD_FOUND and is_stale(&stored, rsn, self.pnn):
+            if keeps_header:
+                deleted = self.store_raw(db, p, keylen, &stored, NULL, 0)
+            else:
+                deleted = self.erase(db, p, keylen)
         self.unlock(db, p, keylen)
         return deleted
 

@@ -325,6 +325,11 @@ cdef class Engine(CoreApi):
                 return True
         return False
 
+    def set_observer(self, uint32_t client_id):
+        cdef Conn *conn = self.client(client_id)
+        if conn != NULL:
+            conn.is_observer = True
+
     def defer_calls(self, uint32_t client_id):
         self.deferred[client_id]
 

@@ -107,6 +107,7 @@ struct Conn {
     bool blocked = false;        // the last write was short; wait for EPOLLOUT
     bool closing = false;        // no more input; freed at the end of the turn
     bool locks_records = false;  // this client has asked for a record in order to lock it
+    bool is_observer = false;    // its reads never move a record
     std::string reason;
     std::vector<uint64_t> srvids;
     std::vector<uint64_t> tunnels;

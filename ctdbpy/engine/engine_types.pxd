@@ -47,7 +47,7 @@ cdef extern from "engine_types.hpp" namespace "ctdbpy" nogil:
         # Its name in C++ is `in`, a keyword in Python.
         Buffer inbound "in"
         Buffer out
-        cbool dirty, blocked, closing, locks_records
+        cbool dirty, blocked, closing, locks_records, is_observer
         string reason
         vector[uint64_t] srvids
         vector[uint64_t] tunnels

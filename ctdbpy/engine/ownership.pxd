@@ -22,7 +22,7 @@ cdef class Ownership(Delegation):
                           size_t n) noexcept nogil
     cdef int handle_node_call(self, char *p, size_t n, cbool queued) noexcept nogil
     cdef int serve_node(self, Db *db, const char *key, uint32_t keylen, char *p, size_t n) noexcept nogil
-    cdef void send_data(self, uint32_t requester, uint32_t reqid) noexcept nogil
+    cdef void send_data(self, uint32_t requester, uint32_t reqid, Header *header) noexcept nogil
     cdef void refuse(self, uint32_t requester, uint32_t operation, uint32_t reqid) noexcept nogil
     cdef void redirect(self, Db *db, const char *key, uint32_t keylen, uint32_t dmaster, char *p,
                        size_t n) noexcept nogil

@@ -22,9 +22,9 @@ from libcpp cimport bool as cbool
 from libcpp.string cimport string
 
 from ctdbpy.engine.calls cimport (
-    CALL_DATA, CALL_FETCH_WITH_HEADER, CALL_IF_EMPTY, CALL_NULL, CALL_READ_IN_PLACE, CALL_VACUUM,
-    CALL_WANT_READONLY, OP_REPLY_CALL, OP_REPLY_DMASTER, OP_REPLY_ERROR, OP_REQ_CALL, OP_REQ_DMASTER,
-    REPLY_CALL_DATA,
+    CALL_DATA, CALL_FETCH_WITH_HEADER, CALL_HEADER_IN_PLACE, CALL_IF_EMPTY, CALL_NULL, CALL_READ_IN_PLACE,
+    CALL_VACUUM, CALL_WANT_READONLY, HEADER_BYTES, OP_REPLY_CALL, OP_REPLY_DMASTER, OP_REPLY_ERROR,
+    OP_REQ_CALL, OP_REQ_DMASTER, REPLY_CALL_DATA,
 )
 from ctdbpy.engine.delegation cimport NOT_HANDLED, OP_INTERNAL, Delegation
 from ctdbpy.engine.engine_types cimport (
@@ -218,7 +218,12 @@ cdef class Ownership(Delegation):
                 self.call_answered = True
             return DONE
         if load32(p + AT_CALL_FLAGS) & CALL_READ_IN_PLACE:
-            self.send_data(requester, reqid)
+            self.send_data(requester, reqid, NULL)
+            return DONE
+        if load32(p + AT_CALL_FLAGS) & CALL_HEADER_IN_PLACE:
+            # Samba ignores an answer that names another dmaster. No node stores this header.
+            header.dmaster = requester
+            self.send_data(requester, reqid, &header)
             return DONE
         if load32(p + AT_CALL_FLAGS) & (CALL_VACUUM | CALL_IF_EMPTY) and self.datalen() > 0:
             # The record is in use. If it moved now, a traverse could miss it on both nodes.
@@ -242,17 +247,19 @@ cdef class Ownership(Delegation):
             self.make_sticky(db, key, keylen, self.sticky_us)
         return self.migrate_to(db, key, keylen, &header, requester, reqid)
 
-    cdef void send_data(self, uint32_t requester, uint32_t reqid) noexcept nogil:
-        """Answer a node's call with the data in self.record. That node keeps no copy."""
-        cdef uint32_t datalen = self.datalen()
-        cdef char *q = self.begin_node_packet(requester, OP_REPLY_CALL, <size_t>REPLY_CALL_DATA + datalen,
-                                              reqid, self.pnn)
+    cdef void send_data(self, uint32_t requester, uint32_t reqid, Header *header) noexcept nogil:
+        """Answer a node's call with a header, if given, and the data in self.record. It keeps no copy."""
+        cdef uint32_t datalen = self.datalen(), head = HEADER_BYTES if header != NULL else 0
+        cdef char *q = self.begin_node_packet(requester, OP_REPLY_CALL,
+                                              <size_t>REPLY_CALL_DATA + head + datalen, reqid, self.pnn)
         if q == NULL:
             return
         store32(q + AT_REPLY_STATUS, 0)
-        store32(q + AT_REPLY_DATALEN, datalen)
+        store32(q + AT_REPLY_DATALEN, head + datalen)
+        if header != NULL:
+            header.save(q + REPLY_CALL_DATA)
         if datalen > 0:
-            memcpy(q + REPLY_CALL_DATA, self.data(), datalen)
+            memcpy(q + REPLY_CALL_DATA + head, self.data(), datalen)
 
     cdef void refuse(self, uint32_t requester, uint32_t operation, uint32_t reqid) noexcept nogil:
         """Answer a node's call with status -1. The node retries after REPLY_ERROR, not after REPLY_CALL."""

@@ -55,6 +55,9 @@ cdef class RecordPushes(ControlForwarding):
         for pnn in pnns:
             self.push_targets[pnn] = PUSH_RECORD if pnn in older else PUSH_RECORD_STORE
 
+    def has_pushes(self, uint32_t db_id):
+        return self.pushed_dbs.count(db_id) > 0
+
     # -- arrival -------------------------------------------------------------------
 
     cdef void handle_client_control(self, Conn *conn, char *p, size_t n) noexcept nogil:

@@ -10,40 +10,36 @@ The table is divided into blocks, and the vnnmap names one node that assigns the
 Before a node handles a packet for a range that it does not know, it asks that node. If the range has no
 lmaster yet, it goes to the node that asks. The answer has the whole block.
 
-An assignment lasts until the next generation. Any node can become the lmaster of a range, because the
-recovery has stored every record on all nodes, and no record moves before its range is assigned.
+An assignment lasts until the next generation. A directory rebuild assigns all ranges that have records. After
+a full rebuild any node can become the lmaster of a range, because every record is on all nodes, and no record
+moves before its range is assigned.
 
 Source: docs/decisions/033; docs/internals/protocol.md.
 """
 
 from cython.operator cimport dereference
-from libc.stdint cimport uint16_t, uint32_t, uint64_t
+from libc.stdint cimport uint16_t, uint32_t
 from libc.string cimport memcpy
 from libcpp cimport bool as cbool
 from libcpp.deque cimport deque
 from libcpp.string cimport string
 
 from ctdbpy.engine.calls cimport CALL_DATA, OP_REQ_CALL, PendingCalls
-from ctdbpy.engine.engine_types cimport Db, QueuedPacket, load32, load64, store32, store64
+from ctdbpy.engine.engine_types cimport Db, QueuedPacket, load32, store32
 from ctdbpy.engine.fields cimport (
     AT_CALL_DATALEN, AT_CALL_DB_ID, AT_CALL_FLAGS, AT_CALL_HOPCOUNT, AT_CALL_ID, AT_CALL_KEYLEN, AT_REQID,
     AT_SRCNODE,
 )
 from ctdbpy.engine.records cimport DB_NON_VOLATILE
-from ctdbpy.store.libtdb cimport TDB_DATA, tdb_jenkins_hash
-from ctdbpy.store.samba_keys cimport AT_INODE, BRLOCK, FILE_ID_BYTES, GUID_BYTES, LEASE_KEY_BYTES, LEASES, LOCKING
+from ctdbpy.store.key_ranges cimport BLOCK, NO_RANGE, RANGES, assigner_index, range_number
 
-# All nodes must have the same values.
+from ctdbpy.errors import ProtocolError
+
 cdef enum:
-    INODE_BITS = 7
-    # Files and leases each have so many ranges, so that the many files do not use up those of the clients.
-    RANGES = 1 << 19
-    BLOCK = 256
     BLOCK_BYTES = 2 * BLOCK
     # These calls have no key, which is refused in a client's call. The request id is the range's number.
     CALL_GET_RANGE = 0x43540001
     CALL_SET_RANGES = 0x43540002
-    NO_RANGE = -1
 
 
 cdef class KeyRanges(PendingCalls):
@@ -60,25 +56,13 @@ cdef class KeyRanges(PendingCalls):
 
     cdef int range_of(self, Db *db, const char *key, uint32_t keylen) noexcept nogil:
         """The number of a key's range; NO_RANGE if the hash of the key decides on its lmaster."""
-        cdef unsigned char prefix[FILE_ID_BYTES]
-        cdef TDB_DATA data
         if not self.has_ranges or db.flags & DB_NON_VOLATILE:
             return NO_RANGE
-        data.dptr = prefix
-        if keylen == FILE_ID_BYTES and (db.db_id == LOCKING or db.db_id == BRLOCK):
-            data.dsize = FILE_ID_BYTES
-            memcpy(prefix, key, FILE_ID_BYTES)
-            store64(prefix + AT_INODE, load64(key + AT_INODE) >> INODE_BITS)
-            return tdb_jenkins_hash(&data) % RANGES
-        if keylen == LEASE_KEY_BYTES and db.db_id == LEASES:
-            data.dsize = GUID_BYTES
-            memcpy(prefix, key, GUID_BYTES)
-            return RANGES + tdb_jenkins_hash(&data) % RANGES
-        return NO_RANGE
+        return range_number(db.db_id, key, keylen)
 
     cdef uint32_t assigner(self, uint32_t number) noexcept nogil:
         """The node that assigns the lmaster of a range."""
-        return self.lmasters[number // BLOCK % self.lmasters.size()]
+        return self.lmasters[assigner_index(number, self.lmasters.size())]
 
     # -- on the node that needs a range ----------------------------------------------------------
 
@@ -160,3 +144,33 @@ cdef class KeyRanges(PendingCalls):
         store32(q + AT_CALL_DATALEN, datalen)
         if datalen > 0:
             memcpy(q + CALL_DATA, &self.range_lmasters[number // BLOCK * BLOCK], datalen)
+
+    # -- in a directory rebuild ------------------------------------------------------------------
+
+    def assign_ranges(self, bytes numbers not None, uint32_t pnn):
+        """`assign` many ranges. Returns pairs of a range and its lmaster. Raises ProtocolError."""
+        cdef const char *p = numbers
+        cdef uint32_t number, lmaster
+        cdef string pairs
+        cdef size_t i
+        for i in range(<size_t>len(numbers) // 4):
+            number = load32(p + 4 * i)
+            if not self.has_ranges or number >= 2 * RANGES or self.assigner(number) != self.pnn:
+                raise ProtocolError(f"cannot assign range {number}: this node does not assign it")
+            self.assign(number, pnn)
+            lmaster = self.range_lmasters[number] - 1
+            pairs.append(<char *>&number, 4)
+            pairs.append(<char *>&lmaster, 4)
+        return pairs
+
+    def learn_ranges(self, bytes pairs not None):
+        """Note what `assign_ranges` has returned on other nodes. Raises ProtocolError."""
+        cdef const char *p = pairs
+        cdef uint32_t number, lmaster
+        cdef size_t i
+        self.range_lmasters.resize(2 * RANGES)
+        for i in range(<size_t>len(pairs) // 8):
+            number, lmaster = load32(p + 8 * i), load32(p + 8 * i + 4)
+            if number >= 2 * RANGES or lmaster >= self.node_flags.size():
+                raise ProtocolError(f"cannot use node {lmaster} as the lmaster of range {number}")
+            self.range_lmasters[number] = <uint16_t>(lmaster + 1)

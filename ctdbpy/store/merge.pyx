@@ -7,7 +7,8 @@ arrive in this order, too, because a file is read chain by chain. So the records
 together in memory, both when copies are added and when the result is stored. With ten records to a chain,
 this is four times as fast as any other order.
 
-The copy with the highest rsn is the newest. On a tie, the dmaster's own copy wins.
+The copy with the highest rsn is the newest. On a tie, the dmaster's own copy wins. An lmaster's pointer is no
+copy: after a directory rebuild that only some nodes have committed, its record may have begun again at rsn 1.
 
 Source: docs/reference 7.10.
 """
@@ -21,6 +22,7 @@ from libc.string cimport memcmp, memcpy
 
 from ctdbpy.store.libtdb cimport TDB_DATA, tdb_context, tdb_hash_size, tdb_jenkins_hash, tdb_traverse_chain
 from ctdbpy.store.packed cimport get32
+from ctdbpy.store.storing cimport MIGRATED_WITH_DATA, is_pointer
 from ctdbpy.store.tdb cimport Tdb
 
 from ctdbpy.errors import ProtocolError
@@ -29,7 +31,6 @@ cdef enum:
     BUFFER_HEAD = 8
     RECORD_HEAD = 16
     HEADER_BYTES = 24
-    MIGRATED_WITH_DATA = 0x00010000
     BLOCK_BYTES = 1 << 20
 
 
@@ -113,6 +114,8 @@ cdef bint _put(
     cdef Record *previous = NULL
     cdef Record *record
     if datalen < HEADER_BYTES or keylen == 0:
+        return True
+    if is_pointer(get32(data + 16), get32(data + 8) == pnn, datalen == HEADER_BYTES):
         return True
     if table.heads == NULL:
         # Allocated lazily: a recovery has a table for each database, and many stay empty.

@@ -48,3 +48,8 @@ cdef inline StoreDecision decide_store(uint32_t flags, uint32_t dmaster, uint32_
         if is_empty:
             decision.needs_vacuum = True
     return decision
+
+
+cdef inline cbool is_pointer(uint32_t flags, cbool is_dmaster, cbool is_empty) noexcept nogil:
+    # A header that an lmaster keeps only to know the dmaster. It says nothing about the record's data.
+    return is_empty and not is_dmaster and not flags & MIGRATED_WITH_DATA

@@ -306,6 +306,33 @@ _SPECS: Final = (
     ),
     _live(Control.KEEP_EMPTY, "databases.TransDb", Nothing, "ours; an empty copy gets this generation"),
     _live(Control.PULL_LEFT_COPY, "databases.PullDbExt", U32, "ours; DB_PULL of a stopped node's old copy"),
+    _live(Control.GET_REBUILD_STATE, Nothing, "directory.RebuildState", "ours; what needs a full rebuild"),
+    _live(Control.REBUILD_DIRECTORY, "directory.DirectoryRequest", Nothing, "ours; one step; answers late"),
+    _live(
+        Control.CLAIM_RANGES,
+        "directory.DirectoryData",
+        "directory.DirectoryData",
+        "ours; the sender gets the free ones",
+    ),
+    _live(
+        Control.LOOK_UP_RANGES,
+        "directory.DirectoryData",
+        "directory.DirectoryData",
+        "ours; the receiver gets the free ones",
+    ),
+    _live(
+        Control.REPORT_COPIES,
+        "directory.DirectoryData",
+        "directory.DirectoryData",
+        "ours; keys and rsns for their lmaster",
+    ),
+    _live(
+        Control.FETCH_COPIES,
+        "directory.DirectoryData",
+        "directory.DirectoryData",
+        "ours; records that an lmaster adopts",
+    ),
+    _live(Control.TRY_EMPTY_RECORDS, "records.RecBuffer", "records.RecBuffer", "ours; the headers stay"),
     _live(Control.GET_COPY, U32, "histories.Copy", "ours; content and history of a frozen database"),
     _live(
         Control.SET_HISTORY,

@@ -47,6 +47,10 @@ VERIFIED_COPIES: Final = "verified-copies"
 UNDECIDED_COPIES: Final = "undecided-copies"
 #: Feature: the node keeps the histories of its databases.
 HISTORIES: Final = "histories"
+#: Feature: the node takes part in directory rebuilds. As leader, it waits for the records of a drained node.
+DIRECTORY_REBUILD: Final = "directory-rebuild"
+#: Feature: the node answers TRY_EMPTY_RECORDS.
+TWO_PASS_VACUUM: Final = "two-pass-vacuum"
 
 #: The field `storage` if other hosts have the same address for the file system.
 NO_ADDRESS: Final = "none"

@@ -31,6 +31,16 @@ from ctdbpy.wire.databases import (
     TraverseStart,
     TraverseStartExt,
 )
+from ctdbpy.wire.directory import (
+    Batch,
+    Batches,
+    DirectoryData,
+    DirectoryPlan,
+    DirectoryRequest,
+    RangeRequests,
+    RebuildReason,
+    RebuildState,
+)
 from ctdbpy.wire.events import EventStatus
 from ctdbpy.wire.extensions import (
     ConfigurationAction,
@@ -100,6 +110,8 @@ __all__ = [
     "U64",
     "AddrInfo",
     "BanState",
+    "Batch",
+    "Batches",
     "ClientPackets",
     "Codec",
     "CommitNotice",
@@ -116,6 +128,9 @@ __all__ = [
     "DbIdMap",
     "DbStatistics",
     "DbVacuum",
+    "DirectoryData",
+    "DirectoryPlan",
+    "DirectoryRequest",
     "DisableMessage",
     "Double",
     "EchoData",
@@ -152,9 +167,12 @@ __all__ = [
     "PublicIpList",
     "PullDbExt",
     "PushRecord",
+    "RangeRequests",
     "Reason",
     "ReasonReport",
     "Reasons",
+    "RebuildReason",
+    "RebuildState",
     "RecBuffer",
     "RecData",
     "Reclaim",

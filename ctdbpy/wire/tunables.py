@@ -394,6 +394,12 @@ class Tunables(Structure):
         "1: the node that first uses a range of inode numbers, or a client's leases, becomes their lmaster; "
         "the leader's value applies from the next recovery on",
     )
+    recover_full_rebuild: int = _tunable(
+        "RecoverFullRebuild",
+        0,
+        "flag",
+        "1: each recovery copies all records to all nodes, as under ctdbd; the leader's value applies",
+    )
 
     def get(self, name: str) -> int:
         """The value of a tunable by its case-insensitive name.

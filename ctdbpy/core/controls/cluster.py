@@ -51,6 +51,8 @@ async def _set_recmode(components: Components, request: ControlRequest, mode: in
     It becomes normal only if every database has the generation of the current map.
     """
     state = components.state
+    if mode == RecoveryMode.ACTIVE and (request.client is not None or request.control.client_id):
+        state.require_full_rebuild("a command has asked for the recovery")
     if mode == RecoveryMode.ACTIVE and request.client is None:
         # A recovery begins. It also satisfies all earlier requests for one.
         state.recovery_reason = ""

@@ -235,8 +235,10 @@ def _get_lmaster(components: Components, _request: ControlRequest, args: KeyData
     return ControlReply(data=U32.pack(UNKNOWN_PNN if lmaster < 0 else lmaster))
 
 
-def _try_delete(components: Components, _request: ControlRequest, buffer: RecBuffer) -> ControlReply:
-    return components.vacuum.try_delete(buffer, attached_database(components, buffer.db_id))
+def _try_delete(components: Components, request: ControlRequest, buffer: RecBuffer) -> ControlReply:
+    database = attached_database(components, buffer.db_id)
+    keeps_headers = request.control.opcode == Control.TRY_EMPTY_RECORDS
+    return components.vacuum.try_delete(buffer, database, keeps_headers=keeps_headers)
 
 
 def _vacuum_fetch(components: Components, _request: ControlRequest, buffer: RecBuffer) -> ControlReply:
@@ -275,6 +277,7 @@ HANDLERS: dict[Control, Handler] = {
     Control.SCHEDULE_FOR_DELETION: _schedule_deletion,
     Control.GET_LMASTER: _get_lmaster,
     Control.TRY_DELETE_RECORDS: _try_delete,
+    Control.TRY_EMPTY_RECORDS: _try_delete,
     Control.VACUUM_FETCH: _vacuum_fetch,
     Control.DB_VACUUM: _vacuum,
 }

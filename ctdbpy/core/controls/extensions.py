@@ -47,10 +47,10 @@ async def _get_db_generations(components: Components, _request: ControlRequest, 
 
 
 async def _get_left_generations(
-    components: Components, _request: ControlRequest, _value: None
+    components: Components, request: ControlRequest, _value: None
 ) -> ControlReply:
     await components.freezes.wait_for_commits()
-    databases = await components.freezes.inactive_copies()
+    databases = await components.freezes.inactive_copies(request.pnn)
     entries = (DbGeneration(each.db_id, each.inactive_generation) for each in databases)
     return ControlReply(data=DbGenerations(tuple(entries)).pack())
 

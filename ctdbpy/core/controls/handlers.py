@@ -43,3 +43,14 @@ def local_clients_only(action: Callable[[Components, ControlRequest, Any], Any])
         return action(components, request, value)
 
     return handle
+
+
+def daemons_only(action: Handler) -> Handler:
+    """A handler that refuses the requests of clients, on this node or another."""
+
+    def handle(components: Components, request: ControlRequest, value: Any) -> HandlerResult:
+        if request.client is not None or request.control.client_id:
+            return refuse("only a daemon may ask for this")
+        return action(components, request, value)
+
+    return handle

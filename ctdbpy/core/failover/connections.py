@@ -43,11 +43,12 @@ class TickleLists:
 
     def on_opened(self, client: Client, connection: Connection) -> str:
         """A local server serves this connection from now on. Returns why it must not, or ""."""
+        connection = canonical(connection)
+        entry = self._table.find(connection.dst.host)
+        client.has_fixed_address |= entry is None
         if not self._table.entries:
             # Without public addresses there is no node that could send a tickle for it.
             return ""
-        connection = canonical(connection)
-        entry = self._table.find(connection.dst.host)
         if entry is None:
             self._state.log(
                 LogLevel.INFO, f"{connection.dst.host} is not a public address: its clients get no tickles"

@@ -198,6 +198,9 @@ def reason_to_recover(
     expected = lmasters_of(views, leader)
     if tuple(sorted(own.lmasters)) != expected:
         return _describe_change(views, own.lmasters, expected)
+    if left := tuple(view.pnn for view in views if view.pnn in members and not view.is_active):
+        # Such a node is no lmaster, but it may own records.
+        return _describe_change(views, left, ())
     for view in active:
         if (view.generation, view.lmasters) != (own.generation, own.lmasters):
             return f"node {view.pnn} has another map (generation {view.generation})"

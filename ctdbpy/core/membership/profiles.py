@@ -19,6 +19,7 @@ from ctdbpy.wire.constants import Capability
 from ctdbpy.wire.profiles import (
     CLUSTER_PAUSE,
     DESIRED_STATE,
+    DIRECTORY_REBUILD,
     EARLY_COMMITS,
     GUARDED_FAILBACK,
     HEALTH_CHECKS,
@@ -26,6 +27,7 @@ from ctdbpy.wire.profiles import (
     PERSISTENT_HANDLES,
     PLANNED_CHANGES,
     SHARE_PURPOSES,
+    TWO_PASS_VACUUM,
     UNDECIDED_COPIES,
     VERIFIED_COPIES,
     Profile,
@@ -60,6 +62,8 @@ FEATURES: Final = (
     ARBITERS,
     CLUSTER_PAUSE,
     GUARDED_FAILBACK,
+    DIRECTORY_REBUILD,
+    TWO_PASS_VACUUM,
 )
 
 

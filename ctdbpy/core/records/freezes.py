@@ -24,6 +24,7 @@ from ctdbpy.core.records.lock_holders import FreezeBlockers
 from ctdbpy.core.state import Database, FreezeState, State
 from ctdbpy.wire.constants import INVALID_GENERATION, NodeFlag
 from ctdbpy.wire.lock_holders import LockHolders
+from ctdbpy.wire.profiles import DIRECTORY_REBUILD
 from ctdbpy.wire.records import EMPTY_COPY
 from ctdbpy.wire.srvids import srvid_of_pace
 
@@ -39,6 +40,8 @@ PACE_RESUME: Final = b"\0"
 PACE_PAUSE_S: Final = 1.0
 #: How long a banned or stopped node waits for its databases to freeze before it offers their copies.
 INACTIVE_FREEZE_TIMEOUT_S: Final = 0.15
+#: The same for a drained node. It is less than its leader waits (`recovery.inactive_copies`).
+DRAINED_FREEZE_TIMEOUT_S: Final = 8.0
 #: How long a node that shuts down waits until its history file has the last content of its databases.
 SHUTDOWN_TIMEOUT_S: Final = 1.0
 _NO_HEALTHY_NODES: Final = "NO-HEALTHY-NODES - "
@@ -233,6 +236,8 @@ class Freezes:
         database.transaction = None
         if not outcome.is_good:
             return refuse(f"cannot commit on {database.name!r}: {outcome.error}")
+        if transaction == database.generation:
+            database.full_rebuild_reason = "it was restored or wiped"
         self._state.set_db_generation(database, transaction)
         if database.is_persistent and database.unhealthy:
             self._update_health(
@@ -272,6 +277,9 @@ class Freezes:
         reason = self._check_transaction(database, transaction)
         if reason:
             return refuse(f"cannot wipe {database.name!r}: {reason}")
+        if transaction != database.generation:
+            # If only other nodes commit, this copy is stale, and the node needs its clients' opens back.
+            database.full_rebuild_reason = "the last full rebuild was not finished"
         outcome = await self._run_job(JobKind.WIPE, database)
         return OK if outcome.is_good else refuse(f"cannot wipe {database.name!r}: {outcome.error}")
 
@@ -285,18 +293,20 @@ class Freezes:
             return ControlReply(data=_NO_RECORDS)
         return await self._send(database, lmaster, requester, srvid)
 
-    async def inactive_copies(self) -> list[Database]:
+    async def inactive_copies(self, leader: int) -> list[Database]:
         """Frozen volatile databases that have not changed since this node was banned or stopped.
 
-        Other nodes wait for this, so a database that is not frozen within `INACTIVE_FREEZE_TIMEOUT_S` is
-        missing.
+        Other nodes wait for this, so a database that is not frozen in time is missing.
         """
+        state = self._state
+        is_awaited = state.own.is_drained and state.has_feature(leader, DIRECTORY_REBUILD)
+        timeout_s = DRAINED_FREEZE_TIMEOUT_S if is_awaited else INACTIVE_FREEZE_TIMEOUT_S
         databases = [
             each for each in self._state.databases.values() if each.inactive_generation != INVALID_GENERATION
         ]
         freezing = [self.freeze(each) for each in databases if each.freeze is FreezeState.FREEZING]
         await self._runner.with_timeout(
-            self._runner.spawn("left", self._runner.gather("left", freezing)), INACTIVE_FREEZE_TIMEOUT_S, []
+            self._runner.spawn("left", self._runner.gather("left", freezing)), timeout_s, []
         )
         return [each for each in databases if each.is_frozen]
 

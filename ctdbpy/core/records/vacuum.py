@@ -2,7 +2,9 @@
 """Vacuuming: deletes empty records, in small steps that delay no client.
 
 A record's lmaster may delete it only after all other nodes have deleted their copies. Otherwise an old copy
-would be mistaken for the current one in the next recovery, and the record would exist again.
+would be mistaken for the current one in the next recovery, and the record would exist again. For the same
+reason no copy is deleted while another one has data: the deleted one may be the newer of the two, and the
+lmaster may be lost before the older one is gone, too.
 
 Source: docs/reference 7.5.
 """
@@ -25,6 +27,7 @@ from ctdbpy.errors import ProtocolError
 from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import RecordFlag
 from ctdbpy.wire.controls import Control
+from ctdbpy.wire.profiles import TWO_PASS_VACUUM
 from ctdbpy.wire.records import HEADER, RecBuffer, RecData, RecordHeader
 
 #: Records handled between two pauses: about a millisecond of work.
@@ -82,6 +85,8 @@ class Vacuum:
         self._returned: dict[int, tuple[OrderedDict[bytes, None], set[bytes]]] = {}
         #: Databases from which records were deleted since their free areas were counted.
         self._fragmented: set[int] = set()
+        #: Databases that may have empty records which are not queued.
+        self._unscanned: set[int] = set()
 
     # -- runs -----------------------------------------------------------------------------------
 
@@ -107,6 +112,10 @@ class Vacuum:
             self._returned.pop(db_id, None)
             self._fragmented.discard(db_id)
         self.deadline_s = min(self._due_s.values(), default=None)
+
+    def request_scan(self, database: Database) -> None:
+        """Have the next run search the whole file for empty records."""
+        self._unscanned.add(database.db_id)
 
     def wake(self, now_s: float) -> None:
         """Start runs for the databases that are due."""
@@ -183,7 +192,9 @@ class Vacuum:
         if full:
             self._fast_runs[database.db_id] = -1
             self._returned.pop(database.db_id, None)
+        if full or database.db_id in self._unscanned:
             await self._scan(database)
+            self._unscanned.discard(database.db_id)
         # Take only as many records as are queued now, so that the run ends while clients continue deleting.
         state = self._state
         fetches = self._fetches.pop(database.db_id, {})
@@ -253,13 +264,11 @@ class Vacuum:
         if not todo.try_delete:
             return OK
         candidates = {candidate.key: candidate for candidate in todo.try_delete}
-        for pnn in sorted(state.record_holders()):
-            if pnn == state.pnn or not candidates:
-                continue
-            records = tuple(candidates.values())
-            reply = await self._routing.call(
-                pnn, Control.TRY_DELETE_RECORDS, RecBuffer(database.db_id, records).pack()
-            )
+        for pnn, opcode in self._deletion_steps():
+            if not candidates:
+                break
+            request = RecBuffer(database.db_id, tuple(candidates.values()))
+            reply = await self._routing.call(pnn, opcode, request.pack())
             if not reply.is_good:
                 return refuse(f"cannot vacuum {database.name!r}: node {pnn}: {reply.error}")
             try:
@@ -272,6 +281,17 @@ class Vacuum:
             if state.records.lmaster_of(database.db_id, candidate.key) == state.pnn:
                 self._delete(database, candidate)
         return OK
+
+    def _deletion_steps(self) -> list[tuple[int, Control]]:
+        """The requests that remove the other nodes' copies. All but the first node empty theirs before."""
+        state = self._state
+        # The next recovery still uses the copies of a member that has just been stopped.
+        others = sorted((state.record_holders() | state.membership.admitted) - {state.pnn})
+        emptying = [pnn for pnn in others[1:] if state.has_feature(pnn, TWO_PASS_VACUUM)]
+        return [
+            *((pnn, Control.TRY_EMPTY_RECORDS) for pnn in emptying),
+            *((pnn, Control.TRY_DELETE_RECORDS) for pnn in others),
+        ]
 
     def _classify(self, database: Database, batch: list[tuple[bytes, bytes]]) -> _Candidates:
         records, db_id, pnn = self._state.records, database.db_id, self._state.pnn
@@ -335,25 +355,22 @@ class Vacuum:
 
     # -- for other nodes ------------------------------------------------------------------------
 
-    def try_delete(self, buffer: RecBuffer, database: Database) -> ControlReply:
-        """The lmaster wants to delete these records: delete stale copies here, and return those kept."""
-        state = self._state
-        kept = tuple(
-            record
-            for record in buffer.records
-            if not self._try_delete_copy(
-                database, record, state.records.lmaster_of(database.db_id, record.key)
-            )
-        )
-        return ControlReply(data=RecBuffer(buffer.db_id, kept).pack())
+    def try_delete(self, buffer: RecBuffer, database: Database, *, keeps_headers: bool) -> ControlReply:
+        """The lmaster wants to delete these records: delete or empty stale copies, and return those kept."""
+        if database.prepared is not None:
+            # The next recovery may still use the copies of a stopped node, which the lmaster does not ask.
+            return ControlReply(data=buffer.pack())
+        kept = (each for each in buffer.records if not self._try_delete_copy(database, each, keeps_headers))
+        return ControlReply(data=RecBuffer(buffer.db_id, tuple(kept)).pack())
 
-    def _try_delete_copy(self, database: Database, record: RecData, lmaster: int) -> bool:
+    def _try_delete_copy(self, database: Database, record: RecData, keeps_header: bool) -> bool:
+        lmaster = self._state.records.lmaster_of(database.db_id, record.key)
         if lmaster == self._state.pnn or len(record.data) < RecordHeader.SIZE:
             return False
         rsn, _dmaster, _reserved, flags = HEADER.unpack_from(record.data)
         if flags & _READ_ONLY:
             return False
-        is_deleted = self._state.records.try_delete(database.db_id, record.key, rsn)
+        is_deleted = self._state.records.try_delete(database.db_id, record.key, rsn, keeps_header)
         if is_deleted:
             self._fragmented.add(database.db_id)
         return is_deleted

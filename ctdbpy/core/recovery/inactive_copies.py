@@ -12,12 +12,16 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
+from ctdbpy.core.effects import LogLevel
 from ctdbpy.core.recovery.generations import latest
+from ctdbpy.core.state import State
 from ctdbpy.wire.constants import INVALID_GENERATION
+from ctdbpy.wire.directory import RECORDS_LOST
 
-#: The longest wait for one step on a banned or stopped node, which may hang. The leader's lease lasts longer,
-#: so the leader does not act on stale state.
+#: The longest wait for one step on a banned or stopped node, which may hang.
 INACTIVE_STEP_TIMEOUT_S: Final = 0.25
+#: The same for a member that is drained or shuts down. Only time without progress counts.
+LEAVING_STEP_TIMEOUT_S: Final = 10.0
 
 #: By node and database: the generation of that node's copy.
 CopyGenerations = Mapping[int, Mapping[int, int]]
@@ -41,6 +45,13 @@ def copies_to_merge(
             if by_db.get(db_id) in current:
                 to_merge.setdefault(pnn, set()).add(db_id)
     return {pnn: frozenset(db_ids) for pnn, db_ids in to_merge.items()}
+
+
+def report_lost_copy(state: State, pnn: int, db_id: int, why: str) -> None:
+    """The recovery goes on without this copy of a banned or stopped node. A drain looks for the event."""
+    text = f"the last changes of node {pnn} to database {db_id:#010x} may be lost: {why}"
+    state.log(LogLevel.WARNING, text)
+    state.record_event(RECORDS_LOST, pnn, text)
 
 
 def _current_generations(db_id: int, copies: CopyGenerations, effective: CopyGenerations) -> set[int]:

@@ -10,14 +10,15 @@ ones that count in the next.
 
 For any other database, one copy is chosen: see `sources`.
 
-Many of Samba's volatile databases are empty on all nodes. These only get the new generation.
+That is the full rebuild. For most volatile databases a `directory_rebuild` takes the place of the merge
+(`rebuild_choice`). Those that are empty on all nodes only get the new generation.
 
-Source: docs/reference 7.10.
+Source: docs/reference 7.10; docs/decisions/040.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 
 from ctdbpy.core.effects import LogLevel
@@ -27,14 +28,18 @@ from ctdbpy.core.procedures import Runner
 from ctdbpy.core.records.ancestry import is_empty, knows_replacements, with_new_epoch
 from ctdbpy.core.records.histories import Histories
 from ctdbpy.core.recovery.control_round import ControlRound, RecoveryError, Step, decode_reply
+from ctdbpy.core.recovery.directory_rebuild import prepare_directory
 from ctdbpy.core.recovery.generations import is_later, latest
+from ctdbpy.core.recovery.inactive_copies import report_lost_copy
 from ctdbpy.core.recovery.pulls import CopyPull, MergedRecords
+from ctdbpy.core.recovery.rebuild_choice import RebuildFacts, why_full_rebuild
 from ctdbpy.core.recovery.remote_copies import RemoteSnapshot
 from ctdbpy.core.recovery.sources import SourceSelector, has_histories
 from ctdbpy.core.state import State
 from ctdbpy.wire.codecs import U32, Str0
 from ctdbpy.wire.constants import INVALID_GENERATION, LMASTER_ANY, ControlFlag, DbFlag
 from ctdbpy.wire.controls import Control
+from ctdbpy.wire.directory import DirectoryPlan
 from ctdbpy.wire.histories import UNDECIDED, Content, Copy, DbHistory
 from ctdbpy.wire.records import EMPTY_COPY
 from ctdbpy.wire.structures import PullDbExt, TransDb
@@ -67,6 +72,7 @@ class Rebuild(ControlRound):
     as C daemons do not report generations. A node with an entry runs ctdbpy, and accepts pipelined requests.
     inactive: by node, the databases to merge as they were when that node was banned or stopped.
     remote: the copies of remote nodes. These nodes do not get the result; `generations` has them, too.
+    leaving: drained nodes, whose timeouts count only time without progress, like those of members.
     """
 
     def __init__(
@@ -82,8 +88,10 @@ class Rebuild(ControlRound):
         timeouts: Mapping[int, float],
         inactive: Mapping[int, frozenset[int]],
         remote: Mapping[int, RemoteSnapshot],
+        leaving: Collection[int],
+        facts: RebuildFacts,
     ) -> None:
-        super().__init__(state, runner, routing, generation, timeouts, members=nodes)
+        super().__init__(state, runner, routing, generation, timeouts, members={*nodes, *leaving})
         self._jobs = jobs
         self.sources = SourceSelector(self, routing, histories, nodes)
         #: Pulls the winning copy from a banned or stopped node: `timeouts` is too short for that.
@@ -97,6 +105,9 @@ class Rebuild(ControlRound):
         #: By remote node and database: the generation of a copy that is not outdated.
         self.current_remote_copies: dict[int, dict[int, int]] = {}
         self._logged_stale: set[int] = set()
+        self._facts = facts
+        #: The names of the volatile databases with records, by the reason for their full rebuild, or by "".
+        self._choices: dict[str, list[str]] = {}
 
     async def dry_run(self, pnn: int) -> None:
         """Let a joining node prove that it can work on its databases, while the others still serve.
@@ -115,7 +126,7 @@ class Rebuild(ControlRound):
         await self.runner.gather("rehearse", probes)
 
     async def run(self, spec: DatabaseToRebuild) -> int:
-        """Rebuild one database; returns its number of records. Raises RecoveryError."""
+        """Rebuild one database; returns the number of records sent to all nodes. Raises RecoveryError."""
         packed_id = U32.pack(spec.db_id)
         transaction = TransDb(spec.db_id, self._generation).pack()
         await self._attach(spec)
@@ -139,6 +150,9 @@ class Rebuild(ControlRound):
             await self.call_all(self._nodes, Control.KEEP_EMPTY, transaction)
             await self.call_all(self._nodes, Control.DB_THAW, packed_id)
             return 0
+        if spec.is_volatile and await self._try_directory(spec.db_id, sorted({*sources, *inactive})):
+            await self._commit(spec.db_id)
+            return 0
         table, srvid = self._create_table(spec, sources), self.new_srvid()
         prepared = [self._prepare(pnn, spec, table, pnn in sources, srvid) for pnn in self._nodes]
         saved = [self._merge_inactive(pnn, spec, table) for pnn in inactive if pnn not in self._nodes]
@@ -151,6 +165,40 @@ class Rebuild(ControlRound):
         )
         count = await table.distribute(self._others, srvid)
         await self._confirm(spec, count)
+        await self._commit(spec.db_id)
+        return count
+
+    def log_choices(self) -> None:
+        """Say in which way the volatile databases were rebuilt, and why."""
+        for reason, names in self._choices.items():
+            listed = ", ".join(sorted(names))
+            text = f"full rebuild of {listed}: {reason}" if reason else f"directory rebuild of {listed}"
+            self.state.log(LogLevel.NOTICE, text)
+
+    async def _try_directory(self, db_id: int, sources: list[int]) -> bool:
+        """Prepare a directory rebuild. False if the database needs a full one. Raises RecoveryError."""
+        state = self.state
+        name = state.databases[db_id].name
+        reason = why_full_rebuild(self._facts, db_id, sources)
+        if not reason:
+            (base,) = self._facts.generations_of(db_id, sources)
+            plan = DirectoryPlan(
+                db_id=db_id,
+                generation=self._generation,
+                base=base,
+                has_ranges=state.has_ranges,
+                lmasters=state.lmasters,
+                members=tuple(self._nodes),
+                sources=tuple(sources),
+            )
+            suspects = [pnn for pnn in sources if pnn not in self._members]
+            reason = await prepare_directory(self, self._routing, plan, suspects)
+        self._choices.setdefault(reason, []).append(name)
+        return not reason
+
+    async def _commit(self, db_id: int) -> None:
+        """Commit the transaction on all nodes, and thaw the database."""
+        packed_id, transaction = U32.pack(db_id), TransDb(db_id, self._generation).pack()
         if all(map(self._runs_ctdbpy, self._nodes)):
             last = [(Control.DB_TRANSACTION_COMMIT, transaction), (Control.DB_THAW, packed_id)]
             await self.runner.gather(
@@ -160,7 +208,6 @@ class Rebuild(ControlRound):
             # A thawed node sends calls at once. ctdbd loses those that arrive before its own commit.
             await self.call_all(self._nodes, Control.DB_TRANSACTION_COMMIT, transaction)
             await self.call_all(self._nodes, Control.DB_THAW, packed_id)
-        return count
 
     async def _leave_copies(self, db_id: int, copy: Copy) -> None:
         """Begin an epoch in which each node has the records that it has now."""
@@ -284,8 +331,7 @@ class Rebuild(ControlRound):
             (reply,) = await self.call_in_order(pnn, [(Control.PULL_LEFT_COPY, pull.request)], pipelined=True)
             await pull.complete(reply)
         except RecoveryError as failure:
-            text = f"the last changes of node {pnn} to database {spec.db_id:#010x} may be lost: {failure}"
-            self.state.log(LogLevel.WARNING, text)
+            report_lost_copy(self.state, pnn, spec.db_id, str(failure))
         finally:
             pull.close()
 

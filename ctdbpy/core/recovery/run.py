@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Recovery: all active nodes get the same map, the same generation and the same copy of every record.
+"""Recovery: all active nodes get the same map and generation, and each record one owner among them.
 
 Source: docs/internals/recovery.md; docs/reference 7.10.
 """
@@ -27,20 +27,24 @@ from ctdbpy.core.records.histories import Histories
 from ctdbpy.core.recovery.continuity import Continuity
 from ctdbpy.core.recovery.control_round import RecoveryError, RecoverySuperseded
 from ctdbpy.core.recovery.generations import latest, next_generation
-from ctdbpy.core.recovery.inactive_copies import INACTIVE_STEP_TIMEOUT_S, copies_to_merge
+from ctdbpy.core.recovery.inactive_copies import (
+    copies_to_merge,
+)
 from ctdbpy.core.recovery.joint_quorum import JointQuorum
 from ctdbpy.core.recovery.phases import Attempt, Phase, broken_postcondition
 from ctdbpy.core.recovery.rebuild import KIND_FLAGS, DatabaseToRebuild, Rebuild
+from ctdbpy.core.recovery.rebuild_choice import RebuildFacts
 from ctdbpy.core.recovery.remote_copies import RemoteSnapshot
 from ctdbpy.core.recovery.stale_copies import StaleCopies
 from ctdbpy.core.recovery.step_down import StepDown
+from ctdbpy.core.recovery.survey import inactive_timeout_s, survey_copies
 from ctdbpy.core.state import FreezeState, State
 from ctdbpy.errors import ProtocolError
 from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import BROADCAST_CONNECTED, INVALID_GENERATION, DbFlag, RecoveryMode
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.srvids import SRVID_RECONFIGURE
-from ctdbpy.wire.structures import DbGenerations, DbIdMap, VnnMap
+from ctdbpy.wire.structures import DbIdMap, VnnMap
 
 #: While databases are rebuilt, the leader checks this often whether the recovery can still succeed.
 CHECK_INTERVAL_S: Final = 0.1
@@ -82,6 +86,8 @@ class Recovery:
         self._attempt: Attempt | None = None
         #: A postcondition that did not hold. That is a bug, unless a client has set the map or the mode.
         self._broken = ""
+        #: The generation of the last recovery that has failed here while it rebuilt the databases.
+        self._failed_generation: int | None = None
 
     @property
     def phase(self) -> Phase | None:
@@ -124,6 +130,8 @@ class Recovery:
                 attempt.enter(phase)
                 await step(attempt, rebuild)
         except RecoveryError as failure:
+            if attempt.phase is Phase.REBUILD:
+                self._failed_generation = attempt.generation
             self._on_failure(attempt.phase, failure)
             return False
         finally:
@@ -157,20 +165,25 @@ class Recovery:
         """Returns the plan for the databases, or None if this node may not lead any more."""
         state, nodes = self._state, attempt.nodes
         forward_profiles(state, nodes)
-        main_site = [pnn for pnn in state.connected() if pnn not in state.sites.remote]
-        query = self._collect_generations(main_site, Control.GET_LEFT_GENERATIONS, INACTIVE_STEP_TIMEOUT_S)
-        pending = self._runner.spawn("left copies", query)
-        copies = await self._collect_generations(
-            nodes, Control.GET_DB_GENERATIONS, state.tunables.recover_timeout
-        )
-        inactive = await pending
+        survey = await survey_copies(state, self._routing, nodes)
         if not state.can_lead():
             return None
+        copies, inactive = survey.active, survey.inactive
         remote = self._remote.fetched_copies()
         for pnn, fetched in remote.items():
             copies[pnn] = {db_id: each.generation for db_id, each in fetched.copies.items() if each.number}
         attempt.generation = self._next_generation(tuple(attempt.map_generations.values()), copies)
         effective = self._effective_generations(copies)
+        to_merge = copies_to_merge(inactive, copies, effective)
+        facts = RebuildFacts(
+            members=tuple(nodes),
+            generations=survey.with_inactive(to_merge),
+            states=survey.states,
+            older_nodes=survey.older_nodes,
+            is_forced=bool(state.tunables.recover_full_rebuild),
+            has_remote_nodes=bool(state.sites.remote),
+            has_failed=self._failed_generation in attempt.map_generations.values(),
+        )
         timeouts = self._flap_damping.step_timeouts(nodes)
         return Rebuild(
             state,
@@ -181,9 +194,11 @@ class Recovery:
             nodes,
             attempt.generation,
             effective,
-            {pnn: INACTIVE_STEP_TIMEOUT_S for pnn in inactive if pnn not in nodes} | timeouts,
-            copies_to_merge(inactive, copies, effective),
+            {pnn: inactive_timeout_s(pnn, survey.leaving) for pnn in inactive if pnn not in nodes} | timeouts,
+            to_merge,
             remote,
+            survey.leaving,
+            facts,
         )
 
     async def _dry_run(self, attempt: Attempt, rebuild: Rebuild) -> None:
@@ -266,26 +281,6 @@ class Recovery:
 
     # -- generations and databases ------------------------------------------------------------------------
 
-    async def _collect_generations(
-        self, nodes: list[int], opcode: Control, timeout_s: float
-    ) -> dict[int, dict[int, int]]:
-        """By node and database: the generation of that copy. C daemons do not report it, and are missing."""
-        answers = {pnn: self._routing.call(pnn, opcode, timeout_s=timeout_s) for pnn in nodes}
-        generations: dict[int, dict[int, int]] = {}
-        for pnn, answer in answers.items():
-            reply = await answer
-            if reply.is_good:
-                try:
-                    entries = DbGenerations.unpack(reply.data).entries
-                except ProtocolError as reason:
-                    self._state.log(
-                        LogLevel.WARNING,
-                        f"ignored the invalid generations that node {pnn} reported: {reason}",
-                    )
-                    continue
-                generations[pnn] = {entry.db_id: entry.generation for entry in entries}
-        return generations
-
     def _effective_generations(self, copies: dict[int, dict[int, int]]) -> dict[int, dict[int, int]]:
         """The generations by which copies are compared. INVALID_GENERATION: the copy does not count.
 
@@ -341,9 +336,10 @@ class Recovery:
         specs = [each for each in _merge_dbmaps(maps) if not each.is_volatile or each.holders[0] in nodes]
         began_s = state.now_s
         counts = await self._rebuild_all(rebuild, nodes, specs)
+        rebuild.log_choices()
         state.log(
             LogLevel.INFO,
-            f"{len(specs)} databases rebuilt in {state.now_s - began_s:.3f} s, {sum(counts)} records",
+            f"{len(specs)} databases rebuilt in {state.now_s - began_s:.3f} s, {sum(counts)} records copied",
         )
 
     async def _rebuild_all(

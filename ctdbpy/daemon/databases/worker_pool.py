@@ -345,6 +345,8 @@ class WorkerPool:
                 return jobs.KeepCopy.unpack(job.data)
             case JobKind.VACUUM_SCAN:
                 return jobs.VacuumScan(self.pnn)
+            case _ if TaskKind[job.kind.name].is_of_directory:
+                return jobs.DirectoryTask(TaskKind[job.kind.name], job.pnn, job.data)
             case _:
                 # The other jobs have no arguments, and the same name as their task.
                 return SimpleTask(TaskKind[job.kind.name])

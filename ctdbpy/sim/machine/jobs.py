@@ -29,6 +29,7 @@ _WRITES: Final = (
     JobKind.COMMIT,
     JobKind.WIPE,
     JobKind.KEEP,
+    JobKind.STORE_DIRECTORY,
 )
 _TRAVERSE: Final = struct.Struct("=IIB")
 _PULL: Final = struct.Struct("=II")
@@ -192,9 +193,7 @@ class MemoryWorkers:
             case JobKind.FREEZE:
                 yield session.mark_frozen()
             case JobKind.THAW:
-                if session.in_transaction:
-                    list(_drain(session, jobs.SimpleTask(jobs.TaskKind.CANCEL)))
-                session.is_frozen = False
+                session.thaw()
                 yield b""
             case JobKind.FETCH:
                 yield self._records.tdb(job.db_id).fetch(job.data) or b""
@@ -263,6 +262,8 @@ class MemoryWorkers:
                 return jobs.Digest(job.data)
             case JobKind.VACUUM_SCAN:
                 return jobs.VacuumScan(pnn)
+            case _ if jobs.TaskKind[job.kind.name].is_of_directory:
+                return jobs.DirectoryTask(jobs.TaskKind[job.kind.name], job.pnn, job.data)
             case _:
                 return jobs.SimpleTask(jobs.TaskKind[job.kind.name])
 

@@ -6,13 +6,14 @@ from __future__ import annotations
 import errno
 import os
 from collections.abc import Generator, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from typing import Final
 
 from ctdbpy.errors import StoreError
 from ctdbpy.store import bulk, journal
 from ctdbpy.store.chains import HEADER_BYTES, OFFSET_BYTES, are_empty, chain_starts
 from ctdbpy.store.digests import add_records
+from ctdbpy.store.directory import Directory, read_records
 from ctdbpy.store.disk_errors import is_transient
 from ctdbpy.store.kept_copies import keep_file, keep_records
 from ctdbpy.store.lost_files import drop_damaged_recovery_area
@@ -21,11 +22,15 @@ from ctdbpy.store.tdb import Tdb
 from ctdbpy.store.workers import jobs
 from ctdbpy.store.workers.jobs import JobDatabase, Task, TaskKind
 from ctdbpy.wire.codecs import U64
+from ctdbpy.wire.directory import Batch, Batches, DirectoryPlan, RangeRequests
 from ctdbpy.wire.histories import Content
 from ctdbpy.wire.records import EMPTY_COPY, RecBuffer, RecData
 
 #: All clients of a database wait while a file is repacked: two seconds for 150,000 records.
 REPACK_RECORDS_MAX: Final = 20_000
+#: With more changes than this, a directory rebuild writes the whole file again. Each change may leave a small
+#: hole, and libtdb walks past all of them whenever it needs room for a larger record.
+CHANGES_IN_PLACE_MAX: Final = 500
 
 
 class WrongState(StoreError):
@@ -57,6 +62,9 @@ class JobRunner:
         # Content of a TDB in memory before its transaction. libtdb has no transactions for these.
         self._rollback_records: dict[bytes, bytes] = {}
         self._merge: MergeTable | None = None
+        self._directory: Directory | None = None
+        # The directory has read the records of the file. Otherwise they are stale.
+        self._is_source = False
         # Sequence number and digest of what the open transaction has stored since it wiped the database.
         # That saves reading the records again, which is slow within a transaction.
         self._running_digest: tuple[int, int] | None = None
@@ -121,6 +129,8 @@ class JobRunner:
                 if buffer:
                     return os.fsencode(keep_records(self.tdb, stem, buffer, self.database.db_id))
                 return os.fsencode(keep_file(self.tdb, stem))
+            case jobs.DirectoryTask():
+                return self._run_directory_task(task)
             case jobs.SimpleTask():
                 return self._run_simple(task.kind)
 
@@ -205,6 +215,58 @@ class JobRunner:
             lmasters=task.lmasters,
         )
 
+    def _run_directory_task(self, task: jobs.DirectoryTask) -> bytes:
+        if task.kind is TaskKind.SCAN_COPIES:
+            return self._scan_copies(DirectoryPlan.unpack(task.data), task.pnn).pack()
+        if task.kind is TaskKind.READ_COPIES:
+            with self._borrow_locks():
+                return read_records(self.tdb, task.data)
+        directory = self._directory
+        if directory is None:
+            raise WrongState(f"cannot do {task.kind.name} on {self.database.path!r}: it was not scanned")
+        match task.kind:
+            case TaskKind.LEARN_RANGES:
+                directory.learn_ranges(task.data)
+            case TaskKind.NEXT_REPORTS:
+                reports = directory.next_reports()
+                if not reports and not self.in_transaction:
+                    # A banned or stopped node stores nothing, and may stay frozen for long.
+                    self._directory = None
+                return _batches(reports).pack()
+            case TaskKind.ADD_REPORT:
+                directory.add_report(task.pnn, task.data)
+            case TaskKind.NEXT_ORPHANS:
+                return _batches(directory.next_orphans()).pack()
+            case TaskKind.ADD_ORPHANS:
+                directory.add_orphans(task.pnn, task.data)
+            case TaskKind.STORE_DIRECTORY:
+                self._store_directory(directory)
+            case _:
+                raise AssertionError(f"{task.kind.name} is no job of a directory rebuild")
+        return b""
+
+    def _scan_copies(self, plan: DirectoryPlan, pnn: int) -> RangeRequests:
+        self._directory, self._is_source = None, pnn in plan.sources
+        directory = Directory(plan, pnn, self.tdb.hash_size)
+        if self._is_source:
+            with closing(self._scan(bulk.pull(self.tdb, db_id=plan.db_id))) as buffers:
+                for buffer in buffers:
+                    directory.add_local(buffer)
+        self._directory = directory
+        return RangeRequests(
+            claims=_batches(directory.ranges(claimed=True)), lookups=_batches(directory.ranges(claimed=False))
+        )
+
+    def _store_directory(self, directory: Directory) -> None:
+        self._require_transaction("store the directory of")
+        self._directory = None
+        is_wiped = not self._is_source or directory.changes > CHANGES_IN_PLACE_MAX
+        if is_wiped:
+            self._run_simple(TaskKind.WIPE)
+        if directory.changes:
+            self._start_tdb_transaction()
+        directory.store(self.tdb, is_wiped)
+
     def _scan(self, scan: bulk.Scan) -> Generator[bytes, None, bytes]:
         if not (self.is_frozen or self.database.is_volatile):
             # Read everything at once. Otherwise a slow scan could see half of a concurrent commit.
@@ -274,6 +336,7 @@ class JobRunner:
             self._is_started = True
 
     def _cancel(self) -> None:
+        self._directory = None
         self.in_transaction = False
         if self._is_started:
             self._is_started = False
@@ -286,7 +349,7 @@ class JobRunner:
 
     def thaw(self) -> None:
         """Drop merged records and cancel an open transaction. Done before the locks are released."""
-        self._merge = None
+        self._merge = self._directory = None
         if self.in_transaction:
             self._cancel()
         self.is_frozen = False
@@ -313,6 +376,10 @@ class JobRunner:
             yield
         finally:
             self.tdb.lockall_unmark()
+
+
+def _batches(by_node: Mapping[int, bytes]) -> Batches:
+    return Batches(tuple(Batch(pnn, data) for pnn, data in by_node.items()))
 
 
 @contextmanager

@@ -15,6 +15,7 @@ Request, native byte order:
     DIGEST                          nothing, or a rec_buffer
     KEEP                            file name, NUL, then nothing or a rec_buffer
     VACUUM_SCAN                     u32 pnn   u32 chunk limit
+    those of a directory rebuild    u32 pnn   data
     the others                      -
 
 Reply: u32 length, u32 job id, i32 status (an errno), u32 last, data. Partial replies have last = 0. The final
@@ -33,6 +34,7 @@ one has last = 1, and carries an error text if status is not 0. Otherwise the da
     DIGEST                          -                                u64 sequence number, u64 digest
     KEEP                            -                                path of the new file
     FREELIST_SIZE                   -                                u32 length of the free list
+    those of a directory rebuild    -                                see `core.effects.JobKind`
     the others                      -                                -
 
 Status: EEXIST record refused by its rsn, EPROTO malformed buffer, EIO libtdb failed, EINVAL not in this state
@@ -103,6 +105,18 @@ class TaskKind(IntEnum):
     FREELIST_SIZE = 22
     DIGEST = 23
     KEEP = 24
+    SCAN_COPIES = 25
+    LEARN_RANGES = 26
+    NEXT_REPORTS = 27
+    ADD_REPORT = 28
+    NEXT_ORPHANS = 29
+    READ_COPIES = 30
+    ADD_ORPHANS = 31
+    STORE_DIRECTORY = 32
+
+    @property
+    def is_of_directory(self) -> bool:
+        return TaskKind.SCAN_COPIES <= self <= TaskKind.STORE_DIRECTORY
 
 
 @dataclass(frozen=True, slots=True)
@@ -262,6 +276,18 @@ class KeepCopy:
 
 
 @dataclass(frozen=True, slots=True)
+class DirectoryTask:
+    """A job of a directory rebuild. pnn: the node that has sent the data, or else this one."""
+
+    kind: TaskKind
+    pnn: int
+    data: bytes = b""
+
+    def pack(self) -> bytes:
+        return _U32.pack(self.pnn) + self.data
+
+
+@dataclass(frozen=True, slots=True)
 class SimpleTask:
     """A job without parameters; STOP stops the job with the request's id."""
 
@@ -282,6 +308,7 @@ Task = (
     | VacuumScan
     | Digest
     | KeepCopy
+    | DirectoryTask
     | SimpleTask
 )
 
@@ -454,6 +481,8 @@ def _unpack_task(kind: TaskKind, body: bytes) -> Task:
             return Digest(body)
         case TaskKind.KEEP:
             return KeepCopy.unpack(body)
+        case _ if kind.is_of_directory:
+            return DirectoryTask(kind, _unpack(_U32, body)[0], body[_U32.size :])
         case _:
             return SimpleTask(kind)
 

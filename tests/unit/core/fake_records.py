@@ -131,6 +131,9 @@ class FakeRecords:
             raise RecordLocked
         return database.records.get(key)
 
+    def has_pushes(self, db_id):
+        return False
+
     def set_push_targets(self, pnns, older):
         self.push_targets = pnns, older
 
@@ -170,7 +173,7 @@ class FakeRecords:
         del database.records[key]
         return True
 
-    def try_delete(self, db_id: int, key: bytes, rsn: int) -> bool:
+    def try_delete(self, db_id: int, key: bytes, rsn: int, keeps_header: bool) -> bool:
         database = self.databases[db_id]
         stored = database.records.get(key)
         if stored is None:
@@ -180,7 +183,10 @@ class FakeRecords:
             return False
         if header.flags & RecordFlag.RO_FLAGS:
             return False
-        del database.records[key]
+        if keeps_header:
+            database.records[key] = header.pack()
+        else:
+            del database.records[key]
         return True
 
     def vacuum_fetch(self, db_id: int, key: bytes) -> None:

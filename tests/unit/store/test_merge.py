@@ -125,10 +125,22 @@ def test_the_result_equals_that_of_a_dictionary(
         # No sender names itself as dmaster. So only the rsn counts, and the first of equal ones.
         merge.add(buffer(*((key, rsn, 99, value) for key, rsn, value in records)), pnn)
         for key, rsn, value in records:
-            if key not in model or rsn > model[key][0]:
+            # Without data and without the flag MIGRATED_WITH_DATA, these are only pointers.
+            if value and (key not in model or rsn > model[key][0]):
                 model[key] = (rsn, value)
     found = {record.key: (record.header.rsn, record.value) for record in taken(merge, 60)}
-    assert found == {key: held for key, held in model.items() if held[1]}
+    assert found == model
+
+
+@pytest.mark.parametrize(
+    ("dmaster", "flags", "is_deleted"),
+    [(1, 0, True), (2, RecordFlag.MIGRATED_WITH_DATA, True), (2, 0, False)],
+)
+def test_a_newer_empty_copy_deletes_a_record_unless_it_is_a_pointer(dmaster, flags, is_deleted):
+    merge = MergeTable(DB_ID, True, 4)
+    merge.add(buffer((b"key", 1, 0, b"value")), 0)
+    merge.add(RecBuffer(DB_ID, (RecData.of(b"key", RecordHeader(5, dmaster, flags=flags), b""),)).pack(), 1)
+    assert [each.value for each in taken(merge)] == ([] if is_deleted else [b"value"])
 
 
 @given(st.binary(max_size=80))

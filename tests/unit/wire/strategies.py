@@ -37,6 +37,11 @@ def build(kind: type[Any], *parts: st.SearchStrategy[Any]) -> st.SearchStrategy[
 
 
 buckets = st.tuples(*[u32] * BUCKETS)
+pnns = tuples_of(u32)
+directory_plan = build(structures.DirectoryPlan, u32, u32, u32, st.booleans(), pnns, pnns, pnns)
+batch = build(structures.Batch, u32, data)
+batches = build(structures.Batches, tuples_of(batch))
+rebuild_reason = build(structures.RebuildReason, u32, text)
 remote_copy = build(structures.RemoteCopy, u32, u32, u32, u64, name)
 
 sock_addr = st.one_of(
@@ -128,6 +133,16 @@ STRUCTURES: dict[type[Structure], st.SearchStrategy[Any]] = {
     structures.Silence: silence,
     structures.CommitNotice: build(
         structures.CommitNotice, u32, u32, u64, u32.map(sites.transaction_lock_key)
+    ),
+    structures.DirectoryPlan: directory_plan,
+    structures.DirectoryRequest: build(structures.DirectoryRequest, u32, directory_plan),
+    structures.DirectoryData: build(structures.DirectoryData, u32, u32, data),
+    structures.Batch: batch,
+    structures.Batches: batches,
+    structures.RangeRequests: build(structures.RangeRequests, batches, batches),
+    structures.RebuildReason: rebuild_reason,
+    structures.RebuildState: build(
+        structures.RebuildState, tuples_of(rebuild_reason), tuples_of(directory_plan), st.booleans()
     ),
     structures.Reclaim: build(structures.Reclaim, u32, u32),
     structures.RemoteCopy: remote_copy,
