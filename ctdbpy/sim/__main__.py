@@ -62,6 +62,7 @@ def main() -> int:
     parser.add_argument("--nesting", action="store_true", help="programs hold one record and need others")
     parser.add_argument("--pushes", action="store_true", help="programs push records; also with --mixed")
     parser.add_argument("--files", action="store_true", help="programs open files; also with --mixed")
+    parser.add_argument("--opens", action="store_true", help="programs close files, too; also with --mixed")
     parser.add_argument("--arbiter", action="store_true", help="two nodes have an arbiter; also with --mixed")
     parser.add_argument(
         "--second-path", action="store_true", help="nodes have two networks; also with --mixed"
@@ -105,6 +106,7 @@ def main() -> int:
                 runs.mixed_spec(each.seed, each.faults, arbiter=each.arbiter),
                 pushes=each.pushes,
                 files=each.files,
+                opens=each.opens,
             )
             for each in specs
         ]

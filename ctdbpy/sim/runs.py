@@ -42,6 +42,7 @@ _SWITCHES: Final = (
     "pushes",
     "locks",
     "files",
+    "opens",
     "arbiter",
     "second_path",
     "parts",
@@ -71,6 +72,7 @@ class RunSpec:
     pushes: bool = False
     locks: bool = False
     files: bool = False
+    opens: bool = False
     arbiter: bool = False
     second_path: bool = False
     parts: bool = False

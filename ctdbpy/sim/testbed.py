@@ -20,6 +20,7 @@ from ctdbpy.sim.checkers.fencing import (
 )
 from ctdbpy.sim.checkers.history import Generation, RecordChange, ReplacedCopy, RunHistory, counters_in
 from ctdbpy.sim.checkers.invariants import Checker
+from ctdbpy.sim.checkers.opens import ExactOpens
 from ctdbpy.sim.checkers.second_path import OnePathSuffices
 from ctdbpy.sim.checkers.sites import (
     FreshTransactions,
@@ -43,6 +44,7 @@ from ctdbpy.sim.workloads.clients import OWN_THINK_S, CounterClient, SimClient, 
 from ctdbpy.sim.workloads.files import FILES, INODES, FileClient, file_key
 from ctdbpy.sim.workloads.locks import LockingClient
 from ctdbpy.sim.workloads.nesting import NestingClient, NestingTransactor
+from ctdbpy.sim.workloads.opens import OpeningClient, random_keys
 from ctdbpy.sim.workloads.pushes import Pusher
 from ctdbpy.sim.workloads.reads import ReadingClient
 from ctdbpy.sim.workloads.transactions import PERSISTENT, LockingTransactor, TransactionLock, Transactor
@@ -109,6 +111,7 @@ class Testbed:
         pushes: bool = False,
         locks: bool = False,
         files: bool = False,
+        opens: bool = False,
         arbiter: bool = False,
         second_path: bool = False,
         parts: bool = False,
@@ -134,6 +137,7 @@ class Testbed:
             long_timeouts: Bans and steps of recoveries may last as long as in production.
             locks: Some clients hold a lock, and ask whether the holders on other nodes exist.
             files: The records are those of files, whose lmasters go by ranges of inode numbers.
+            opens: Some clients open and close files, whose records are vacuumed and made again.
             arbiter: The files name an arbiter. It votes while the main site has two nodes.
             second_path: The nodes of a site have a second network.
             parts: Nodes probe their parts, and one that is clearly worse is left out.
@@ -161,6 +165,7 @@ class Testbed:
         self._is_nesting = nesting
         self._is_pushing = pushes
         self._is_locking = locks
+        self._is_opening = opens
         self._clients: list[SimClient] = []
         self._db_id = db_id_of(self._database)
         self._tunables = Tunables(pause_tolerance=pause_tolerance_s)
@@ -188,6 +193,7 @@ class Testbed:
         self._convergence = invariants.Converges(self.history)
         self._availability = invariants.OthersKeepServing(self.history)
         self.no_lost_pushes = NoLostPushes(self.history)
+        self.exact_opens = ExactOpens(self.history)
         self._no_deadlock = NoDeadlock(self.history, self.world)
         self._one_holder = OneLockHolder(self.history)
         self._no_lost_writes = invariants.NoLostWrites(self.history)
@@ -222,6 +228,7 @@ class Testbed:
             self._one_holder,
             self._one_path,
             self.no_lost_pushes,
+            self.exact_opens,
             invariants.ClientsAnswered(self.history, self._clients),
             NoHealthyClientCutOff(self.history, self.services, {each.address for each in self._public}),
         )
@@ -290,11 +297,13 @@ class Testbed:
         self.world.log(f"n{node.pnn} is shut down")
         node.post(inputs.ShutdownRequested("told to"))
 
-    def request_recovery(self, node: SimNode) -> None:
-        """`ctdb recover`."""
+    def request_recovery(self, node: SimNode, *, is_full: bool = True) -> None:
+        """`ctdb recover`. Unless `is_full`, the node asks as it does after a broken link."""
         self.world.log(f"n{node.pnn} is told to recover")
 
         def request() -> None:
+            if is_full:
+                node.node.state.require_full_rebuild("a command has asked for the recovery")
             node.node.state.request_recovery("told to")
             node.step(inputs.TimeElapsed())
 
@@ -358,6 +367,9 @@ class Testbed:
                 self._clients.append(
                     LockingClient(node, self._database, self._clients, self._one_holder.on_found_dead)
                 )
+            may_open = self._is_opening and node.is_serving and not node.is_remote
+            if may_open and not any(isinstance(client, OpeningClient) for client in running):
+                self._clients.append(OpeningClient(node, random_keys(node), self.exact_opens))
             if running:
                 continue
             # One client has its own record, as smbd has for each session. It never waits for another node.

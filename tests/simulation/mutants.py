@@ -16,7 +16,14 @@ import pytest
 from ctdbpy.sim.checkers.invariants import Violation
 from ctdbpy.sim.runs import run
 from ctdbpy.wire.tunables import Tunables
-from tests.simulation import arbiter_mistakes, history_mistakes, mistakes, path_mistakes, site_mistakes
+from tests.simulation import (
+    arbiter_mistakes,
+    directory_mistakes,
+    history_mistakes,
+    mistakes,
+    path_mistakes,
+    site_mistakes,
+)
 from tests.simulation.reverted_fixes import FIXES, STALE_NAME
 
 SEEDS = 30
@@ -56,6 +63,7 @@ class Mutant:
     pushes: bool = False
     locks: bool = False
     files: bool = False
+    opens: bool = False
     arbiter: bool = False
     second_path: bool = False
     pause_tolerance_s: int = 0
@@ -103,6 +111,7 @@ def hunt(mutant: Mutant) -> Verdict:
                     pushes=mutant.pushes,
                     locks=mutant.locks,
                     files=mutant.files,
+                    opens=mutant.opens,
                     arbiter=mutant.arbiter,
                     second_path=mutant.second_path,
                     pause_tolerance_s=mutant.pause_tolerance_s,
@@ -527,6 +536,18 @@ TABLE: tuple[Mutant, ...] = (
         for mistake, fault in (
             (path_mistakes.the_first_path_is_left_too_late, "cut_first_one_way"),
             (path_mistakes.any_lost_probe_moves_the_traffic, "cut_second_one_way"),
+        )
+    ),
+    *(
+        Mutant(mistake.__name__.replace("_", " "), mistake, ("ExactOpens", *_TWO_OWNERS), faults, opens=True)
+        for mistake, faults in (
+            (directory_mistakes.a_pointer_takes_the_rsn_of_the_owner, _DEATHS),
+            (directory_mistakes.an_orphan_comes_from_the_copy_of_its_lmaster, _DEATHS),
+            (directory_mistakes.the_scan_skips_empty_records, _DEATHS),
+            (directory_mistakes.old_pointers_stay, _DEATHS),
+            (directory_mistakes.a_late_record_counts, ("recover",)),
+            (directory_mistakes.a_joiner_keeps_its_records, ("stop", "isolate", "revive")),
+            (directory_mistakes.a_commit_makes_the_other_sources_stale, ("cut_in_commit", "revive")),
         )
     ),
 )

@@ -52,7 +52,7 @@ def test_a_leader_of_an_earlier_release_is_not_told_of_empty_copies(monkeypatch)
 
 @pytest.mark.parametrize("pnn", range(3))
 @pytest.mark.parametrize("is_stopped", [False, True])
-def test_a_record_that_one_node_has_got_since_reaches_all(pnn, is_stopped):
+def test_a_record_that_one_node_has_got_since_is_kept(pnn, is_stopped):
     cluster = attached()
     recover(cluster)
     owner = cluster.nodes[pnn]
@@ -63,5 +63,9 @@ def test_a_record_that_one_node_has_got_since_reaches_all(pnn, is_stopped):
         cluster.world.run(1.0)
     else:
         recover(cluster)
-    for node in cluster.nodes:
-        assert node.records.tdb(DB_ID).fetch(b"key")[RecordHeader.SIZE :] == b"value"
+    # A full rebuild gives it to all nodes. After a stop, its lmaster has adopted it.
+    lmaster = cluster.nodes[cluster.nodes[pnn - 1].records.lmaster_of(DB_ID, b"key")]
+    for node in [lmaster] if is_stopped else cluster.nodes:
+        record = node.records.tdb(DB_ID).fetch(b"key")
+        assert record[RecordHeader.SIZE :] == b"value"
+        assert RecordHeader.unpack(record).dmaster == (node.pnn if is_stopped else node.node.state.leader)

@@ -168,6 +168,14 @@ def test_nodes_that_compete_for_ranges_of_files_lose_nothing(nodes, remote, shar
         _replay(runs.RunSpec(seed, nodes, 6, remote=remote, files=True))
 
 
+@pytest.mark.ci
+@pytest.mark.parametrize("nodes", _every_third([3, 2, 5]))
+def test_records_have_exactly_the_opens_of_the_survivors(nodes, share):
+    losses = ("power", "stop", "crash_in_recovery", "crash_leader_in_recovery", "cut_in_commit", "revive")
+    for seed in range(9900, 9900 + max(4, SEEDS // 4))[share]:
+        _replay(runs.RunSpec(seed, nodes, only=() if seed % 2 else losses, opens=True))
+
+
 def test_two_nodes_with_an_arbiter_lose_nothing(share):
     for seed in range(9800, 9800 + max(4, SEEDS // 2))[share]:
         _replay(runs.mixed_spec(seed, 8, arbiter=True))

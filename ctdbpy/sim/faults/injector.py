@@ -7,6 +7,7 @@ To add one, write a method and give it a weight in `FAULTS`. `FaultInjector.heal
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from itertools import permutations
 from random import Random
 from typing import Final
@@ -108,13 +109,15 @@ PATH_FAULTS: Final = (
 #: Only in runs in which nodes probe their parts. Each lasts until about when the cluster acts on it.
 PART_FAULTS: Final = (("dead_disk", 5), ("dead_port", 3), ("lossy_port", 4))
 #: In any run that names them with `--only`.
-RARE_FAULTS: Final = (("upgrade", 4), ("intrude", 4), ("leave", 4), ("clock_jump", 4))
+RARE_FAULTS: Final = (("upgrade", 4), ("intrude", 4), ("leave", 4), ("clock_jump", 4), ("cut_in_commit", 4))
 #: Faults in a recovery happen within this time after its start. A recovery takes a few tens of milliseconds.
 WITHIN_RECOVERY_S: Final = 0.05
 #: Longer than two runs of vacuuming, and than the return of a remote node.
 LONG_CUT_S: Final = 5.0
 #: `lost_twice` checks this often whether the node has self-fenced.
 POLL_S: Final = 0.02
+#: `cut_in_commit` checks this often whether the node has prepared.
+COMMIT_POLL_S: Final = 0.0002
 #: `stop_and_pause` pauses a stopped node within this time, in which it freezes its databases.
 STOPS_WITHIN_S: Final = 0.005
 #: The share of pauses, and of times between two faults, that PauseTolerance makes longer.
@@ -298,7 +301,7 @@ class FaultInjector:
 
     def _recover(self, node: SimNode) -> None:
         if not node.is_blocked:
-            self._cluster.request_recovery(node)
+            self._cluster.request_recovery(node, is_full=self._world.random.random() < 0.5)
 
     def _stop(self, node: SimNode) -> None:
         active = [each for each in self._cluster.nodes if each.is_up and each.node.state.own.is_active]
@@ -532,6 +535,22 @@ class FaultInjector:
             return self._cluster.nodes[known] if known < len(self._cluster.nodes) else node
 
         self._kill_in_recovery(node, leader)
+
+    def _cut_in_commit(self, node: SimNode) -> None:
+        """The node misses the commit of a directory rebuild, and then the leader dies."""
+        state, until_s = node.node.state, self._world.now_s + 4 * WITHIN_RECOVERY_S
+
+        def cut_when_prepared() -> None:
+            if state.is_following and any(each.prepared for each in state.databases.values()):
+                self._cluster.network.cut(state.leader, node.pnn, both=False)
+                self._world.later(
+                    WITHIN_RECOVERY_S, partial(self._cluster.kill, self._cluster.nodes[state.leader])
+                )
+            elif self._world.now_s < until_s:
+                self._world.later(COMMIT_POLL_S, cut_when_prepared)
+
+        self._recover(node)
+        cut_when_prepared()
 
     def _pause_in_recovery(self, node: SimNode) -> None:
         random = self._world.random

@@ -9,7 +9,7 @@ daemon is killed, its kernel resets its connections. A machine without power sen
 
 from __future__ import annotations
 
-from collections import defaultdict, deque
+from collections import Counter, defaultdict, deque
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Final
@@ -93,6 +93,9 @@ class Network:
         #: By (target, source): when a datagram or a packet of the source last arrived at the target.
         self._last_received_s: dict[tuple[int, int], float] = {}
         self._next_id = 1
+        #: By pnn: the bytes that a node has sent on its links, and those that were sent to it.
+        self.sent_bytes: Counter[int] = Counter()
+        self.received_bytes: Counter[int] = Counter()
         #: By source and target: the last datagrams that arrived. An intruder can read them, too.
         self.recorded: defaultdict[tuple[int, int], deque[bytes]] = defaultdict(
             lambda: deque(maxlen=RECORDED_MAX)
@@ -389,6 +392,8 @@ class Network:
                 continue
             data = node.records.pop_link_output(connection.out_id)
             if data:
+                self.sent_bytes[source] += len(data)
+                self.received_bytes[connection.target] += len(data)
                 self._send(connection, data)
 
     def _send(self, connection: _Connection, data: bytes) -> None:

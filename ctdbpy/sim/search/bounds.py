@@ -84,7 +84,7 @@ SMALL: Final = _table(
     "3-majority rest first=nodes,links",
     "3-majority-lock rest first=lock",
 )
-#: Ten minutes of CPU time at most.
+#: About a quarter of an hour of CPU time.
 FULL: Final = _table(
     "2-lock rest first=nodes,links,lock ends=nodes,links,lock,repair",
     "2-lock rest first=power,stop,cut ends=data",
@@ -110,6 +110,8 @@ FULL: Final = _table(
     "3-lock cold first=nodes,links,lock",
     "3-files rest first=nodes,links",
     "3-files cold changes=power,reset",
+    "3-opens rest first=crash,stop,restart steps=power",
+    "3-opens rest first=stop changes=stop,reset,repair",
     "2-paths rest first=paths changes=paths,restart,repair",
     "2-paths cold first=paths",
     "3-paths rest first=paths",

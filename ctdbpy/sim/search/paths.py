@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import itertools
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
@@ -16,6 +17,7 @@ from ctdbpy.sim.search.timing import Timing
 from ctdbpy.sim.testbed import DATABASE, LOSSLESS_FAULTS
 from ctdbpy.sim.workloads.clients import CounterClient, own_key
 from ctdbpy.sim.workloads.files import FileClient
+from ctdbpy.sim.workloads.opens import OPEN_KEYS, OpeningClient
 from ctdbpy.sim.workloads.transactions import PERSISTENT, Transactor
 from ctdbpy.wire.tunables import Tunables
 
@@ -41,6 +43,8 @@ class Topology:
     has_lock: bool = True
     #: Its clients open files.
     has_files: bool = False
+    #: They also close files, each of which several nodes use.
+    has_opens: bool = False
     has_arbiter: bool = False
     #: It has two networks, and the default PauseTolerance, within which the traffic moves.
     has_second_path: bool = False
@@ -53,6 +57,7 @@ SETUPS: Final = {
     "3-majority-lock": Topology(3, Quorum.MAJORITY),
     "3-lock": Topology(3, Quorum.LOCK),
     "3-files": Topology(3, Quorum.MAJORITY, has_lock=False, has_files=True),
+    "3-opens": Topology(3, Quorum.LOCK, has_opens=True),
     "2-paths": Topology(2, Quorum.LOCK, has_second_path=True),
     "3-paths": Topology(3, Quorum.MAJORITY, has_lock=False, has_second_path=True),
 }
@@ -254,6 +259,10 @@ class Path(SimCluster):
             elif (node, _Writer) not in running:
                 own = [own_key(node)]
                 self._clients.append(_Writer(node, DATABASE, own, self._on_record_change, (0.0, 0.0)))
+            if self.setup.has_opens and (node, _Opener) not in running:
+                # Each file is used by two nodes, so that the third one has at most a pointer.
+                keys = [key for number, key in enumerate(OPEN_KEYS[:6]) if number % 3 != node.pnn]
+                self._clients.append(_Opener(node, itertools.cycle(keys), self.exact_opens))
             if (node, _Committer) not in running:
                 committer = _Committer(node, PERSISTENT, self._transaction_lock, self._on_commit)
                 committer.path = self
@@ -269,6 +278,11 @@ class _Writer(CounterClient):
 
 class _FileWriter(FileClient, _Writer):
     """The same with files."""
+
+
+class _Opener(OpeningClient):
+    def pause(self, _seconds: float, callback: Callable[[], None]) -> None:
+        self.later(WRITE_S, callback)
 
 
 class _Committer(Transactor):
