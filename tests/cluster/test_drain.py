@@ -134,10 +134,10 @@ def drained() -> Iterator[Drained]:
 )
 def test_a_drained_node_is_stopped_without_addresses_and_clients(drained: Drained, asked: str) -> None:
     program = drained.serve("n1", min(drained.cluster.hosted("n1")), "smbd")
-    leader = drained.cluster.leader("n0")
-    drained.drain(1, asked=asked)
-    log = drained.cluster.log(leader).read_text()
-    assert f"recovery begins: node {leader[1:]} asks for a recovery" in log, "it waits for no poll"
+    with drained.cluster.connect("n0") as connection:
+        before = connection.ask(Control.STATISTICS).num_recoveries
+        drained.drain(1, asked=asked)
+        assert connection.ask(Control.STATISTICS).num_recoveries == before + 1
     assert program.wait(timeout_s=LIMIT_S) == 0
     assert drained.steps() == [Step.CHECKED, Step.ADDRESSES, Step.CLIENTS, Step.STOPPING, Step.DONE]
     assert drained.reported_s[Step.STOPPING] - drained.reported_s[Step.CLIENTS] >= 2, (

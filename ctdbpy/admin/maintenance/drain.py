@@ -6,9 +6,9 @@
         resume(connection, 2)
 
 The connection may be to any node of the cluster. First the clients of Samba's witness service are told to
-move, and the node is disabled. When its addresses have gone, and its clients have had time to reconnect, a
-recovery copies the records that the clients changed there to the other nodes. Then the node is stopped and no
-longer disabled, so `ctdb continue` is enough to bring it back.
+move, and the node is disabled. When its addresses have gone, and its clients have had time to reconnect, the
+node is stopped, and a recovery moves its records to the other nodes. It is no longer disabled then, so `ctdb
+continue` is enough to bring it back.
 """
 
 from __future__ import annotations
@@ -30,9 +30,10 @@ from ctdbpy.errors import ClientError, NeedsForce
 from ctdbpy.wire.addresses import PublicIp, PublicIpList
 from ctdbpy.wire.constants import BROADCAST_CONNECTED, ControlFlag, NodeFlag
 from ctdbpy.wire.controls import Control, decode_reply
-from ctdbpy.wire.extensions import CheckResult, ServedConnections
+from ctdbpy.wire.directory import RECORDS_LOST
+from ctdbpy.wire.extensions import CheckResult, Reason, ServedConnections
 from ctdbpy.wire.nodes import BanState, NodeEntry, NodeMap, SrvidMessage
-from ctdbpy.wire.profiles import HEALTH_CHECKS
+from ctdbpy.wire.profiles import DIRECTORY_REBUILD, HEALTH_CHECKS
 from ctdbpy.wire.srvids import SRVID_TAKEOVER_RUN, SRVID_TOOL_RANGE
 
 #: How long clients have to leave, by default.
@@ -159,12 +160,20 @@ class Drain:
         if served is not None and served.count:
             self._let_clients_reconnect()
         self._report(Step.STOPPING, f"node {self._pnn} is being stopped")
-        self._replicate_records(force=force)
+        is_fetched = self._is_fetched_after_stop()
+        if not is_fetched:
+            self._replicate_records(force=force)
+        earlier_losses = self._record_losses()
         self._send_control(Control.STOP_NODE)
         self._cluster.wait_for_flags(self._pnn, NodeFlag.STOPPED, are_set=True)
-        if not was_disabled:
-            # `ctdb continue` does not enable the node, so do that now. It stays stopped.
-            self._send_control(Control.ENABLE_NODE)
+        try:
+            # The leader is patient with a stopped node only while that is disabled, too.
+            if is_fetched:
+                self._wait_records(earlier_losses, force=force)
+        finally:
+            if not was_disabled:
+                # `ctdb continue` does not enable the node, so do that now. It stays stopped.
+                self._send_control(Control.ENABLE_NODE)
         if active(self._cluster.nodes()):
             self._reallocate()
 
@@ -276,12 +285,51 @@ class Drain:
             self._report(Step.CLIENTS, f"node {self._pnn} has no clients any more")
 
     def _let_clients_reconnect(self) -> None:
-        """Delay the recoveries. A client that is still reconnecting would wait for the move and for them."""
+        """Delay the recovery. A client that is still reconnecting would wait for the move and for that."""
         deadline_s = time.monotonic() + _RECONNECT_S
         while time.monotonic() < deadline_s:
             # The node answers after a second, unless it has clients that are to be cut off.
             if (served := self._connections(0)) is None or served.count:
                 return
+
+    def _is_fetched_after_stop(self) -> bool:
+        """True if a recovery follows the node's stop, and waits for its records.
+
+        An older leader does not wait long enough. The stop of a remote node need not cause a recovery.
+        """
+        profiles = profiles_of(self._connection)
+        members = active(self._cluster.nodes())
+        are_current = all(pnn in profiles and DIRECTORY_REBUILD in profiles[pnn].features for pnn in members)
+        lmasters = self._connection.ask(Control.GETVNNMAP, destnode=self._pnn).map
+        return are_current and self._pnn in lmasters and len(lmasters) > 1
+
+    def _wait_records(self, earlier_losses: set[Reason], *, force: bool) -> None:
+        """Wait for the recovery without the stopped node, and check that it has got the node's records."""
+
+        def is_recovered() -> bool | None:
+            generation = self._cluster.generation()
+            leader = self._cluster.leader(0.0)
+            vnnmap = None if leader is None else self._connection.try_ask(Control.GETVNNMAP, destnode=leader)
+            return (vnnmap and vnnmap.generation == generation and self._pnn not in vnnmap.map) or None
+
+        try:
+            self._cluster.until("the other nodes have its records", is_recovered)
+            problems = sorted(each.text for each in self._record_losses() - earlier_losses)
+        except TimeUp as error:
+            problems = [str(error)]
+        if problems:
+            text = f"node {self._pnn} is stopped, but {problems[0]}"
+            if not force:
+                raise ClientError(text)
+            self._report(Step.STOPPING, text)
+
+    def _record_losses(self) -> set[Reason]:
+        """The events in which a leader has gone on without records of this node."""
+        replies = self._connection.controls(
+            Control.GET_REASONS, self._pnn, nodes=active(self._cluster.nodes())
+        )
+        reports = [answer_of(Control.GET_REASONS, reply) for reply in replies.values() if reply.status == 0]
+        return {event for report in reports for event in report.events.entries if event.kind == RECORDS_LOST}
 
     def _replicate_records(self, *, force: bool) -> None:
         """Start a recovery: it copies records whose newest version only this node has to all other nodes."""
