@@ -19,35 +19,41 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
 
 from benchmarks.everyday import cpu_us
+from benchmarks.releases import DAEMONS, EARLIER, PACKAGE, flavour_of, install_earlier
 from benchmarks.report import Table, Target, machine
 from ctdbpy.lab import Lab, wait_until
 from ctdbpy.lab.clients import smb
 from ctdbpy.lab.services import PASSWORD, USER, Cluster, Samba
 
-FLAVOURS = ("debian", "ctdbpy")
 STAYING, LEAVING = ("n0", "n1"), "n2"
 FILES, LOGINS = 60, 400
 TIMEOUT_S = 240.0
 #: Vacuuming runs every 10 s, and needs two runs for a deleted record.
 VACUUM_S = 20.0
 DRAIN, RESUME, JOIN, LOGIN = "drain, s", "resume, s", "join, s", "login, CPU ms"
+_EARLIER_TOOL = f"PYTHONPATH={PACKAGE} {sys.executable} -P -m ctdbpy.cli"
 COMMANDS = {
     "debian": ("ctdb disable; ctdb stop", "ctdb continue; ctdb enable"),
     "ctdbpy": ("ctdbctl node drain --yes", "ctdbctl node resume"),
+    EARLIER: (f"{_EARLIER_TOOL} node drain --yes", f"{_EARLIER_TOOL} node resume"),
 }
 TARGETS = [
-    Target("ctdbpy", each, 1 if each == LOGIN else 0.5, at_least=False) for each in (DRAIN, JOIN, LOGIN)
+    *(Target("ctdbpy", each, 1 if each == LOGIN else 0.5, at_least=False) for each in (DRAIN, JOIN, LOGIN)),
+    *(Target("ctdbpy", each, 0.33, at_least=False, reference=EARLIER) for each in (DRAIN, JOIN)),
 ]
 
 
 class Office:
     """A running cluster, and its clients. Use it in the network of the lab's client."""
 
-    def __init__(self, lab: Lab, flavour: str, cleanup: ExitStack) -> None:
+    def __init__(self, lab: Lab, daemon: str, cleanup: ExitStack) -> None:
         self.lab, self._cleanup, self._names = lab, cleanup, itertools.count()
+        self._daemon, flavour = daemon, flavour_of(daemon)
         self.cluster = Cluster(lab, flavour, tolerates_pauses=True, priority=True, secure=flavour == "ctdbpy")
         samba = Samba(lab)
         self.cluster.configure()
+        if daemon == EARLIER:
+            install_earlier(self.cluster)
         samba.configure()
         self.cluster.up()
         samba.add_user(USER, PASSWORD)
@@ -72,7 +78,7 @@ class Office:
         def tool(command: str) -> Callable[[], object]:
             return lambda: self.lab.shell(LEAVING, command, timeout_s=TIMEOUT_S)
 
-        drain, resume = map(tool, COMMANDS[self.cluster.flavour])
+        drain, resume = map(tool, COMMANDS[self._daemon])
         found = {DRAIN: self._longest_wait_s(drain, 2), RESUME: self._longest_wait_s(resume, 3)}
         self._longest_wait_s(lambda: self.cluster.stop(LEAVING), 2)
         return found | {JOIN: self._longest_wait_s(lambda: self.cluster.start(LEAVING), 3)}
@@ -151,11 +157,11 @@ def main(argv: Sequence[str] | None = None) -> int:
         "clients", type=int, nargs="*", default=[150, 1500], help=f"each has {FILES} files open"
     )
     parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--only", choices=FLAVOURS)
+    parser.add_argument("--only", action="append", choices=DAEMONS, help="may be repeated")
     options = parser.parse_args(argv)
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
     print(machine())
-    flavours = [options.only] if options.only else FLAVOURS
+    flavours = options.only or DAEMONS
     for clients in options.clients:
         table = Table(f"{clients:,} connections with {clients * FILES:,} leased files", TARGETS)
         for figures in zip(*(_rounds(each, clients, options.rounds) for each in flavours), strict=True):

@@ -1,8 +1,9 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """What a cluster of more nodes costs on one machine: `benchmarks/scale`.
 
-For each number of nodes: how long a cold start takes, what an idle node needs, and how soon after one node
-has lost its power the others have recovered and its public address answers again.
+The part `nodes`: how long a cold start takes, what an idle node needs, and how soon after one node has lost
+its power the others have recovered and its public address answers again. The part `records`: the bytes,
+memory and waits of a recovery when a node leaves and joins, beside ctdbd and an earlier release.
 """
 
 from __future__ import annotations
@@ -12,6 +13,8 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 
+from benchmarks import scaling_records
+from benchmarks.releases import DAEMONS
 from benchmarks.report import Bound, Table, machine
 from benchmarks.side import Node, Side
 from ctdbpy.client.connection import Connection
@@ -20,6 +23,7 @@ from ctdbpy.wire.constants import NodeFlag, RecoveryMode
 from ctdbpy.wire.controls import Control
 
 SOCKET = "/run/ctdb/ctdbd.socket"
+PARTS = ("nodes", "records")
 LIMIT_S = 300.0
 #: How often the nodes are asked. One program asks all of them, so that it costs them little.
 EVERY_S = 0.02
@@ -151,27 +155,40 @@ def _wait_for_answer(side: Side, address: str) -> float:
     return time.monotonic()
 
 
+def nodes_table(daemon: str, sizes: list[int], rounds: int, idle_s: float) -> Table:
+    """Measure the part `nodes`."""
+    table = Table(
+        f"{daemon}, by number of nodes; CPU time and memory of one idle node",
+        BOUNDS if daemon == "ctdbpy" else (),
+    )
+    for _ in range(rounds):
+        table.add({f"{count} nodes": measure(daemon, count, idle_s) for count in sizes})
+    return table
+
+
 def main() -> int:
     """Measure what the command line asks for."""
     parser = argparse.ArgumentParser(prog="./dev bench scale", description=__doc__)
-    parser.add_argument("nodes", nargs="*", type=int, default=[3, 8, 16, 32], help="default: 3 8 16 32")
+    parser.add_argument("nodes", nargs="*", type=int, help="default: 3 8 16, and for the part nodes 32")
+    parser.add_argument("--parts", nargs="+", choices=PARTS, default=PARTS)
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument(
         "--idle-seconds", type=float, default=10.0, help="how long to look at an idle cluster"
     )
-    parser.add_argument("--daemon", choices=("ctdbpy", "debian"), default="ctdbpy")
+    parser.add_argument("--records", type=int, default=60_000, help="an open file has three")
+    parser.add_argument("--daemon", choices=("ctdbpy", "debian"), help="measure only this one")
     options = parser.parse_args()
+    if "records" in options.parts and min(options.nodes, default=3) < 3:
+        parser.error("the part records needs at least 3 nodes; use --parts nodes")
     print(machine(), flush=True)
-    table = Table(
-        f"{options.daemon}, by number of nodes; processor time and memory of one idle node",
-        BOUNDS if options.daemon == "ctdbpy" else (),
-    )
-    for _ in range(options.rounds):
-        table.add(
-            {
-                f"{count} nodes": measure(options.daemon, count, options.idle_seconds)
-                for count in options.nodes
-            }
-        )
-    print(table.render())
+    if "nodes" in options.parts:
+        sizes = options.nodes or [3, 8, 16, 32]
+        table = nodes_table(options.daemon or "ctdbpy", sizes, options.rounds, options.idle_seconds)
+        print(table.render(), flush=True)
+    if "records" in options.parts:
+        daemons = [options.daemon] if options.daemon else DAEMONS
+        for table in scaling_records.ask(
+            daemons, options.nodes or [3, 8, 16], options.records, options.rounds
+        ):
+            print(table.render())
     return 0
