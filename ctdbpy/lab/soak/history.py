@@ -150,6 +150,8 @@ class History:
     stops_late_writes: bool = True
     bursts: list[Burst] = field(default_factory=list)
     recoveries_s: list[float] = field(default_factory=list)
+    #: For each rebuild of locking.tdb: why it was a full one, or "".
+    rebuilds: list[str] = field(default_factory=list)
     writers: dict[str, str] = field(default_factory=dict)
     progress: dict[str, list[float]] = field(default_factory=dict)
     errors: list[tuple[float, str, str]] = field(default_factory=list)

@@ -22,6 +22,7 @@ from ctdbpy.lab.soak.nas import Nas
 _ARP_INTERVAL_S: Final = 0.2
 #: A recovery may take only some tens of milliseconds.
 _LOG_INTERVAL_S: Final = 0.01
+_REBUILD: Final = re.compile(rb"rebuild of [^:\n]*\blocking\.tdb[^:\n]*(?:: (.*))?")
 _RECOVERY: Final = re.compile(rb"recovery begins:|Starting do_recovery")
 _STATUS_INTERVAL_S: Final = 5.0
 
@@ -64,7 +65,9 @@ class Observers:
             for log in logs:
                 log.read()
             while not self._stopping.wait(_LOG_INTERVAL_S):
-                if _RECOVERY.search(b"".join(log.read() for log in logs)):
+                text = b"".join(log.read() for log in logs)
+                self._history.rebuilds += [each.decode(errors="replace") for each in _REBUILD.findall(text)]
+                if _RECOVERY.search(text):
                     with self._recovery:
                         self._history.recoveries_s.append(time.monotonic())
                         self._recovery.notify_all()

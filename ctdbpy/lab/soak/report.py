@@ -26,6 +26,11 @@ def results(soak: Soak) -> Iterator[tuple[str, str, bool | None]]:
     )
     yield "faults", f"{faults} in {len(bursts)} bursts and {minutes:.1f} minutes", None
     yield "recoveries", f"{len(history.recoveries_s)}; {at_recoveries} faults came as one began", None
+    for reason, count in Counter(history.rebuilds).most_common():
+        if reason:
+            yield "full rebuilds of locking.tdb", f"{count}: {reason}", None
+        else:
+            yield "directory rebuilds of locking.tdb", f"{count} of {len(history.rebuilds)}", None
     if soak.commands:
         yield "administrators' commands", f"{sum(soak.commands)} of {len(soak.commands)} succeeded", None
     if soak.events:
