@@ -438,7 +438,7 @@ class Testbed:
     def _on_boot(self, node: SimNode) -> None:
         """A node boots: have it report its generations, and the contents that recoveries replace."""
         node.records.on_generation = partial(self._on_new_map, node)
-        node.records.on_db_generation = partial(self._record_empty_copy, node)
+        node.records.on_db_generation = partial(self._on_db_generation, node)
         node.records.on_serving = partial(self._on_serving, node)
         node.records.on_shut_out = self._on_shut_out
         self.history.shut_out.discard(node.pnn)
@@ -508,10 +508,19 @@ class Testbed:
             # The node was banned or stopped, and is back. Its copy may count anyway.
             self.history.departed.append(counters_in(before))
         history = self.history
-        copies = ReplacedCopy(
-            history.order(database.generation), history.order(node.node.state.generation), counters
-        )
+        order = history.order_of_copy(node, database.generation)
+        recovery = history.order(node.node.state.generation)
+        if order == recovery:
+            # This very recovery keeps the copy, and another node has committed first.
+            order = history.order(database.generation)
+        copies = ReplacedCopy(order, recovery, counters)
         self.history.copies.setdefault((node.pnn, db_id), []).append(copies)
+
+    def _on_db_generation(self, node: SimNode, db_id: int, number: int) -> None:
+        self._record_empty_copy(node, db_id, number)
+        plan = node.node.state.databases[db_id].prepared
+        if db_id == self._db_id and plan is not None and plan.generation == number:
+            self.history.kept_copies |= {(pnn, plan.base): number for pnn in plan.sources}
 
     def _record_empty_copy(self, node: SimNode, db_id: int, number: int) -> None:
         """A recovery gives a database that is empty on all members its generation without a commit."""

@@ -72,6 +72,9 @@ class RunHistory:
     newest: Generation | None = None
     #: By pnn and database: the contents that recoveries have replaced since the newest generation was done.
     copies: dict[tuple[int, int], list[ReplacedCopy]] = field(default_factory=dict)
+    #: By pnn and generation of a copy: that of the directory rebuild which has kept it, and which some node
+    #: has committed. The copy is a part of that generation, also if its own node has missed the commit.
+    kept_copies: dict[tuple[int, int], int] = field(default_factory=dict)
     #: The counters on nodes that have left since then.
     departed: list[Mapping[bytes, int]] = field(default_factory=list)
     #: Remote nodes that their generation continued without, until their copies are replaced.
@@ -110,6 +113,10 @@ class RunHistory:
         """The place of a generation in the order in which they began; -1 if it is unknown."""
         known = self.generations.get(number)
         return known.order if known else -1
+
+    def order_of_copy(self, node: SimNode, number: int) -> int:
+        """`order` of the generation to which a node's copy belongs that was last committed in this one."""
+        return self.order(self.kept_copies.get((node.pnn, number), number))
 
     def is_excluded(self, node: SimNode) -> bool:
         """True if the others have moved to a new generation without this node."""

@@ -240,7 +240,7 @@ class NoLostWrites(Checker):
             if node is without or database is None or node.pnn in self.history.shut_out:
                 continue
             if node.node.state.own.is_active and not database.is_invalid:
-                found.append((self.history.order(database.generation), node))
+                found.append((self.history.order_of_copy(node, database.generation), node))
         latest = max((order for order, _ in found), default=-1)
         best: dict[bytes, int] = {}
         for order, node in found:
