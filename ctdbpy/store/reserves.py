@@ -58,6 +58,11 @@ def make_reserve_usable(tdb: Tdb) -> None:
             os.ftruncate(tdb.fileno(), os.fstat(tdb.fileno()).st_size)
 
 
+def covers_small_transaction(tdb: Tdb) -> bool:
+    """True if the reserve suffices for a transaction that changes only a few records."""
+    return tdb.is_in_memory or _wanted_bytes(tdb) > _SMALL_COPY_FACTOR * _SMALL_COPY_BYTES
+
+
 def is_on_tmpfs(path: str | os.PathLike[str]) -> bool:
     """If so, files and their reserves take memory."""
     return _file_system_type(path) == _TMPFS_MAGIC
@@ -75,7 +80,7 @@ def _file_system_type(path: str | os.PathLike[str]) -> int | None:
 
 def _wanted_bytes(tdb: Tdb) -> int:
     growth = 2 * tdb.map_size
-    # The copy includes the hash table, so it can be small only if that is.
+    # After a wipe the copy includes the hash table, so it can be small only if that is.
     if tdb.hash_size * OFFSET_BYTES <= _SMALL_COPY_BYTES:
         growth = max(growth, _SMALL_COPY_FACTOR * _SMALL_COPY_BYTES)
     return min(growth + _MIB, RESERVE_BYTES_MAX)

@@ -18,6 +18,7 @@ from ctdbpy.store.disk_errors import is_transient
 from ctdbpy.store.kept_copies import keep_file, keep_records
 from ctdbpy.store.lost_files import drop_damaged_recovery_area
 from ctdbpy.store.merge import MergeTable
+from ctdbpy.store.reserves import covers_small_transaction
 from ctdbpy.store.tdb import Tdb
 from ctdbpy.store.workers import jobs
 from ctdbpy.store.workers.jobs import JobDatabase, Task, TaskKind
@@ -260,7 +261,8 @@ class JobRunner:
     def _store_directory(self, directory: Directory) -> None:
         self._require_transaction("store the directory of")
         self._directory = None
-        is_wiped = not self._is_source or directory.changes > CHANGES_IN_PLACE_MAX
+        changes_max = CHANGES_IN_PLACE_MAX if covers_small_transaction(self.tdb) else 0
+        is_wiped = not self._is_source or directory.changes > changes_max
         if is_wiped:
             self._run_simple(TaskKind.WIPE)
         if directory.changes:

@@ -8,6 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from ctdbpy.errors import ProtocolError, StoreError
+from ctdbpy.store import reserves
 from ctdbpy.store.directory import Directory, read_records
 from ctdbpy.store.tdb import Tdb
 from ctdbpy.store.workers.job_runner import CHANGES_IN_PLACE_MAX, JobRunner
@@ -73,15 +74,32 @@ def content(pnn, times, *, is_after):
     }
 
 
-@pytest.mark.parametrize("end", [TaskKind.COMMIT, TaskKind.CANCEL])
-@pytest.mark.parametrize("times", [1, CHANGES_IN_PLACE_MAX], ids=["in place", "written again"])
-def test_owners_stay_orphans_are_adopted_and_only_a_commit_changes_a_file(tmp_path, times, end):
+def make_runners(folder, times, hash_size):
     runners = []
     for pnn in PLAN.sources:
-        tdb = Tdb.open(tmp_path / f"db.{pnn}", hash_size=101)
+        tdb = Tdb.open(folder / f"db.{pnn}", hash_size=hash_size)
         for key, record in content(pnn, times, is_after=False).items():
             tdb.store(key, record)
         runners.append(JobRunner(tdb, JobDatabase(tdb.path, 0, PLAN.db_id, True, is_frozen=True)))
+    return runners
+
+
+def test_a_few_changes_grow_a_small_file_by_no_more_than_its_reserve(tmp_path):
+    runners = make_runners(tmp_path, 8, hash_size=100_001)
+    tdb = runners[1].tdb
+    limit = tdb.map_size + reserves._wanted_bytes(tdb)
+    prepare(runners)
+    run(runners[1], SimpleTask(TaskKind.COMMIT))
+    assert tdb.map_size <= limit
+    for runner in runners:
+        runner.thaw()
+        runner.tdb.close()
+
+
+@pytest.mark.parametrize("end", [TaskKind.COMMIT, TaskKind.CANCEL])
+@pytest.mark.parametrize("times", [1, CHANGES_IN_PLACE_MAX], ids=["in place", "written again"])
+def test_owners_stay_orphans_are_adopted_and_only_a_commit_changes_a_file(tmp_path, times, end):
+    runners = make_runners(tmp_path, times, hash_size=101)
     prepare(runners)
     for pnn in PLAN.members:
         run(runners[pnn], SimpleTask(end))
