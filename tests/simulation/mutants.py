@@ -407,15 +407,15 @@ TABLE: tuple[Mutant, ...] = (
         ("long_pause", "isolate", "lock_lost"),
         2,
         fencing=True,
-        first=31,
+        first=102,
     ),
     *(
         Mutant(name, patch, _TWO_SIDES, _CHANGES, 2, resizing=True, first=first)
         for name, patch, first in (
             ("each node goes by its own files", mistakes.each_node_goes_by_its_own_files, 1),
-            ("the old rule is not asked", mistakes.the_old_rule_is_not_asked, 78),
+            ("the old rule is not asked", mistakes.the_old_rule_is_not_asked, 157),
             ("nodes that are away are not waited for", mistakes.nodes_that_are_away_are_not_waited_for, 44),
-            ("who has no records yet counts", mistakes.who_has_no_records_yet_counts, 153),
+            ("who has no records yet counts", mistakes.who_has_no_records_yet_counts, 213),
         )
     ),
     Mutant("a node once refused stays so", mistakes.refused_for_ever, ("Converges",), ("upgrade", "revive")),
