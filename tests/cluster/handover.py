@@ -10,6 +10,10 @@ def logged(bed, *texts):
     return {line for line in lines if "nfs-handover: " in line and any(text in line for text in texts)}
 
 
+def lock_node(bed):
+    return "n" + bed.cluster.tool("n0", "pfetch", "ctdb_nfs.tdb", "lock-node").stdout.split()[0]
+
+
 def other_than(bed, host):
     return next(each for each in bed.lab.nodes if each != host)
 

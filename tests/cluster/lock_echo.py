@@ -3,7 +3,9 @@
 
 serve             at port 599 by TCP and UDP: answers with the host's name and the address that it sees
 ask ADDRESS [SOURCE]   for each line, "udp" or "tcp": asks there, each time from the same port or over the
-same connection; prints the answer, "silence", or "reset" (it connects again then)
+same connection; prints the answer, "silence", or "reset" (it connects again then, from the same port, as
+Linux does). The line "port" prints its TCP port
+tickle ADDRESS CLIENT PORT   as a node does that has taken the address
 apply|add|ensure|probe|shutdown PNN LOCK PUBLIC NODE…   does a node's part; LOCK may be "-"; if it begins with
 "=", only the rules change. PUBLIC is a list with commas; with `add`, all but the first are new.
 Without a NODE, the other nodes are unknown
@@ -17,9 +19,11 @@ import socket
 import struct
 import sys
 import threading
+from contextlib import suppress
 from dataclasses import replace
 
 from ctdbpy.host.ip import nftables
+from ctdbpy.services.nfs.handover import notices
 from ctdbpy.services.nfs.locking import nlm_forwarding
 from ctdbpy.services.nfs.locking.forwarding import rules
 from ctdbpy.services.nfs.locking.nlm_forwarding import LockRouting
@@ -29,6 +33,8 @@ PORT = 599
 _LIMIT_S = 0.5
 #: Over a connection that got no answer: the kernel repeats lost packets after pauses that double.
 _LIMIT_AGAIN_S = 10.0
+#: The first SYN may only end the server's old socket.
+_LIMIT_RECONNECT_S = 2.5
 
 
 def serve() -> None:
@@ -43,8 +49,9 @@ def serve() -> None:
         return f"{name} {sender.removeprefix('::ffff:')}".encode()
 
     def talk(connection: socket.socket, sender: str) -> None:
-        while connection.recv(100):
-            connection.sendall(answer(sender))
+        with connection, suppress(ConnectionError):
+            while connection.recv(100):
+                connection.sendall(answer(sender))
 
     def accept() -> None:
         while True:
@@ -65,15 +72,21 @@ def ask(address: str, source: str = "") -> None:
     """Ask as the lines say."""
     kinds = {"udp": socket.SOCK_DGRAM, "tcp": socket.SOCK_STREAM}
     open_: dict[str, socket.socket] = {}
+    ports = dict.fromkeys(kinds, 0)
     _tell("ready")
     for line in sys.stdin:
         protocol = line.strip()
+        if protocol == "port":
+            _tell(str(ports["tcp"]))
+            continue
         try:
             if protocol not in open_:
                 made = socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET, kinds[protocol])
-                made.settimeout(_LIMIT_S)
-                made.bind((source, 0))
+                made.settimeout(_LIMIT_RECONNECT_S if ports[protocol] else _LIMIT_S)
+                made.bind((source, ports[protocol]))
                 made.connect((address, PORT))
+                made.settimeout(_LIMIT_S)
+                ports[protocol] = made.getsockname()[1]
                 open_[protocol] = made
             open_[protocol].send(b"?")
             # The socket is connected, so it receives only answers from the address that was asked.
@@ -132,6 +145,9 @@ if __name__ == "__main__":
             serve()
         case ["ask", *addresses]:
             ask(*addresses)
+        case ["tickle", address, client, port]:
+            nlm_forwarding.flush_conntrack([PORT], address)
+            notices.tickle(address, PORT, [(client, int(port))])
         case ["advertise"]:
             advertise()
         case words:

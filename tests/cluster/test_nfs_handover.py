@@ -18,7 +18,7 @@ from ctdbpy.lab.clients.nfs import MOUNTS, NfsHost
 from ctdbpy.lab.clients.nfs.lockers import Lockers
 from ctdbpy.lab.stack import StackSpec, domain
 from ctdbpy.lab.stack.stack import NAME
-from tests.cluster.handover import check, logged, other_than
+from tests.cluster.handover import check, lock_node, logged, other_than
 
 pytestmark = pytest.mark.timeout(1800)
 
@@ -47,10 +47,6 @@ def bed(cephfs):
     before = logged(cephfs, "have not come", "no sentinel", "no node serves")
     yield cephfs
     assert logged(cephfs, "have not come", "no sentinel", "no node serves") == before
-
-
-def lock_node(bed):
-    return "n" + bed.cluster.tool("n0", "pfetch", "ctdb_nfs.tdb", "lock-node").stdout.split()[0]
 
 
 def is_recorded(bed, mount):

@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import shlex
+import time
 
 import pytest
 
@@ -11,7 +12,7 @@ from ctdbpy.lab import wait_until
 from ctdbpy.lab.bed import Bed
 from ctdbpy.lab.clients.programs import LinuxClient
 from ctdbpy.lab.stack import StackSpec
-from tests.cluster.handover import other_than
+from tests.cluster.handover import lock_node, other_than
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(1800)]
 
@@ -80,3 +81,16 @@ def test_a_linux_client_is_not_awaited_after_its_unmount(bed):
         client.unmount("nfs4")
         # Without the unmount, the record would end 90 s after the host's last call.
         wait_until("its record is gone", lambda: not is_recorded(), timeout_s=45)
+
+
+def test_an_nfsv3_client_locks_at_once_when_its_address_returns_to_a_node(bed):
+    """Linux connects again from the same port, for which the nodes may still know an earlier connection."""
+    address, home = bed.addresses[2], lock_node(bed)
+    first, second = (host for host in bed.lab.nodes if host != home)
+    with LinuxClient(bed, address, ["nfs3"]) as client:
+        for host in (first, home, first, home, second, first, second):
+            bed.ctl(f"ip move {address} {host[1:]}")
+            bed.wait_no_grace()
+            began_s = time.monotonic()
+            client.run("flock /mnt/nfs3/returned true")
+            assert time.monotonic() - began_s < 10, f"at {host}, with the lock node {home}"

@@ -6,6 +6,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Iterator
 from contextlib import closing
+from itertools import pairwise
 from pathlib import Path
 
 import pytest
@@ -187,6 +188,24 @@ def test_a_connection_to_a_node_that_is_gone_is_reset(stage: Stage, asker: Asker
         assert asker.ask("tcp") == f"n2 {stage.client}"
     finally:
         stage.lab.mend("n0")
+
+
+@pytest.mark.release
+@both_versions
+def test_a_client_connects_again_from_its_port_wherever_its_address_moves(
+    stage: Stage, asker: Asker, version: int
+) -> None:
+    cidr = f"{stage.public}/{24 if version == 4 else 64}"
+    stage.lab.shell("n2", f"ip route del {stage.client}")
+    assert asker.ask("tcp") == f"n0 {stage.client}"
+    for old, new in pairwise(["n1", "n0", "n1", "n2", "n1", "n0", "n2", "n0"]):
+        stage.lab.shell(old, f"ip address del {cidr} dev pub0")
+        stage.lab.shell(new, f"ip address add {cidr} dev pub0 nodad")
+        stage.lab.shell("c0", "ip neighbour flush all")
+        stage.echo(new, "tickle", stage.public, stage.client, asker.ask("port"))
+        stage.lab.wait_for("c0", "! ss -Htn dport = :599 | grep .", timeout_s=5)
+        assert asker.ask("tcp") == "reset"
+        assert asker.ask("tcp") == f"n0 {stage.client}", f"from {old} to {new}"
 
 
 @pytest.mark.long

@@ -22,6 +22,7 @@ from typing import Final
 from ctdbpy.errors import CtdbpyError, ServiceError
 from ctdbpy.host.ip import netlink, nftables, table_watch, xfrm
 from ctdbpy.host.ip.table_watch import RulesetEvents, Stamp
+from ctdbpy.services.nfs.handover import notices
 from ctdbpy.services.nfs.handover.core.effects import BlockPorts, RouteLocks
 from ctdbpy.services.nfs.handover.daemon_link import DaemonLink
 from ctdbpy.services.nfs.handover.local_server import LocalServer
@@ -111,6 +112,21 @@ class Firewall:
             )
             self.routing, self._routes_failed_s = routing, None
             _log.log(log.NOTICE, "%s", routing)
+
+    def reset_lock_clients(self, address: str) -> None:
+        """Have the lock manager's clients at an address that has arrived connect again.
+
+        Conntrack entries from its last stay would keep the rules from resetting them. The tickles are for
+        clients that wait for an answer, which the lock node sends through the address's last node.
+        """
+        if self.routing is None:
+            return
+        port = self._local.lock_port
+        try:
+            nlm_forwarding.flush_conntrack([port], address)
+        except CtdbpyError as error:
+            _log.warning("NFSv3 clients of %s may wait a minute for their next lock: %s", address, error)
+        notices.tickle(address, port, self._link.lock_connections)
 
     @property
     def _lock_ports(self) -> tuple[int, int]:

@@ -343,6 +343,8 @@ class HandoverProcess:
             problems = [self._read_error, errors.get("database"), errors.get("clients"), local.problem]
             problems += [local.clients.problem, self._sentinels.problem, self._shared_client()]
             return {"problems": list(filter(None, problems))}
+        if action == "take":
+            self._spawn(partial(self._firewall.reset_lock_clients, address))
         self._link.poll()  # The event may be about a node that was lost a moment ago.
         request = inputs.Requested(next(self._request_ids), action, address)
         self._answers[request.request_id] = answered = threading.Event()

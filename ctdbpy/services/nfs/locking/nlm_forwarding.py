@@ -151,7 +151,8 @@ def flush_conntrack(ports: Sequence[int], address: str = "") -> None:
     for protocol, port, end in product(_PROTOCOLS, ports, ("dst", "src")):
         argv = ["conntrack", "-D", "-p", protocol, f"--orig-port-{end}", str(port)]
         if address:
-            argv += [f"--orig-{end}", address]
+            # Before NAT, an answer has the lock node's own address as its source.
+            argv += ["--orig-dst" if end == "dst" else "--reply-dst", address]
         result = commands.run(argv, timeout_s=_TIMEOUT_S, check=False)
         # conntrack also fails if there was nothing to delete.
         if result.status != 0 and "0 flow entries" not in result.errors:

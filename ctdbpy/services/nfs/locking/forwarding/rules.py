@@ -66,6 +66,8 @@ def transit_chain(transit: Transit) -> str:
 
 def _member(routing: LockRouting, version: int) -> Iterator[str]:
     ip = _IP[version]
+    if routing.lock_node is not None and routing.public_of(version):
+        yield from _earlier_connections(routing, version)
     if routing.lock_node == routing.pnn:
         yield from _lock_node(routing, version)
         yield from _direct_calls(routing, version)
@@ -84,6 +86,24 @@ def _member(routing: LockRouting, version: int) -> Iterator[str]:
     # Not even a router lets clients reach the nodes' own addresses, unless it has NAT rules for that.
     nodes = _set(routing.address(pnn, version) for pnn in routing.nodes)
     yield _rule("forward", f"ct state new ct status & dnat == 0 {ip} daddr {nodes} drop")
+
+
+def _earlier_connections(routing: LockRouting, version: int) -> Iterator[str]:
+    """Reset a connection to the lock manager that has not begun at this node, as after a move.
+
+    Linux connects again from the same port, so the lock node may still have the socket of an earlier
+    connection with these ends. That socket would ignore the client's calls until the client times out. Only a
+    new handshake ends it. Source: RFC 9293 3.5.1.
+    """
+    ip, public, port = _IP[version], _set(routing.public_of(version)), routing.ports[0]
+    midstream = f'iifname != "lo" {ip} daddr {public} tcp dport {port} tcp flags & syn == 0'
+    yield _chain("send_on", "nat", "prerouting", -100)
+    yield _chain("untranslated", "filter", "input", -150)
+    yield _rule("send_on", f"{midstream} accept")
+    yield _rule("untranslated", f"{midstream} reject with tcp reset")
+    # A tracked tickle would keep NAT from the client's next connection.
+    yield _chain("tickles", "filter", "output", -300)
+    yield _rule("tickles", f"{ip} saddr {public} tcp sport {port} tcp sequence 0 tcp ackseq 0 notrack")
 
 
 def _lock_node(routing: LockRouting, version: int) -> Iterator[str]:
@@ -130,7 +150,7 @@ def _direct_calls(routing: LockRouting, version: int) -> Iterator[str]:
         answer = f"{ip} saddr {own} {ip} daddr @{clients} ct mark 0"
         yield _rule(f"answers{version}", f"{answer} meta mark set {routing.clients_mark(address)}")
         yield _rule("send_back", f"{answer} snat {ip} to {address}")
-        # NAT skips a connection that the kernel has tracked from this host's side, as after a tickle.
+        # NAT skips a connection that the kernel has tracked from this host's side.
         yield _rule(
             "untranslated", f'iifname != "lo" {ip} daddr {address} tcp dport {port} reject with tcp reset'
         )
