@@ -52,11 +52,10 @@ class Scene:
 
     def heal(self) -> None:
         """Bring all nodes back, and give the first address another node than the second."""
-        was_whole = not self._drained and all(
-            self._bed.lab.power(host) == "on" for host in self._bed.lab.nodes
-        )
-        for host in self._bed.lab.nodes:
-            self._bed.boot(host)
+        lost = [host for host in self._bed.lab.nodes if self._bed.lab.power(host) != "on"]
+        was_whole = not self._drained and not lost
+        for host in lost:
+            self._boot(host)
         if self._drained:
             self._resume()
         self._wait_healthy()
@@ -119,6 +118,13 @@ class Scene:
         return (
             wait_until("the first address has a node", lambda: self.places()[0], timeout_s=_TIMEOUT_S) or ""
         )
+
+    def _boot(self, host: str) -> None:
+        """A node that is lost in each round is flapping, and its ban would double each time."""
+        self._bed.boot(host)
+        unban = "ctdb nodestatus | grep -q BANNED && ctdb unban"
+        script = f"ctdb nodestatus || {{ {unban}; sleep 0.7; false; }}"
+        self._bed.lab.wait_for(host, script, timeout_s=_TIMEOUT_S)
 
     def _run(self, host: str, script: str) -> None:
         self.output += self._bed.lab.shell(host, f"exec 2>&1; {script}", timeout_s=_TIMEOUT_S)
