@@ -82,8 +82,10 @@ def _check_trees(evidence: Evidence) -> Iterator[str]:
     for number in evidence.values():
         folder = evidence.own(number)
         stored = {str(path.relative_to(folder)): _read(path) for path in folder.rglob("*") if path.is_file()}
-        if stored != {name: worker.content(name, size) for name, size in worker.TREE.items()}:
+        if any(stored.get(name) != worker.content(name, size) for name, size in worker.TREE.items()):
             yield "a copied tree differs"
+        for name in sorted(stored.keys() - worker.TREE.keys()):
+            yield f"{name} is left behind"
 
 
 def _check_fio(evidence: Evidence) -> Iterator[str]:

@@ -48,6 +48,7 @@ def case(program, damage, words, *marks):
         case("sqlite3", lambda each: punch_hole(each.common), "damaged"),
         case("tar", lambda each: punch_hole(each.own("1") / "sub/large"), "differs"),
         case("rsync", lambda each: (each.own("0") / "empty").unlink(), "differs"),
+        case("rsync", lambda each: (each.own("0") / ".empty.a0UA49").touch(), "left behind"),
         case("fio", lambda each: punch_hole(each.own("0")), "hole", pytest.mark.release),
         case("dd", lambda each: punch_hole(each.own("0")), "hole"),
         case("dd", lambda each: os.truncate(each.own("0"), 8), "8 of"),
