@@ -5,6 +5,7 @@ from __future__ import annotations
 
 from ctdbpy.errors import LabError
 from ctdbpy.lab.bed import Bed
+from ctdbpy.lab.namespaces import systemd
 from ctdbpy.lab.services import PASSWORD, USER, Cluster, Samba
 
 
@@ -17,6 +18,12 @@ class CtdbdBed(Bed):
     def add_share(self) -> None:
         Samba(self.lab).add_user(USER, PASSWORD)
         self.on_all_nodes(lambda host: self.cluster.enable_script(host, "50.samba"))
+
+    def _install_units(self, host: str) -> None:
+        super()._install_units(host)
+        # Debian's unit of 4.25 makes only the directory of the pid file, and not that of the socket.
+        drop_in = self.lab.path(host, systemd.UNITS) / "ctdb.service.d/socket.conf"
+        drop_in.write_text("[Service]\nRuntimeDirectory=ctdb\n", encoding="ascii")
 
     def _init_cluster(self) -> None:
         if self.spec.domain or self.services != ["smb"] or not self.lab.layout.booted:
