@@ -27,9 +27,7 @@ from ctdbpy.core.records.histories import Histories
 from ctdbpy.core.recovery.continuity import Continuity
 from ctdbpy.core.recovery.control_round import RecoveryError, RecoverySuperseded
 from ctdbpy.core.recovery.generations import latest, next_generation
-from ctdbpy.core.recovery.inactive_copies import (
-    copies_to_merge,
-)
+from ctdbpy.core.recovery.inactive_copies import copies_to_merge
 from ctdbpy.core.recovery.joint_quorum import JointQuorum
 from ctdbpy.core.recovery.phases import Attempt, Phase, broken_postcondition
 from ctdbpy.core.recovery.rebuild import KIND_FLAGS, DatabaseToRebuild, Rebuild
