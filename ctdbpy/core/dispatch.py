@@ -222,7 +222,12 @@ def execute_effect(effect: effects.Effect, engine: EnginePort, host: HostPort) -
             host.run_notify_script(event, environment)
         case effects.AddAddress() | effects.RemoveAddress() | effects.ProbeInterface():
             host.change_addresses(effect)
-        case effects.HoldRequests() | effects.HoldReplies() | effects.DrainConnections():
+        case (
+            effects.HoldRequests()
+            | effects.WaitForIdleClients()
+            | effects.HoldReplies()
+            | effects.DrainConnections()
+        ):
             host.change_addresses(effect)
         case effects.AnnounceAddress() | effects.StopAnnouncing() | effects.SendTickles():
             host.change_addresses(effect)

@@ -670,6 +670,18 @@ class HoldRequests:
 
 
 @dataclass(frozen=True, slots=True)
+class WaitForIdleClients:
+    """Wait for a moment at which no client has a request open at this address and these ports.
+
+    `inputs.AddressDone` answers after 1 s at the latest, with an error if a client was busy all the time.
+    """
+
+    operation_id: int
+    address: str
+    ports: tuple[int, ...]
+
+
+@dataclass(frozen=True, slots=True)
 class HoldReplies:
     """Let servers finish the pending requests at this address and these ports, but hold their replies back.
 
@@ -761,6 +773,7 @@ AddressEffect = (
     | RemoveAddress
     | ProbeInterface
     | HoldRequests
+    | WaitForIdleClients
     | HoldReplies
     | DrainConnections
     | AnnounceAddress

@@ -32,6 +32,7 @@ _Operation = (
     | effects.RemoveAddress
     | effects.ProbeInterface
     | effects.HoldRequests
+    | effects.WaitForIdleClients
     | effects.HoldReplies
     | effects.DrainConnections
     | effects.SilenceAddresses
@@ -254,7 +255,12 @@ class FakeAddresses:
                 assigned = self._assigned.get(address)
                 if assigned is not None and interface in ("", assigned.interface):
                     del self._assigned[address]
-            case effects.HoldRequests() | effects.HoldReplies() | effects.DrainConnections():
+            case (
+                effects.HoldRequests()
+                | effects.WaitForIdleClients()
+                | effects.HoldReplies()
+                | effects.DrainConnections()
+            ):
                 operation_id = effect.operation_id
             case effects.SilenceAddresses(operation_id) | effects.ProbeInterface(operation_id):
                 pass
@@ -302,6 +308,8 @@ def _format_request(effect: Effect) -> str:
             return f"probe {operation_id} {address} {interface}"
         case effects.HoldRequests(operation_id, address, ports):
             return " ".join(("hold_requests", str(operation_id), address, *map(str, ports)))
+        case effects.WaitForIdleClients(operation_id, address, ports):
+            return " ".join(("wait_for_idle", str(operation_id), address, *map(str, ports)))
         case effects.HoldReplies(operation_id, address, ports):
             return " ".join(("hold_answers", str(operation_id), address, *map(str, ports)))
         case effects.DrainConnections(operation_id, address):

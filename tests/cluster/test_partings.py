@@ -15,7 +15,7 @@ pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
 #: A client, and a slow server at the address that leaves.
 SET_UP = """
 import select, socket, subprocess, time
-from ctdbpy.host.ip.connection_drain import ConnectionDrainer
+from ctdbpy.host.ip.connection_drain import BUSY, ConnectionDrainer
 
 subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
 address = socket.inet_aton("127.0.0.1")
@@ -29,8 +29,9 @@ drainer = ConnectionDrainer("a")
 QUESTION, ANSWER = b"question" * 20, b"answer" * 20
 
 def wait(request_id):
-    while request_id not in drainer.poll():
+    while request_id not in (done := drainer.poll()):
         pass
+    return done[request_id]
 
 def has_come(connection, limit_s=0.0):
     return bool(select.select([connection], [], [], limit_s)[0])
@@ -40,7 +41,7 @@ client.sendall(QUESTION)
 drainer.hold_answers("1", address, [port])
 subprocess.run(["nft", "flush", "ruleset"], check=True)
 drainer.restore_rules()
-assert drainer.poll() == [], "the question has no answer yet"
+assert not drainer.poll(), "the question has no answer yet"
 assert server.recv(1000) == QUESTION
 server.sendall(ANSWER)
 wait("1")
@@ -69,7 +70,7 @@ subprocess.run(["nft", "flush", "ruleset"], check=True)
 drainer.restore_rules()
 client.sendall(QUESTION)
 for _ in range(2):
-    assert drainer.poll() == [], "a question has no answer yet"
+    assert not drainer.poll(), "a question has no answer yet"
     server.sendall(ANSWER)
     assert client.recv(1000) == ANSWER
     time.sleep(0.01)
@@ -78,6 +79,21 @@ assert not has_come(server), "the third question is left to the next node"
 drainer.hold_answers("2", address, [port + 1])
 assert drainer.forget(address) == "2"
 assert has_come(server, 20) and server.recv(1000) == QUESTION, "an address that stays serves again"
+"""
+IDLE_CLIENTS = """
+client.sendall(QUESTION)
+assert server.recv(1000) == QUESTION
+drainer.wait_for_idle("1", address, [port])
+assert not drainer.poll(), "the question has no answer yet"
+server.sendall(ANSWER)
+assert client.recv(1000) == ANSWER, "clients are served meanwhile"
+assert wait("1") == ""
+client.sendall(QUESTION)
+drainer.wait_for_idle("2", address, [port])
+assert wait("2") == BUSY
+drainer.wait_for_idle("3", address, [port])
+assert drainer.forget(address) == "3"
+assert drainer.deadline_s is None
 """
 SILENT_SERVER = """
 client.sendall(QUESTION)
@@ -96,6 +112,10 @@ def run(script):
         timeout=60,
     )
     assert done.returncode == 0, done.stderr
+
+
+def test_a_move_waits_for_idle_clients_and_tells_if_one_is_never_idle():
+    run(IDLE_CLIENTS)
 
 
 def test_a_client_gets_its_answer_with_the_end_of_its_connection():

@@ -61,6 +61,12 @@ class AddressOperations:
         """Let no new request in at these ports, and wait until the earlier ones are answered."""
         return self._start(entry.address, lambda op_id: effects.HoldRequests(op_id, entry.address, ports))
 
+    def wait_for_idle(self, entry: AddressEntry, ports: tuple[int, ...]) -> Promise[str]:
+        """Wait until the clients at these ports are idle. The result is an error if one never is."""
+        return self._start(
+            entry.address, lambda op_id: effects.WaitForIdleClients(op_id, entry.address, ports)
+        )
+
     def hold_replies(self, entry: AddressEntry, ports: tuple[int, ...]) -> Promise[str]:
         """Let servers finish the requests received on these ports, but hold their replies back.
 

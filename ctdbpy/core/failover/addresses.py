@@ -284,26 +284,21 @@ class LocalAddresses:
             await self.operations.hold_requests(entry, (_NFS_PORT,))
             if entry.request_serial != request_serial:
                 return SUPERSEDED
-        ports = self._served_ports(entry)
-        if is_held is not None:
-            # Also keep new clients out. One could take a lock while the event scripts run.
-            ports = tuple(sorted({*ports, _SMB_PORT}))
-        if ports:
-            await self.operations.hold_replies(entry, ports)
-            must_stay = is_held is not None and await is_held(entry.address)
-            if entry.request_serial != request_serial:
-                return SUPERSEDED
-            if must_stay:
-                return await self._cancel_release(entry)
-        self._announce_release(entry)
-        if ports:
-            await self.operations.drain(entry)
+        # A client that learns of the move from the next node reconnects at once. One whose server closes the
+        # connection here retries after a second. That is better only if it is never idle.
+        closes_first = is_held is not None or not await self._wait_for_idle_clients(entry)
+        if entry.request_serial != request_serial:
+            return SUPERSEDED
+        if closes_first and (problem := await self._close_connections(entry, is_held)):
+            return problem
         scripts_first = self._state.scripts_first
         if scripts_first and interface and entry.request_serial == request_serial:
             await self._run_releaseip(entry, interface)
         error = "" if entry.request_serial != request_serial else await self.operations.remove(entry)
         if entry.request_serial != request_serial:
             return SUPERSEDED
+        if not closes_first:
+            self._announce_release(entry)
         self._releases.pop(entry.address, None)
         entry.is_releasing = False
         if error:
@@ -312,6 +307,28 @@ class LocalAddresses:
         entry.is_assigned = False
         if interface and not scripts_first:
             self._runner.spawn(f"releaseip {entry.address}", self._run_releaseip(entry, interface))
+        return ""
+
+    async def _wait_for_idle_clients(self, entry: AddressEntry) -> bool:
+        """Wait for a good moment to remove the address. Returns False if a client is never idle."""
+        ports = self._served_ports(entry)
+        return not ports or not await self.operations.wait_for_idle(entry, ports)
+
+    async def _close_connections(self, entry: AddressEntry, is_held: _IsHeld | None) -> str:
+        """Give each client its last answer together with the end of its connection.
+
+        Returns "", or why the address stays.
+        """
+        request_serial = entry.request_serial
+        # Also keep new clients out. One could take a lock while the event scripts run.
+        await self.operations.hold_replies(entry, tuple(sorted({*self._served_ports(entry), _SMB_PORT})))
+        must_stay = is_held is not None and await is_held(entry.address)
+        if entry.request_serial != request_serial:
+            return SUPERSEDED
+        if must_stay:
+            return await self._cancel_release(entry)
+        self._announce_release(entry)
+        await self.operations.drain(entry)
         return ""
 
     async def _cancel_release(self, entry: AddressEntry) -> str:

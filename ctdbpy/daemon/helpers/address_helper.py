@@ -16,6 +16,7 @@ remove ID ADDRESS [INTERFACE]                           the same
 probe ID ADDRESS INTERFACE                              the same: add and remove a dummy of this family
 hold ADDRESS INTERFACE                                  none: an earlier helper has put this address
 hold_requests ID ADDRESS PORT…                          `done ID` when all earlier requests are answered
+wait_for_idle ID ADDRESS PORT…                          `done ID` when clients are idle; with TEXT if never
 hold_answers ID ADDRESS PORT…                           `done ID` when clients only wait for held answers
 release_answers ID ADDRESS                              `done ID` when the clients have got these answers
 announce ADDRESS INTERFACE [SERVER PORT CLIENT PORT]…   none
@@ -362,7 +363,7 @@ class AddressServer:
                 self._remove(request_id, pack_address(address), "".join(interface), removed)
             case "probe", [request_id, address, interface]:
                 self._probe(request_id, pack_address(address), interface)
-            case "hold_requests" | "hold_answers", [request_id, address, *ports]:
+            case "hold_requests" | "wait_for_idle" | "hold_answers", [request_id, address, *ports]:
                 self._start_drain(verb, request_id, pack_address(address), [int(port) for port in ports])
             case "release_answers", [request_id, address]:
                 if not self._drainer.release_answers(request_id, pack_address(address)):
@@ -393,17 +394,21 @@ class AddressServer:
                 raise ValueError(f"unknown command, or wrong number of words ({len(words)})")
 
     def _start_drain(self, verb: str, request_id: str, address: bytes, ports: list[int]) -> None:
-        hold = self._drainer.hold_requests if verb == "hold_requests" else self._drainer.hold_answers
+        steps = {
+            "hold_requests": self._drainer.hold_requests,
+            "wait_for_idle": self._drainer.wait_for_idle,
+            "hold_answers": self._drainer.hold_answers,
+        }
         try:
-            hold(request_id, address, ports)
+            steps[verb](request_id, address, ports)
         except HostError as error:
             self._log(f"{error}; requests of clients may be lost when their address moves")
             self._send(f"done {request_id}")
 
     def _poll_drains(self) -> None:
         try:
-            for request_id in self._drainer.poll():
-                self._send(f"done {request_id}")
+            for request_id, problem in self._drainer.poll().items():
+                self._send(f"done {request_id} {problem}".rstrip())
         except HostError as error:
             self._log(str(error))
             for address in self._drainer.addresses:

@@ -2,20 +2,22 @@
 """Drains the connections of an address that is about to move, so that no request is in flight.
 
 If a client's connection breaks, the client cannot know whether its last request was executed. Its programs
-then fail, or do the same thing twice. There are two ways to avoid that.
+then fail, or do the same thing twice. The way to avoid that depends on the protocol.
 
 An NFS client repeats each request that has no answer. So its new requests are dropped until the server has
 answered the earlier ones (`hold_requests`). The next node executes the dropped ones, for the first time.
 
-An SMB client may fail such a request instead. Nothing can keep it from sending requests, but while it waits
-for an answer it sends none. So its move has two steps:
+An SMB client may fail such a request instead. Linux also fails most requests that programs make while it
+reconnects. So the address best moves quickly, at a moment when the clients are idle (`wait_for_idle`).
+
+A client that is never idle sends no request while it waits for an answer. So its move has two steps:
 
     hold_answers    Hold answers back until every request has one. Now each busy client waits for an answer.
                     Its further requests are dropped: the kernel discards answers if requests are left unread.
     (Then the servers are told that the address is released, and close their connections.)
     release_answers Send the held answers, each followed directly by the FIN of its connection.
 
-The client gets both together and has no request in flight.
+The client gets both together and has no request in flight. But it reconnects only after a second or more.
 
 Each client reconnects and reaches the next node, because new connections are dropped here. nftables rules do
 all this. They expire if this process dies.
@@ -47,6 +49,15 @@ from ctdbpy.host.ip.table_watch import Stamp, exists
 _HOLD_TIMEOUT_S: Final = 2.0
 _CLOSE_TIMEOUT_S: Final = 1.0
 _SEND_TIMEOUT_S: Final = 2.0
+#: The timeout for SMB clients to become idle. They are served meanwhile.
+_IDLE_TIMEOUT_S: Final = 1.0
+#: A client is idle this long after its last answer. After a shorter gap, the next request is likely to come
+#: while the address moves, or the last answer was only an interim one.
+_IDLE_GAP_MS: Final = 100
+#: A client that has not even such a gap is busy with one program, whose answer is worth holding back.
+_SHORT_GAP_MS: Final = 10
+#: The result of `wait_for_idle` if there is such a client.
+BUSY: Final = "a client is busy"
 #: The timeout for an NFS server to answer the requests that it has.
 _ANSWER_TIMEOUT_S: Final = 3.0
 #: An NFS client sends many requests at a time, and TCP does not tell how many have no answer yet. So the
@@ -108,6 +119,7 @@ class _SocketState:
 
     address: bytes
     port: int
+    client: tuple[bytes, int]
     is_closed: bool
     unread: int
     unsent: int
@@ -118,6 +130,10 @@ class _SocketState:
     def has_sent_last(self) -> bool:
         """True if the client has sent no data since the server has."""
         return self.sent_ms <= self.received_ms
+
+    def is_idle_for(self, time_ms: float) -> bool:
+        """True if the client has received an answer last, at least this long ago."""
+        return not (self.unread or self.unsent) and self.has_sent_last and self.sent_ms >= time_ms
 
     @property
     def is_quiescent(self) -> bool:
@@ -142,6 +158,7 @@ class _Drain(ABC):
     """The drain of some ports of one address.
 
     request_id: of the step in progress, or None. sets: those that have to contain the address and the ports.
+    problem: what the finished step has not achieved, or "".
     """
 
     def __init__(
@@ -151,6 +168,7 @@ class _Drain(ABC):
         self.ports = frozenset(ports)
         self.sets = frozenset(sets)
         self.deadline_s = time.monotonic() + timeout_s
+        self.problem = ""
 
     @abstractmethod
     def advance(self, sockets: list[_SocketState], now_s: float) -> bool:
@@ -163,6 +181,23 @@ class _HeldRequests(_Drain):
 
     def advance(self, sockets: list[_SocketState], now_s: float) -> bool:
         return now_s >= self.deadline_s or all(sock.has_answered for sock in sockets if not sock.is_closed)
+
+
+class _IdleWait(_Drain):
+    def __init__(self, request_id: str, ports: Collection[int]) -> None:
+        super().__init__(request_id, ports, (), _IDLE_TIMEOUT_S)
+        self._seen_idle: set[tuple[bytes, int]] = set()
+
+    def advance(self, sockets: list[_SocketState], now_s: float) -> bool:
+        connected = [sock for sock in sockets if not sock.is_closed]
+        if all(sock.is_idle_for(_IDLE_GAP_MS) for sock in connected):
+            return True
+        self._seen_idle.update(sock.client for sock in connected if sock.is_idle_for(_SHORT_GAP_MS))
+        if now_s < self.deadline_s:
+            return False
+        if any(sock.client not in self._seen_idle for sock in connected):
+            self.problem = BUSY
+        return True
 
 
 class _HeldAnswers(_Drain):
@@ -222,6 +257,10 @@ class ConnectionDrainer:
         """Drop new requests, and wait until clients have the answers to the others. Raises HostError."""
         self._begin(address, _HeldRequests(request_id, ports))
 
+    def wait_for_idle(self, request_id: str, address: bytes, ports: Collection[int]) -> None:
+        """Wait for a moment at which all clients are idle. The step ends with `BUSY` if one never is."""
+        self._begin(address, _IdleWait(request_id, ports))
+
     def hold_answers(self, request_id: str, address: bytes, ports: Collection[int]) -> None:
         """Hold answers back until every request has one. Raises HostError; then none are held back."""
         self._begin(address, _HeldAnswers(request_id, ports))
@@ -238,8 +277,9 @@ class ConnectionDrainer:
     def forget(self, address: bytes) -> str | None:
         """Remove the rules of an address that was removed or added. Returns its pending request, if any."""
         drains = [self._drains.pop(key) for key in list(self._drains) if key[0] == address]
+        pending = next((drain.request_id for drain in drains if drain.request_id), None)
         if not drains or self._nft is None:
-            return None
+            return pending
         if self._drains:
             ports = {port for drain in drains for port in drain.ports}
             self._nft.run(_elements(self._table, "delete", ("held", "blocked", "no_syn"), address, ports))
@@ -247,7 +287,7 @@ class ConnectionDrainer:
             nft, self._nft = self._nft, None
             nft.run(delete_table(self._table))
             nft.close()
-        return next((drain.request_id for drain in drains if drain.request_id), None)
+        return pending
 
     def restore_rules(self) -> None:
         """Undo what a firewall has done to the table. Raises HostError."""
@@ -258,27 +298,28 @@ class ConnectionDrainer:
             with closing(Nftables()) as nft:
                 nft.run(delete_table(self._table))
 
-    def poll(self) -> list[str]:
-        """Advance all drains. Returns the request ids of the finished steps. Raises HostError."""
+    def poll(self) -> dict[str, str]:
+        """Advance all drains. Returns the finished steps' problems, by request id. Raises HostError."""
         began_s = time.monotonic()
         if self.deadline_s is None or began_s < self._next_poll_s:
-            return []
-        done = []
+            return {}
+        done = {}
         sockets = list(self._list_sockets())
         for (address, _kind), drain in self._drains.items():
             own = [sock for sock in sockets if sock.address == address and sock.port in drain.ports]
             if drain.request_id is not None and self._advance(address, drain, own, began_s):
-                done.append(drain.request_id)
+                done[drain.request_id] = drain.problem
                 drain.request_id = None
         now_s = time.monotonic()
         self._next_poll_s = now_s + max(_POLL_INTERVAL_S, _POLL_BACKOFF_FACTOR * (now_s - began_s))
         return done
 
     def _begin(self, address: bytes, drain: _Drain) -> None:
-        if self._nft is None:
-            self._nft = Nftables()
-            self._load(self._nft)
-        self._nft.run(_elements(self._table, "add", drain.sets, address, drain.ports))
+        if drain.sets:
+            if self._nft is None:
+                self._nft = Nftables()
+                self._load(self._nft)
+            self._nft.run(_elements(self._table, "add", drain.sets, address, drain.ports))
         self._drains[address, type(drain)] = drain
         self._next_poll_s = 0.0
 
@@ -314,12 +355,14 @@ class ConnectionDrainer:
 
 
 def _parse_socket(answer: bytes) -> _SocketState:
-    family, state, port, _client_port, address, _client = _HEAD.unpack_from(answer)
+    family, state, port, client_port, address, client = _HEAD.unpack_from(answer)
     unread, unsent = _QUEUES.unpack_from(answer, _QUEUES_OFFSET)
     info = dict(parse_attributes(answer, _ATTRIBUTES_OFFSET)).get(_TCP_INFO)
     sent_ms, received_ms = _IDLE_TIMES.unpack_from(info) if info else (0, 0)
     address = normalize_address(family, address)
-    return _SocketState(address, port, state == _CLOSED, unread, unsent, sent_ms, received_ms)
+    return _SocketState(
+        address, port, (client, client_port), state == _CLOSED, unread, unsent, sent_ms, received_ms
+    )
 
 
 def _elements(table: str, verb: str, sets: Collection[str], address: bytes, ports: Collection[int]) -> str:

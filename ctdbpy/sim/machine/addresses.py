@@ -30,6 +30,7 @@ AddressOperation = (
     | effects.RemoveAddress
     | effects.ProbeInterface
     | effects.HoldRequests
+    | effects.WaitForIdleClients
     | effects.HoldReplies
     | effects.DrainConnections
     | effects.SilenceAddresses
@@ -121,7 +122,12 @@ class SimAddresses:
                 self._held.discard(address)
             case effects.ProbeInterface(_, address):
                 error = "the kernel refuses" if self.refuses(address) else ""
-            case effects.HoldRequests() | effects.HoldReplies() | effects.DrainConnections():
+            case (
+                effects.HoldRequests()
+                | effects.WaitForIdleClients()
+                | effects.HoldReplies()
+                | effects.DrainConnections()
+            ):
                 pass  # Simulated programs answer at once.
             case effects.SilenceAddresses():
                 self._silent = set(self._held)

@@ -38,6 +38,7 @@ from ctdbpy.core.effects import (
     StoreHistory,
     StoreQuorumConfig,
     Unlisten,
+    WaitForIdleClients,
 )
 from ctdbpy.core.inputs import (
     ActionFinished,
@@ -411,6 +412,8 @@ class Harness:
                 return self.host.take(effect)
             case ProbeInterface(deed_id, address):
                 return [AddressDone(deed_id, "the kernel refuses" if address in self.host.refusing else "")]
+            case WaitForIdleClients(deed_id):
+                return [AddressDone(deed_id, "a client is busy" if self.host.has_busy_client else "")]
             case HoldRequests(deed_id) | HoldReplies(deed_id) | DrainConnections(deed_id):
                 return [AddressDone(deed_id)]
             case SilenceAddresses(deed_id):

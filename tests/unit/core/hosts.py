@@ -15,6 +15,7 @@ class FakeHost:
         self.carried: dict[str, tuple[int, str]] = {}
         #: The host answers for none of its addresses.
         self.is_silent = False
+        self.has_busy_client = False
         self.refusing: set[str] = set()
         #: Addresses that cannot be removed.
         self.stuck: set[str] = set()

@@ -20,6 +20,7 @@ from ctdbpy.core.effects import (
     RunEvent,
     SendMessage,
     StopAnnouncing,
+    WaitForIdleClients,
 )
 from ctdbpy.core.failover.addresses import ADDRESS_REFUSED, IN_RECOVERY
 from ctdbpy.core.inputs import (
@@ -108,7 +109,7 @@ def order(effects: list[Effect]) -> list[str]:
                 names.append(name)
             case AddAddress() | RemoveAddress() | AnnounceAddress() | StopAnnouncing() | ReplyToClient():
                 names.append(type(effect).__name__)
-            case HoldRequests() | HoldReplies() | DrainConnections():
+            case HoldRequests() | WaitForIdleClients() | HoldReplies() | DrainConnections():
                 names.append(type(effect).__name__)
             case _:
                 pass
@@ -144,7 +145,7 @@ def test_an_address_is_removed_before_scripts_run() -> None:
     take(harness)
     harness.effects.clear()
     assert release(harness).status == 0
-    steps = ["StopAnnouncing", "RELEASE_IP", "RemoveAddress", "releaseip", "ReplyToClient"]
+    steps = ["RemoveAddress", "StopAnnouncing", "RELEASE_IP", "releaseip", "ReplyToClient"]
     assert order(harness.effects) == steps
     assert harness.host.carried == {}
     assert ips(harness)[ONE] == 1
@@ -153,16 +154,29 @@ def test_an_address_is_removed_before_scripts_run() -> None:
     assert (message.destnode, message.data) == (0, ONE.encode() + b"\0")
 
 
-def test_clients_get_their_answers_before_an_address_leaves() -> None:
+def with_smb_client():
     harness = alone()
     take(harness)
     client = harness.connect()
     connection = Connection(SockAddr("203.0.113.9", 4001), SockAddr(ONE, 445))
     assert harness.ask(Control.TCP_CLIENT, connection.pack(), client_id=client).status == 0
     harness.effects.clear()
+    return harness
+
+
+def test_an_idle_client_hears_nothing_until_the_next_node_has_its_address():
+    harness = with_smb_client()
+    assert release(harness).status == 0
+    steps = ["WaitForIdleClients", "RemoveAddress", "StopAnnouncing", "RELEASE_IP", "releaseip"]
+    assert order(harness.effects) == [*steps, "ReplyToClient"]
+
+
+def test_a_busy_client_gets_its_answer_before_its_address_leaves() -> None:
+    harness = with_smb_client()
+    harness.host.has_busy_client = True
     assert release(harness).status == 0
     steps = ["HoldReplies", "StopAnnouncing", "RELEASE_IP", "DrainConnections", "RemoveAddress", "releaseip"]
-    assert order(harness.effects) == [*steps, "ReplyToClient"]
+    assert order(harness.effects) == ["WaitForIdleClients", *steps, "ReplyToClient"]
     (hold,) = of_kind(harness.effects, HoldReplies)
     assert (hold.address, hold.ports) == (ONE, (445,))
 
@@ -174,7 +188,7 @@ def test_an_nfs_server_answers_its_requests_before_scripts_reset_the_connections
     take(harness)
     harness.effects.clear()
     assert release(harness).status == 0
-    steps = ["HoldRequests", "StopAnnouncing", "RELEASE_IP", "releaseip", "RemoveAddress", "ReplyToClient"]
+    steps = ["HoldRequests", "releaseip", "RemoveAddress", "StopAnnouncing", "RELEASE_IP", "ReplyToClient"]
     assert order(harness.effects) == steps
     (hold,) = of_kind(harness.effects, HoldRequests)
     assert (hold.address, hold.ports) == (ONE, (2049,))
@@ -214,7 +228,7 @@ def test_with_scripts_first_nothing_moves_before_they_have_run() -> None:
     assert order(harness.effects) == ["takeip", "AddAddress", "AnnounceAddress", "TAKE_IP", "ReplyToClient"]
     harness.effects.clear()
     release(harness)
-    steps = ["StopAnnouncing", "RELEASE_IP", "releaseip", "RemoveAddress", "ReplyToClient"]
+    steps = ["releaseip", "RemoveAddress", "StopAnnouncing", "RELEASE_IP", "ReplyToClient"]
     assert order(harness.effects) == steps
     harness.verdicts["takeip"] = (errno.ENOEXEC, "06.nfs failed")
     assert take(harness).status == -1
