@@ -193,24 +193,24 @@ class Fio(Program):
     sleeps_s = 1.0
     _process: subprocess.Popen[bytes] | None = None
     _file = _written_bytes = 0
+    _messages = b""
 
     def step(self, number: int) -> str:
         if self._process is None:
-            self._file, self._written_bytes = number, 0
+            self._file, self._written_bytes, self._messages = number, 0, b""
             argv = ("fio", *_FIO_OPTIONS, f"--filename={self.own}/{number}")
             self._process = subprocess.Popen(argv, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
         assert self._process.stdout, "it is a pipe"
-        messages = b""
         for line in self._process.stdout:
             if not line.startswith(b"3;fio"):
-                messages += line
+                self._messages += line
             elif (written_bytes := int(line.split(b";")[_FIO_WRITTEN_KIB]) << 10) > self._written_bytes:
                 self._written_bytes = written_bytes
                 # The last block may not be flushed yet.
                 return f"{self._file} {written_bytes - _FIO_BLOCK_BYTES}"
         status, self._process = self._process.wait(), None
         if status:
-            raise StepError(messages.decode(errors="replace"))
+            raise StepError(self._messages.decode(errors="replace"))
         return ""
 
     def finish(self) -> str:

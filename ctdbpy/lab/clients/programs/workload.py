@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import itertools
 import json
+import random
 import shutil
 import time
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
@@ -146,7 +147,8 @@ class Workload:
     def event(self) -> Iterator[None]:
         """Cause the event in this block. Meanwhile the affected client works without pauses, and dd rests."""
         self._set_flag(worker.EVENT)
-        time.sleep(_RUN_UP_S)
+        # Without the random part, each round's event would meet the programs at the same point of their work.
+        time.sleep(_RUN_UP_S + random.random())
         try:
             yield
         finally:
