@@ -162,7 +162,7 @@ class _Mount:
         await rights.check(state, self._fs.root, User(), 0)  # shows whether the server has ACLs
 
     async def _subscribe(self) -> None:
-        """Follow the stream of changes. Source: docs/internals/changes.md."""
+        """Follow the stream of changes. Source: docs/reference/changes.md."""
         from ctdbpy.admin.remote.watch import Follower  # gRPC must be loaded after the fork
 
         def take(notice: Any) -> None:

@@ -40,7 +40,7 @@ BAN_FOR_PART: Final = Action(
     purpose=Purpose.AVAILABILITY,
     scope=Scope.NODE,
     step="It is banned, and its smbd processes are killed. For its storage, it is also evicted",
-    evidence="[it alone fails](../decisions/027-health-is-relative.md#parts-of-a-node) the probe of its "
+    evidence="[it alone fails](failover.md#parts-of-a-node) the probe of its "
     "storage, disk or private link, which holds up the clients of all nodes",
     delay_s=REPORT_S,
     adds_tolerance=True,
@@ -75,7 +75,7 @@ BAN_FOR_CUT_LINK: Final = Action(
     purpose=Purpose.FAILOVER,
     scope=Scope.NODE,
     step="One of two nodes is banned",
-    evidence="they [cannot reach each other](../how-to/fencing.md#when-one-link-is-cut), or a nodes file "
+    evidence="they [cannot reach each other](failover.md#when-one-link-is-cut), or a nodes file "
     "lacks one of them. They get up to 2 s to connect",
     end="they reach each other; after repeated cuts, for 5 s to 60 s",
     look_alike="their link is silent within `PauseTolerance`",
@@ -85,7 +85,7 @@ BAN_FOR_FAILURES: Final = Action(
     scope=Scope.NODE,
     step="It is banned",
     evidence="it makes recoveries or takeover runs fail, as with a "
-    "[full](../concepts/automatic-actions.md#a-full-disk) or read-only `/var/lib/ctdb`; or it has left "
+    "[full](failover.md#a-full-disk) or read-only `/var/lib/ctdb`; or it has left "
     "[twice within a minute](../troubleshooting/symptoms.md#flapping-nodes); or it leads, and cannot have "
     "DLM's lost node fenced",
     end="5 s are over, and twice as long after each further ban, up to `RecoveryBanPeriod`. Sooner if its "
@@ -179,11 +179,11 @@ FENCE: Final = Action(
     purpose=Purpose.DATA,
     scope=Scope.NODE,
     step="It is [fenced](../how-to/fencing.md): by its devices, by its "
-    "[watchdog](../how-to/fencing.md#watchdog), by [Pacemaker](../how-to/storage.md#gfs2-and-ocfs2) with the "
+    "[watchdog](fencing.md#watchdog), by [Pacemaker](../how-to/storage.md#gfs2-and-ocfs2) with the "
     "driver `dlm`, or by [eviction](../how-to/fencing.md#eviction-as-the-last-level) as the last level",
     evidence="it is lost, and has not said that it has given up its records and addresses",
     end="the host has booted, or mounted again. It is [powered "
-    "on](../how-to/fencing.md#the-node-is-powered-on-again) after `PowerOnDelay`, three times a day at most; "
+    "on](fencing.md#the-node-is-powered-on-again) after `PowerOnDelay`, three times a day at most; "
     "that page says when you have to start it",
     look_alike="its daemon is stopped, or its host is paused within `PauseTolerance`",
 )
@@ -239,8 +239,7 @@ STOP_FOR_FILE_IDS: Final = Action(
     purpose=Purpose.DATA,
     scope=Scope.SERVER,
     step="smbd is stopped",
-    evidence="its [file ids](../how-to/shares.md#file-ids) change, or differ from those of a node that "
-    "serves",
+    evidence="its [file ids](smb.md#file-ids) change, or differ from those of a node that serves",
     end="they agree, or no node with other ids serves any more",
     look_alike="a file system is mounted again with the same ids",
 )
@@ -265,7 +264,7 @@ REPLACE_DATABASE: Final = Action(
     scope=Scope.DATABASE,
     step="Its file is written again, and a damaged copy is kept. Programs that hold a lost file open are "
     "disconnected, and those with the last daemon's records are killed",
-    evidence="it [was deleted or replaced](../troubleshooting/databases.md#a-file-was-deleted-or-replaced), "
+    evidence="it [was deleted or replaced](databases.md#a-file-was-deleted-or-replaced), "
     "or [is not what its commits have written](../decisions/024-databases-have-a-history.md#damage), or has "
     "the volatile records of the last daemon",
     end="smbd and winbindd are restarted; for damage, one recovery is over instead. `ctdbctl db dismiss` "
@@ -278,7 +277,7 @@ EXIT: Final = Action(
     step="Its daemon exits",
     evidence="it [cannot freeze its databases](../internals/membership.md#service) when it is suspended, "
     "cannot start, has a defect, or has hung for 30 s",
-    end="[systemd restarts it](../how-to/monitoring.md#automatic-restarts), as often as needed",
+    end="[systemd restarts it](monitoring.md#automatic-restarts), as often as needed",
     look_alike="its host is busy, or it cannot write its log",
 )
 
@@ -307,7 +306,7 @@ UNHEALTHY_FOR_PART: Final = Action(
     purpose=Purpose.REPAIR,
     scope=Scope.NODE,
     step="It is unhealthy, and gets no further address",
-    evidence="[it alone](../decisions/027-health-is-relative.md#parts-of-a-node) has a check that hangs or "
+    evidence="[it alone](failover.md#parts-of-a-node) has a check that hangs or "
     "cannot run, a mount that hangs, a failed disk, or a dead public port. An I/O error needs only 3 s",
     delay_s=REPORT_S,
     adds_tolerance=True,

@@ -15,7 +15,7 @@ Note = dict[str, Any]
 
 MAX_AGE_S: Final = 10
 ROUND_TRIP_S: Final = 0.1
-#: How old an answer may be, by what `status` said before and after it. Source: docs/how-to/cache.md.
+#: How old an answer may be, by what `status` said before and after it. Source: docs/reference/cache.md.
 _PROMISES_S: Final = {"told": 3.0, "aged": MAX_AGE_S, "cut": math.inf}
 #: The errors that programs at an office may get during each fault there. All other faults allow none.
 _EXCUSED: Final = {"kill": {"ENOTCONN", "ECONNABORTED", "ENOENT", "EIO"}, "fill": {"ENOSPC"}}

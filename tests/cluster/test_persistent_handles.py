@@ -206,7 +206,7 @@ def test_the_command_sets_up_a_registry_share_on_all_nodes_and_it_survives_a_dra
             assert_locked_and_close(holder, handles)
 
 
-# -- faults of Samba 4.25.4, which docs/how-to/transparent-failover.md lists ------------------------------
+# -- faults of Samba 4.25.4, which docs/troubleshooting/known-issues.md lists -----------------------------
 
 
 @pytest.fixture(scope="module")

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """nas.yaml: what `ctdbctl apply` reads and `ctdbctl dump` prints.
 
-docs/how-to/desired-state.md has its format.
+docs/reference/nas-yaml.md has its format.
 """
 
 from __future__ import annotations

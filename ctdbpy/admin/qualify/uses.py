@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """What a cluster file system is used for, and which tests matter for each use.
 
-Source: docs/internals/qualification.md has the reasons.
+Source: docs/reference/qualify.md has the reasons.
 """
 
 from __future__ import annotations

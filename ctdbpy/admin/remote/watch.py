@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """Subscribes a cache to the changes of an exported directory, and reconnects after any error.
 
-Source: docs/internals/changes.md.
+Source: docs/reference/changes.md.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """Fence devices, as written in cluster.yaml.
 
-Source: docs/how-to/fencing.md.
+Source: docs/reference/fencing.md.
 """
 
 from __future__ import annotations

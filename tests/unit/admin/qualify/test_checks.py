@@ -164,7 +164,7 @@ def test_a_remedy_belongs_to_a_file_system_and_a_test() -> None:
 
 
 def test_the_manual_has_every_test() -> None:
-    manual = (Path(__file__).parents[4] / "docs/internals/qualification.md").read_text(encoding="utf-8")
+    manual = (Path(__file__).parents[4] / "docs/reference/qualify.md").read_text(encoding="utf-8")
     for test in table.TESTS:
         mark = "" if test.is_required else " *"
         assert f"| `{test.name}`{mark} | {test.title} | {test.risk} |" in manual, test.name

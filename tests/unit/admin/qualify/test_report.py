@@ -115,7 +115,7 @@ def test_a_report_of_an_earlier_release_gets_verdicts_for_the_uses_in_all_format
 
 
 def test_the_manual_names_the_uses_of_each_test() -> None:
-    text = (Path(__file__).parents[4] / "docs/internals/qualification.md").read_text()
+    text = (Path(__file__).parents[4] / "docs/reference/qualify.md").read_text()
     rows = {
         line.split("`")[1]: line.split("|")[-2].strip()
         for line in text.splitlines()

@@ -70,11 +70,11 @@ def test_the_keeper_gets_the_same_targets() -> None:
 
 
 def test_the_example_of_the_manual_is_valid() -> None:
-    page = (ROOT / "docs/how-to/iscsi.md").read_text(encoding="utf-8")
+    page = (ROOT / "docs/reference/iscsi.md").read_text(encoding="utf-8")
     example = page.split("```yaml\n")[1].split("```")[0]
-    assert [lun.file for target in parse(example, "docs/how-to/iscsi.md").targets for lun in target.luns] == [
-        "/clusterfs/disks/mail"
-    ]
+    assert [
+        lun.file for target in parse(example, "docs/reference/iscsi.md").targets for lun in target.luns
+    ] == ["/clusterfs/disks/mail"]
 
 
 def test_a_missing_file_is_no_mistake(tmp_path: Path) -> None:
