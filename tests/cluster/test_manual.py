@@ -17,6 +17,7 @@ from ctdbpy.lab.stack.storage import CephFs
 from tests.cluster import controllers, manual
 from tests.cluster.manual_hosts import (
     CEPH_FUSE,
+    FENCING,
     PAGES,
     SAN,
     TWO_NODES,
@@ -66,6 +67,28 @@ def test_a_reader_gets_two_nodes_and_an_arbiter_and_one_node_serves_alone() -> N
         for address in booted.ADDRESSES[:2]:
             n1.wait_for(f"ip address show | grep -w {address}")
         assert "voted for node 1" in n1.run("ctdbctl status").stdout
+
+
+@pytest.mark.long
+@pytest.mark.timeout(3600)
+def test_a_reader_fences_a_node_by_the_drill() -> None:
+    page = (manual.DOCS / FENCING).read_text(encoding="utf-8")
+    (device,) = re.findall(r"\{ipmi: .*\}", page)
+    secret, file = "/etc/ctdbpy/secrets/ipmi", "/etc/ctdbpy/cluster.yaml"
+    with new_hosts("CephFS", domain=False) as lab, controllers.running(lab):
+        for step in steps_for("CephFS", PAGES[:1]):
+            manual.follow(lab, step)
+        n0, _n1, n2 = lab.nodes
+        # The page leaves these two files to the reader's editor.
+        lab.on_nodes(f"install -D -m 600 /dev/null {secret}; echo a-secret >{secret}")
+        for number in range(len(lab.nodes)):
+            own = device.replace("10.0.9.3", f"10.0.0.{201 + number}")
+            n0.shell(f"sed -i '/^  - number: {number}$/a\\    fence: [{own}]' {file}")
+        assert "second address" in n0.shell(f"cat {file}")
+        first_boot = n2.pid
+        for step in manual.read_steps(FENCING):
+            manual.follow(lab, step)
+        assert n2.pid != first_boot
 
 
 @contextmanager
@@ -125,7 +148,7 @@ def test_a_reader_gets_two_servers_on_a_san_and_one_serves_alone(file_system: st
         n1.wait_for("ctdb nodestatus all", timeout_s=600)
 
 
-@pytest.mark.parametrize("page", [*PAGES, SAN, CEPH_FUSE])
+@pytest.mark.parametrize("page", [*PAGES, SAN, CEPH_FUSE, FENCING])
 def test_each_output_of_a_page_is_compared(page: str) -> None:
     shown = [step for step in manual.read_steps(page) if step.output]
     assert len(shown) == (manual.DOCS / page).read_text(encoding="utf-8").count("```text")
