@@ -74,23 +74,25 @@ def test_the_demo_prints_the_lines_that_the_manual_shows() -> None:
         assert any(text.fullmatch(what) for text in texts), what
 
 
-#: For each row of README's table: how its two figures stand on the performance page.
+#: For each row of README's table: how its figures stand on the performance page, before they are rounded.
 FIGURES = (
     r"Samba 4.25.4, CephFS 18.2.7 \| (\S+) s.*?\| (\S+) s",
     r"Samba 4.25.4, CephFS 18.2.7 \| (\S+) s.*?with a fence device \| \| (\S+) s",
-    r"Samba 4.25.4, CephFS 18.2.7 \| (\S+) s.*?nor the driver \| \| (\S+) s",
-    r"open one path (\S+) times a second under ctdbd, (\S+) times",
-    r"each in its own folder \| (\S+) \| (\S+)",
-    r"a listing of 10,000 files \| (\S+) \| (\S+)",
+    r"\| the lock node loses power \| (\S+) s",
 )
+RATE = r"([\d.]+) to ([\d.]+) times ctdbd's rate"
 
 
 def test_every_figure_of_the_readme_is_that_of_its_measurement() -> None:
     page = " ".join(tree.text(Path("docs/reference/performance.md")).split())
-    rows = re.findall(r"(?m)^\| [^|]+ \| ([\d.,]+)(?: s|/s)? \| ([\d.,]+)(?: s|/s)? \|$", tree.text(README))
-    assert rows == [re.search(each, page).groups() for each in FIGURES]
-    (nfs_wait,) = re.findall(r"\| not measured \| (\S+) s", tree.text(README))
-    assert f"| the lock node loses power | {nfs_wait} s" in page
+    rows = re.findall(r"(?m)^\| [^|]+ \| (?:(\d+) s|not measured) \| (\d+) s \|$", tree.text(README))
+    measured = [[round(float(figure)) for figure in re.search(each, page).groups()] for each in FIGURES]
+    assert [[int(figure) for figure in row if figure] for row in rows] == measured
+    # On another machine the gain was smaller, so README may begin lower than the page.
+    least, most = re.search(RATE, " ".join(tree.text(README).split())).groups()
+    measured_least, measured_most = re.search(RATE, page).groups()
+    assert float(least) <= float(measured_least)
+    assert most == measured_most
 
 
 def test_every_page_is_in_the_nearest_index() -> None:
