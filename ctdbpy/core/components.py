@@ -456,15 +456,13 @@ class Components:
         self.runner.spawn("shut down", self._shut_down(reason))
 
     async def _shut_down(self, reason: str) -> None:
-        handover = None
         if self.addresses.table.local and self.state.config.moves_addresses:
-            self.addresses.drop_all("this node is shutting down")
-            handover = self.runner.spawn("hand over", self.takeovers.hand_over())
+            await self.takeovers.hand_over()
+            if self.addresses.table.local:
+                self.addresses.drop_all("this node is shutting down")
         result = await self.events.run("shutdown")
         if not result.is_good:
             self.state.log(LogLevel.ERROR, result.text)
-        if handover is not None:
-            await handover
         await self.addresses.operations.wait_for_pending()
         await self.graceful_leave.leave()
         await self.freezes.finish_histories()

@@ -2,10 +2,10 @@
 """This node's public addresses: taking one, releasing one, dropping all.
 
 To take an address, this node assigns it to an interface, announces it, notifies local clients, and then runs
-event scripts. To release one, it notifies local clients, removes the address, ends its connections, and then
-runs event scripts. With `scripts_first` the scripts run before the address moves. A node that leaves the
-cluster drops all addresses in the same step, without waiting for scripts. A node without a lease first only
-blocks their traffic (see `silence`).
+event scripts. To release one, it waits for its clients, removes the address, ends its connections, notifies
+local clients, and then runs event scripts. With `scripts_first` the scripts run before the address moves. A
+node that is stopped or banned drops all addresses in the same step, without waiting for scripts. A node
+without a lease first only blocks their traffic (see `silence`).
 
 The last request for an address wins. Earlier requests that are still in progress fail with `SUPERSEDED`.
 
@@ -540,7 +540,7 @@ class LocalAddresses:
 
     def _reason_to_drop(self) -> str:
         state = self._state
-        if state.runstate is RunState.SHUTDOWN:
+        if state.runstate is RunState.SHUTDOWN and self.table.is_silent:
             return "this node is shutting down"
         if state.is_inactive:
             return "this node is banned or stopped"

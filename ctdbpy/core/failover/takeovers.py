@@ -116,7 +116,7 @@ class Takeovers:
             soon_s = self._state.now_s + max(self._state.tunables.recover_interval, 1)
             self._retry_s = min(self._retry_s, soon_s)
         if in_range(message.srvid, SRVID_SERVER_RANGE):
-            # The node shuts down, and has dropped its addresses already.
+            # The node shuts down, and waits for this run.
             self.schedule()
         elif not message.srvid:
             # Daemons ask without wanting an answer, when their interfaces or addresses have changed.
@@ -173,7 +173,7 @@ class Takeovers:
         return ""
 
     async def hand_over(self) -> None:
-        """After this node has dropped its addresses to shut down, wait until other nodes serve them.
+        """This node shuts down: have the leader move its addresses as planned, and serve them until then.
 
         Gives up after `shutdown failover timeout`. After the failover, this node keeps running for `shutdown
         extra timeout`, because clients reclaim their open files on the new node, which needs this node's

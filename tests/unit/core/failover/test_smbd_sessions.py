@@ -59,7 +59,8 @@ def test_a_node_that_was_left_out_kills_them_even_if_they_have_begun_to_exit(is_
 def test_smbd_gets_sambas_shutdown_message_and_other_programs_get_release_ip(opcode, data):
     harness = serve(member())
     harness.send(harness.connect(), opcode, data)
-    harness.advance(0.1)
+    # Here no leader moves the address of a node that shuts down.
+    harness.advance(harness.node.state.config.shutdown_wait_s + 1 if opcode is Control.SHUTDOWN else 0.1)
     assert [each[48:] for each in messages_to(harness, SMBD)] == [b"\x0d\0\0\0"]
     assert messages_to(harness, ISCSI) == messages_to(harness, PARENT) == [f"{ONE}\0".encode()]
 

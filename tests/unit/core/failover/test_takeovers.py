@@ -598,8 +598,10 @@ def test_a_node_does_not_wait_for_claims_if_no_other_takes_its_addresses() -> No
     cluster.message(SRVID_DISABLE_TAKEOVER_RUNS, DisableMessage(0, 0, 60).pack())
     cluster.give(node, ShutdownRequested("a test"))
     cluster.advance(2)
+    assert cluster.counts()[node]
     assert not of_kind(cluster.nodes[node].effects, Exit)
     cluster.advance(2)
+    assert not cluster.counts()[node]
     assert of_kind(cluster.nodes[node].effects, Exit)
 
 
@@ -611,6 +613,21 @@ def test_a_leader_that_shuts_down_hands_its_addresses_over_too() -> None:
     cluster.advance(2)
     cluster.check_hosted()
     assert of_kind(cluster.nodes[node].effects, Exit)
+
+
+@pytest.mark.parametrize("offset", [0, 1], ids=["leader", "follower"])
+def test_a_node_that_shuts_down_serves_its_addresses_until_a_planned_move(offset):
+    cluster = Addressed()
+    pnn = (cluster.leader + offset) % 3
+    node, count = cluster.nodes[pnn], cluster.counts()[pnn]
+    node.effects.clear()
+    cluster.give(pnn, ShutdownRequested("a test"))
+    cluster.advance(2)
+    lines = [each.text for each in of_kind(node.effects, Log)]
+    assert sum("takes it over" in line for line in lines) == count
+    assert not any("drops public addresses" in line for line in lines)
+    events = [each.name for each in node.events if each.name in ("releaseip", "shutdown")]
+    assert events[-count - 1 :] == [*["releaseip"] * count, "shutdown"]
 
 
 def test_the_log_and_the_plan_say_why_addresses_move() -> None:
