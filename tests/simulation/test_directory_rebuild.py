@@ -225,6 +225,21 @@ def test_a_failed_step_leads_to_a_full_rebuild_in_the_same_recovery(kind):
     assert "directory rebuild of" in site.resume(site.followers[0])
 
 
+def test_a_failed_step_is_logged_although_the_full_rebuild_fails_too():
+    site = Site()
+    site.fill()
+    stopped, broken = site.followers
+
+    def fail_twice(job):
+        fail_job(broken, JobKind.WIPE)
+        broken.workers._reply(job, True, 5, b"", "the scan is broken")
+
+    before_job(broken, JobKind.SCAN_COPIES, fail_twice)
+    before, failed, _ = site.stop(stopped).partition("recovery failed")
+    assert failed
+    assert f"the directory rebuild has failed on node {broken.pnn}: the scan is broken" in before
+
+
 def test_no_record_is_lost_if_only_one_node_commits():
     site = Site()
     filled = site.fill()

@@ -12,6 +12,7 @@ from collections.abc import Collection, Mapping
 from dataclasses import replace
 from typing import Final
 
+from ctdbpy.core.effects import LogLevel
 from ctdbpy.core.messaging.requests import ControlReply, refuse
 from ctdbpy.core.messaging.routing import TIMED_OUT, ControlRouter
 from ctdbpy.core.procedures import Promise
@@ -52,6 +53,9 @@ async def prepare_directory(
         or await _first_failure(_start_step(controls, routing, DirectoryStep.PREPARE, plan, plan.members))
     )
     if failure:
+        # At once, because the rest of the recovery may fail, too.
+        name = controls.state.databases[plan.db_id].name
+        controls.state.log(LogLevel.WARNING, f"{name!r} needs a full rebuild: {failure}")
         abort = DirectoryRequest(DirectoryStep.ABORT, plan).pack()
         await controls.call_all(plan.members, Control.REBUILD_DIRECTORY, abort)
     return failure
