@@ -20,7 +20,7 @@ from ctdbpy.wire.directory import RECORDS_LOST
 from ctdbpy.wire.packets import ReqCall
 from ctdbpy.wire.profiles import DIRECTORY_REBUILD
 from ctdbpy.wire.records import RecordHeader, db_id_of
-from ctdbpy.wire.structures import Connection, SockAddr, TransDb
+from ctdbpy.wire.structures import BanState, Connection, SockAddr, TransDb
 from tests.simulation import directory_mistakes
 
 DB = db_id_of(FILES)
@@ -169,7 +169,9 @@ def test_a_drained_node_that_is_slow_hands_over_its_records(kind):
     site.assert_readable(site.leader, filled[node])
 
 
-@pytest.mark.parametrize(("is_drained", "kind"), [(False, JobKind.SCAN_COPIES), (True, JobKind.FREEZE)])
+@pytest.mark.parametrize(
+    ("is_drained", "kind"), [(False, JobKind.SCAN_COPIES), (False, JobKind.FREEZE), (True, JobKind.FREEZE)]
+)
 def test_the_leader_records_that_a_hanging_node_has_not_handed_over_its_records(is_drained, kind):
     site = Site()
     filled, node = site.fill(), site.followers[0]
@@ -180,6 +182,16 @@ def test_the_leader_records_that_a_hanging_node_has_not_handed_over_its_records(
     events = site.leader.node.state.history.events
     assert [each.pnn for each in events if each.kind == RECORDS_LOST] == [node.pnn]
     site.assert_readable(site.leader, filled[site.followers[1]])
+
+
+def test_the_leader_records_that_a_banned_node_has_not_offered_its_copy():
+    site = Site()
+    site.fill()
+    node = site.followers[0]
+    before_job(node, JobKind.FREEZE, lambda job: site.world.later(0.3, lambda: node.workers._run(job)))
+    log = site.after(lambda: site.send_control(node, Control.SET_BAN_STATE, BanState(node.pnn, 60).pack()))
+    assert f"the last changes of node {node.pnn} to database {DB:#010x} may be lost" in log
+    assert RECORDS_LOST in [each.kind for each in site.leader.node.state.history.events]
 
 
 def test_the_records_of_a_stopped_node_survive_the_loss_of_an_adopter_at_its_commit():

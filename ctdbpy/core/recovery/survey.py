@@ -21,6 +21,7 @@ from ctdbpy.core.recovery.inactive_copies import (
 from ctdbpy.core.state import State
 from ctdbpy.errors import ProtocolError
 from ctdbpy.wire.codecs import Structure
+from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.directory import RebuildState
 from ctdbpy.wire.profiles import DIRECTORY_REBUILD
@@ -77,6 +78,7 @@ async def survey_copies(state: State, routing: ControlRouter, members: Collectio
     connected = [pnn for pnn in state.connected() if pnn not in state.sites.remote]
     older = tuple(pnn for pnn in connected if not state.has_feature(pnn, DIRECTORY_REBUILD))
     leaving = tuple(pnn for pnn in connected if _is_leaving(state, pnn))
+    departed = _departed_members(state)
     states, active, inactive = {}, {}, {}
     for pnn in connected:
         inactive_s = inactive_timeout_s(pnn, leaving)
@@ -95,16 +97,23 @@ async def survey_copies(state: State, routing: ControlRouter, members: Collectio
         leaving=leaving,
     )
     survey.count_prepared_copies()
-    for pnn in leaving:
+    for pnn in departed:
+        why = "it has not offered its copy in time" if pnn in connected else "it is disconnected"
         for database in state.databases.values():
             if database.is_volatile and database.db_id not in survey.inactive.get(pnn, {}):
-                report_lost_copy(state, pnn, database.db_id, "it has not offered its copy in time")
+                report_lost_copy(state, pnn, database.db_id, why)
     return survey
 
 
 def inactive_timeout_s(pnn: int, leaving: Collection[int]) -> float:
     """The timeout for one step on a banned or stopped node."""
     return LEAVING_STEP_TIMEOUT_S if pnn in leaving else INACTIVE_STEP_TIMEOUT_S
+
+
+def _departed_members(state: State) -> list[int]:
+    """The members of the last recovery that have been banned or stopped since."""
+    members = [node for node in state.nodes if node.pnn in state.membership.admitted and not node.is_remote]
+    return [node.pnn for node in members if node.flags & (NodeFlag.BANNED | NodeFlag.STOPPED)]
 
 
 def _is_leaving(state: State, pnn: int) -> bool:
