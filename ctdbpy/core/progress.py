@@ -19,6 +19,8 @@ from ctdbpy.wire.timeouts import BUSY_FACTOR
 T = TypeVar("T")
 #: A node tells its leader of progress at most this often, and not of work that ends sooner.
 NOTICE_INTERVAL_S: Final = 1.0
+#: The timeout for one step of a recovery on a member that is drained or shuts down.
+LEAVING_STEP_TIMEOUT_S: Final = 10.0
 
 
 def listen(state: State) -> None:

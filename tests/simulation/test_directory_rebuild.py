@@ -8,7 +8,8 @@ from dataclasses import replace
 import pytest
 
 from ctdbpy.core.effects import JobKind
-from ctdbpy.core.inputs import ClientConnected
+from ctdbpy.core.inputs import ClientConnected, WorkProgressed
+from ctdbpy.core.membership.graceful_leave import BUSY_TIMEOUT_S
 from ctdbpy.core.state import Quorum, State
 from ctdbpy.sim.cluster import SimCluster
 from ctdbpy.sim.workloads.clients import SimClient
@@ -167,6 +168,37 @@ def test_a_drained_node_that_is_slow_hands_over_its_records(kind):
     site.send_control(node, Control.DISABLE_NODE)
     site.stop(node)
     site.assert_readable(site.leader, filled[node])
+
+
+def keep_busy(site, node):
+    """Let the node's daemon see twice a second that its worker runs."""
+    if node.is_up:
+        node.step(WorkProgressed(by_worker=True))
+        site.world.later(0.5, lambda: keep_busy(site, node))
+
+
+@pytest.mark.parametrize("who", ["leader", "follower"])
+@pytest.mark.parametrize(
+    ("kind", "delay_s"), [(JobKind.FREEZE, 0.3), (JobKind.FREEZE, 6.0), (JobKind.READ_COPIES, 15.0)]
+)
+def test_a_slow_node_that_shuts_down_hands_over_its_records(who, kind, delay_s):
+    site = Site()
+    filled, node = site.fill(), site.leader if who == "leader" else site.followers[0]
+    before_job(node, kind, lambda job: site.world.later(delay_s, lambda: node.workers._run(job)))
+    if kind is JobKind.READ_COPIES:
+        keep_busy(site, node)
+    site.after(lambda: site.shut_down(node))
+    assert not node.is_up
+    site.assert_readable(site.followers[1], filled[node])
+
+
+def test_a_node_exits_although_its_worker_is_busy_for_ever():
+    site = Site()
+    site.fill()
+    node = site.followers[0]
+    before_job(node, JobKind.READ_COPIES, lambda _job: keep_busy(site, node))
+    site.shut_down(node)
+    assert site.world.run_until(lambda: not node.is_up, BUSY_TIMEOUT_S + 2.0)
 
 
 @pytest.mark.parametrize(

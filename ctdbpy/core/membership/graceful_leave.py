@@ -16,6 +16,7 @@ from ctdbpy.core.effects import LogLevel
 from ctdbpy.core.membership.flags import Flags
 from ctdbpy.core.messaging.routing import ControlRouter
 from ctdbpy.core.procedures import Promise, Runner
+from ctdbpy.core.progress import LEAVING_STEP_TIMEOUT_S
 from ctdbpy.core.state import NOBODY, State
 from ctdbpy.errors import ProtocolError
 from ctdbpy.wire.constants import INVALID_GENERATION, NodeFlag, RecoveryMode
@@ -23,8 +24,10 @@ from ctdbpy.wire.controls import Control
 from ctdbpy.wire.srvids import SRVID_RECONFIGURE
 from ctdbpy.wire.structures import VnnMap
 
-#: The longest wait for the others. An election and a recovery usually take a tenth of it.
+#: The longest wait until a leader asks for the copies. An election and a recovery usually take a tenth of it.
 TIMEOUT_S: Final = 3.0
+#: The longest wait in all, even with progress. The service manager kills the daemon after 90 s.
+BUSY_TIMEOUT_S: Final = 30.0
 #: How often to check whether another node is still active.
 POLL_S: Final = 0.2
 _POLL_CONTROLS: Final = (Control.GETVNNMAP, Control.GET_RECMODE)
@@ -49,13 +52,13 @@ class GracefulLeave:
         if state.own.is_remote and state.is_recovering and state.membership.map_is_new:
             # The leader is still admitting this node. It has no records, and no recovery would follow.
             return
-        until_s = state.now_s + TIMEOUT_S
+        began_s = state.now_s
         state.listen(SRVID_RECONFIGURE, self._on_reconfigure)
         self._flags.change_own(NodeFlag.STOPPED, NodeFlag(0), codes.NOTE(text="it shuts down"))
         try:
             while self._has_successors():
-                if state.now_s >= until_s:
-                    text = f"the others did not recover within {TIMEOUT_S:g} s"
+                if state.now_s >= self._deadline_s(began_s):
+                    text = f"the others did not recover within {state.now_s - began_s:.0f} s"
                     state.log(LogLevel.WARNING, f"what clients changed here last may be lost: {text}")
                     return
                 await self._runner.with_timeout(self._recovered, POLL_S, None)
@@ -63,6 +66,14 @@ class GracefulLeave:
                     return
         finally:
             state.unlisten(SRVID_RECONFIGURE)
+
+    def _deadline_s(self, began_s: float) -> float:
+        """Once a leader has asked for the copies, this node waits as long as that leader does."""
+        progress = self._state.progress
+        if progress.copies_awaited_s < began_s:
+            return began_s + TIMEOUT_S
+        progress_s = max(progress.copies_awaited_s, progress.last_s)
+        return min(progress_s + LEAVING_STEP_TIMEOUT_S, began_s + BUSY_TIMEOUT_S)
 
     def _has_successors(self) -> bool:
         return any(node.is_active for node in self._state.main_others())

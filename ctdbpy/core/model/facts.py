@@ -45,6 +45,8 @@ class ProgressFacts:
     workers_s: float = float("-inf")
     #: The leader is told of the next progress from this time on.
     notice_due_s: float = 0.0
+    #: When a leader that waits for this leaving node last asked for its copies (`Freezes.inactive_copies`).
+    copies_awaited_s: float = float("-inf")
 
 
 @dataclass(slots=True)

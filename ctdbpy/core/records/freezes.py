@@ -22,7 +22,7 @@ from ctdbpy.core.procedures import Procedure, Promise, Runner
 from ctdbpy.core.records.histories import Histories
 from ctdbpy.core.records.lock_holders import FreezeBlockers
 from ctdbpy.core.state import Database, FreezeState, State
-from ctdbpy.wire.constants import INVALID_GENERATION, NodeFlag
+from ctdbpy.wire.constants import INVALID_GENERATION, NodeFlag, RunState
 from ctdbpy.wire.lock_holders import LockHolders
 from ctdbpy.wire.profiles import DIRECTORY_REBUILD
 from ctdbpy.wire.records import EMPTY_COPY
@@ -40,8 +40,8 @@ PACE_RESUME: Final = b"\0"
 PACE_PAUSE_S: Final = 1.0
 #: How long a banned or stopped node waits for its databases to freeze before it offers their copies.
 INACTIVE_FREEZE_TIMEOUT_S: Final = 0.15
-#: The same for a drained node. It is less than its leader waits (`recovery.inactive_copies`).
-DRAINED_FREEZE_TIMEOUT_S: Final = 8.0
+#: The same if it is drained or shuts down. That is less than its leader waits (`LEAVING_STEP_TIMEOUT_S`).
+LEAVING_FREEZE_TIMEOUT_S: Final = 8.0
 #: How long a node that shuts down waits until its history file has the last content of its databases.
 SHUTDOWN_TIMEOUT_S: Final = 1.0
 _NO_HEALTHY_NODES: Final = "NO-HEALTHY-NODES - "
@@ -299,8 +299,11 @@ class Freezes:
         Other nodes wait for this, so a database that is not frozen in time is missing.
         """
         state = self._state
-        is_awaited = state.own.is_drained and state.has_feature(leader, DIRECTORY_REBUILD)
-        timeout_s = DRAINED_FREEZE_TIMEOUT_S if is_awaited else INACTIVE_FREEZE_TIMEOUT_S
+        is_leaving = state.own.is_drained or state.runstate is RunState.SHUTDOWN
+        is_awaited = is_leaving and state.has_feature(leader, DIRECTORY_REBUILD)
+        if is_awaited and state.is_inactive:
+            state.progress.copies_awaited_s = state.now_s
+        timeout_s = LEAVING_FREEZE_TIMEOUT_S if is_awaited else INACTIVE_FREEZE_TIMEOUT_S
         databases = [
             each for each in self._state.databases.values() if each.inactive_generation != INVALID_GENERATION
         ]

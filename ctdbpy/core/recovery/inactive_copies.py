@@ -20,8 +20,6 @@ from ctdbpy.wire.directory import RECORDS_LOST
 
 #: The longest wait for one step on a banned or stopped node, which may hang.
 INACTIVE_STEP_TIMEOUT_S: Final = 0.25
-#: The same for a member that is drained or shuts down. Only time without progress counts.
-LEAVING_STEP_TIMEOUT_S: Final = 10.0
 
 #: By node and database: the generation of that node's copy.
 CopyGenerations = Mapping[int, Mapping[int, int]]

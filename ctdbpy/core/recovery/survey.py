@@ -11,13 +11,9 @@ from ctdbpy.core.effects import LogLevel
 from ctdbpy.core.messaging.requests import ControlReply
 from ctdbpy.core.messaging.routing import ControlRouter
 from ctdbpy.core.procedures import Promise
+from ctdbpy.core.progress import LEAVING_STEP_TIMEOUT_S
 from ctdbpy.core.recovery.generations import latest
-from ctdbpy.core.recovery.inactive_copies import (
-    INACTIVE_STEP_TIMEOUT_S,
-    LEAVING_STEP_TIMEOUT_S,
-    CopyGenerations,
-    report_lost_copy,
-)
+from ctdbpy.core.recovery.inactive_copies import INACTIVE_STEP_TIMEOUT_S, CopyGenerations, report_lost_copy
 from ctdbpy.core.state import State
 from ctdbpy.errors import ProtocolError
 from ctdbpy.wire.codecs import Structure

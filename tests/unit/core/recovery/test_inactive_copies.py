@@ -10,6 +10,7 @@ from ctdbpy.core.inputs import MessageArrived, ShutdownRequested
 from ctdbpy.core.membership.graceful_leave import TIMEOUT_S
 from ctdbpy.core.messaging.requests import ControlReply
 from ctdbpy.core.procedures import Promise
+from ctdbpy.core.progress import LEAVING_STEP_TIMEOUT_S
 from ctdbpy.core.recovery.inactive_copies import copies_to_merge
 from ctdbpy.wire.constants import INVALID_GENERATION, RunState
 from ctdbpy.wire.controls import Control
@@ -193,11 +194,14 @@ def test_a_node_that_exits_during_a_takeover_run_is_an_error_only_after_a_crash(
     assert not any("may be lost" in line for line in lines)
 
 
-def test_a_shutdown_ends_although_the_others_do_not_recover():
+@pytest.mark.parametrize(("is_asked", "timeout_s"), [(False, TIMEOUT_S), (True, LEAVING_STEP_TIMEOUT_S)])
+def test_a_shutdown_ends_although_the_others_do_not_recover(is_asked, timeout_s, monkeypatch):
     cluster = running()
     cluster.nodes[2].hold_jobs = True
+    if not is_asked:
+        monkeypatch.setattr(cluster.nodes[2].node.components.recovery, "_survey", lambda *_: Promise())
     cluster.give(0, ShutdownRequested("a test"))
-    cluster.advance(TIMEOUT_S - 0.5)
+    cluster.advance(timeout_s - 0.5)
     assert not of_kind(cluster.nodes[0].effects, Exit)
     cluster.advance(1)
     assert of_kind(cluster.nodes[0].effects, Exit)
