@@ -237,6 +237,8 @@ class Database:
     #: If this node was banned or stopped with this copy: the copy's generation then. Unset when a recovery
     #: replaces the copy.
     inactive_generation: int = INVALID_GENERATION
+    #: A leader has confirmed that all members have committed a rebuild that used this inactive copy.
+    is_copy_confirmed: bool = False
     #: Why the next recovery has to rebuild all of this volatile database, and not only its directory.
     full_rebuild_reason: str = ""
     #: The directory rebuild that this node has prepared, until its recovery ends. Any node may commit it.
@@ -564,6 +566,7 @@ class State:
         # If this node was banned or stopped during the commit, other nodes can still use the result.
         is_inactive_copy = self.is_inactive and database.is_volatile
         database.inactive_generation = generation if is_inactive_copy else INVALID_GENERATION
+        database.is_copy_confirmed = False
         if generation not in (INVALID_GENERATION, database.generation):
             database.full_rebuild_reason = ""
             if database.prepared is not None and database.prepared.generation != generation:

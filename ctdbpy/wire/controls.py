@@ -333,6 +333,13 @@ _SPECS: Final = (
         "ours; records that an lmaster adopts",
     ),
     _live(Control.TRY_EMPTY_RECORDS, "records.RecBuffer", "records.RecBuffer", "ours; the headers stay"),
+    _live(Control.CONFIRM_LEFT_COPY, "databases.TransDb", Nothing, "ours; a recovery has used this old copy"),
+    _live(
+        Control.GET_UNCONFIRMED_COPIES,
+        Nothing,
+        "extensions.DbGenerations",
+        "ours; old copies that no recovery has used",
+    ),
     _live(Control.GET_COPY, U32, "histories.Copy", "ours; content and history of a frozen database"),
     _live(
         Control.SET_HISTORY,

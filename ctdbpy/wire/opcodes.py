@@ -217,6 +217,8 @@ class Control(IntEnum):
     REPORT_COPIES = OWN_CONTROLS + 132
     FETCH_COPIES = OWN_CONTROLS + 133
     TRY_EMPTY_RECORDS = OWN_CONTROLS + 134
+    CONFIRM_LEFT_COPY = OWN_CONTROLS + 135
+    GET_UNCONFIRMED_COPIES = OWN_CONTROLS + 136
 
     @property
     def is_own(self) -> bool:

@@ -49,6 +49,8 @@ UNDECIDED_COPIES: Final = "undecided-copies"
 HISTORIES: Final = "histories"
 #: Feature: the node takes part in directory rebuilds. As leader, it waits for the records of a drained node.
 DIRECTORY_REBUILD: Final = "directory-rebuild"
+#: Feature: the node answers GET_UNCONFIRMED_COPIES, and as leader sends CONFIRM_LEFT_COPY.
+CONFIRMED_COPIES: Final = "confirmed-copies"
 #: Feature: the node answers TRY_EMPTY_RECORDS.
 TWO_PASS_VACUUM: Final = "two-pass-vacuum"
 

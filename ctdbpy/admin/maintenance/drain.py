@@ -30,10 +30,9 @@ from ctdbpy.errors import ClientError, NeedsForce
 from ctdbpy.wire.addresses import PublicIp, PublicIpList
 from ctdbpy.wire.constants import BROADCAST_CONNECTED, ControlFlag, NodeFlag
 from ctdbpy.wire.controls import Control, decode_reply
-from ctdbpy.wire.directory import RECORDS_LOST
-from ctdbpy.wire.extensions import CheckResult, Reason, ServedConnections
+from ctdbpy.wire.extensions import CheckResult, ServedConnections
 from ctdbpy.wire.nodes import BanState, NodeEntry, NodeMap, SrvidMessage
-from ctdbpy.wire.profiles import DIRECTORY_REBUILD, HEALTH_CHECKS
+from ctdbpy.wire.profiles import CONFIRMED_COPIES, HEALTH_CHECKS
 from ctdbpy.wire.srvids import SRVID_TAKEOVER_RUN, SRVID_TOOL_RANGE
 
 #: How long clients have to leave, by default.
@@ -49,6 +48,8 @@ _RETRY_S: Final = 3.0
 _WITNESS_TIMEOUT_S: Final = 10.0
 #: Time for clients that have moved to log in and open their files. Samba does not report when they have.
 _RECONNECT_S: Final = 2.0
+#: The confirmations of a recovery may reach the stopped node after this tool has seen its end.
+_CONFIRM_TIMEOUT_S: Final = 3.0
 _NAMES_MAX: Final = 5
 #: GET_CONNECTIONS blocks while the count equals its argument. This impossible count returns at once.
 _UNKNOWN_COUNT: Final = 0xFFFFFFFF
@@ -163,19 +164,27 @@ class Drain:
         is_fetched = self._is_fetched_after_stop()
         if not is_fetched:
             self._replicate_records(force=force)
-        earlier_losses = self._record_losses()
         self._send_control(Control.STOP_NODE)
         self._cluster.wait_for_flags(self._pnn, NodeFlag.STOPPED, are_set=True)
+        problem = ""
         try:
             # The leader is patient with a stopped node only while that is disabled, too.
-            if is_fetched:
-                self._wait_records(earlier_losses, force=force)
+            if is_fetched and (problem := self._wait_records()):
+                self._report_lost_records(problem, force=force)
         finally:
             if not was_disabled:
-                # `ctdb continue` does not enable the node, so do that now. It stays stopped.
-                self._send_control(Control.ENABLE_NODE)
+                self._enable_stopped_node(has_failed=bool(problem) and not force)
         if active(self._cluster.nodes()):
             self._reallocate()
+
+    def _enable_stopped_node(self, *, has_failed: bool) -> None:
+        """`ctdb continue` does not enable the node, so do that now. It stays stopped."""
+        try:
+            self._send_control(Control.ENABLE_NODE)
+        except ClientError:
+            # If the node is lost, this error must not hide the one about its records.
+            if not has_failed:
+                raise
 
     def _record(self, reason: str, by: str, *, force: bool) -> None:
         """Record the maintenance. A drain without a reason also works where no node can do that."""
@@ -293,18 +302,21 @@ class Drain:
                 return
 
     def _is_fetched_after_stop(self) -> bool:
-        """True if a recovery follows the node's stop, and waits for its records.
+        """True if a recovery follows the node's stop, waits for its records, and confirms them.
 
-        An older leader does not wait long enough. The stop of a remote node need not cause a recovery.
+        An older leader does not do all that. The stop of a remote node need not cause a recovery.
         """
         profiles = profiles_of(self._connection)
         members = active(self._cluster.nodes())
-        are_current = all(pnn in profiles and DIRECTORY_REBUILD in profiles[pnn].features for pnn in members)
+        are_current = all(pnn in profiles and CONFIRMED_COPIES in profiles[pnn].features for pnn in members)
         lmasters = self._connection.ask(Control.GETVNNMAP, destnode=self._pnn).map
         return are_current and self._pnn in lmasters and len(lmasters) > 1
 
-    def _wait_records(self, earlier_losses: set[Reason], *, force: bool) -> None:
-        """Wait for the recovery without the stopped node, and check that it has got the node's records."""
+    def _wait_records(self) -> str:
+        """Wait for the recovery without the stopped node. Returns "" if that has used all its copies.
+
+        Otherwise returns why that is not proven. Only the node knows all its copies, so it keeps the proof.
+        """
 
         def is_recovered() -> bool | None:
             generation = self._cluster.generation()
@@ -312,24 +324,28 @@ class Drain:
             vnnmap = None if leader is None else self._connection.try_ask(Control.GETVNNMAP, destnode=leader)
             return (vnnmap and vnnmap.generation == generation and self._pnn not in vnnmap.map) or None
 
+        def is_confirmed() -> bool | None:
+            copies = self._connection.try_ask(Control.GET_UNCONFIRMED_COPIES, destnode=self._pnn)
+            return (copies is not None and not copies.entries) or None
+
         try:
             self._cluster.until("the other nodes have its records", is_recovered)
-            problems = sorted(each.text for each in self._record_losses() - earlier_losses)
-        except TimeUp as error:
-            problems = [str(error)]
-        if problems:
-            text = f"node {self._pnn} is stopped, but {problems[0]}"
-            if not force:
-                raise ClientError(text)
-            self._report(Step.STOPPING, text)
+        except ClientError as error:
+            return str(error)
+        try:
+            Cluster(self._connection, limit_s=_CONFIRM_TIMEOUT_S).until("it is confirmed", is_confirmed)
+        except ClientError:
+            return "no recovery has confirmed that the other nodes have its records"
+        return ""
 
-    def _record_losses(self) -> set[Reason]:
-        """The events in which a leader has gone on without records of this node."""
-        replies = self._connection.controls(
-            Control.GET_REASONS, self._pnn, nodes=active(self._cluster.nodes())
+    def _report_lost_records(self, problem: str, *, force: bool) -> None:
+        text = (
+            f"node {self._pnn} is stopped, but {problem}. Its former clients may have lost their locks, and "
+            f"may have to open their files again; see 'ctdbctl why {self._pnn}'"
         )
-        reports = [answer_of(Control.GET_REASONS, reply) for reply in replies.values() if reply.status == 0]
-        return {event for report in reports for event in report.events.entries if event.kind == RECORDS_LOST}
+        if not force:
+            raise ClientError(text)
+        self._report(Step.STOPPING, text)
 
     def _replicate_records(self, *, force: bool) -> None:
         """Start a recovery: it copies records whose newest version only this node has to all other nodes."""

@@ -1,13 +1,16 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Controls of a directory rebuild. Only daemons may send them."""
+"""Controls of a directory rebuild, and those that confirm the handover of a drained node's records."""
 
 from __future__ import annotations
 
 from ctdbpy.core.components import Components
 from ctdbpy.core.controls.handlers import Handler, attached_database, daemons_only
 from ctdbpy.core.messaging.requests import OK, ControlReply, ControlRequest, refuse
+from ctdbpy.core.recovery.generations import is_later
+from ctdbpy.wire.constants import INVALID_GENERATION
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.directory import DirectoryData, DirectoryRequest, DirectoryStep
+from ctdbpy.wire.structures import DbGeneration, DbGenerations, TransDb
 
 
 def _get_rebuild_state(components: Components, _request: ControlRequest, _value: None) -> ControlReply:
@@ -41,6 +44,24 @@ async def _fetch(components: Components, _request: ControlRequest, keys: Directo
     return _reply_to(keys, await components.directories.read_copies(keys))
 
 
+def _confirm_copy(components: Components, _request: ControlRequest, rebuilt: TransDb) -> ControlReply:
+    database = attached_database(components, rebuilt.db_id)
+    generation = database.inactive_generation
+    # A late confirmation may be about the copy with which this node left the time before.
+    if generation == INVALID_GENERATION or not is_later(rebuilt.tid, generation):
+        return refuse(f"this node did not leave with a copy of {database.name!r} from before that recovery")
+    database.is_copy_confirmed = True
+    return OK
+
+
+def _get_unconfirmed_copies(components: Components, _request: ControlRequest, _value: None) -> ControlReply:
+    databases = components.freezes.unconfirmed_copies()
+    if databases is None:
+        return refuse("this node is active, or has not been a member since it started")
+    entries = (DbGeneration(each.db_id, each.inactive_generation) for each in databases)
+    return ControlReply(data=DbGenerations(tuple(entries)).pack())
+
+
 def _reply_to(request: DirectoryData, data: bytes) -> ControlReply:
     return ControlReply(data=DirectoryData(request.db_id, request.generation, data).pack())
 
@@ -52,4 +73,6 @@ HANDLERS: dict[Control, Handler] = {
     Control.LOOK_UP_RANGES: daemons_only(_look_up_ranges),
     Control.REPORT_COPIES: daemons_only(_report),
     Control.FETCH_COPIES: daemons_only(_fetch),
+    Control.CONFIRM_LEFT_COPY: daemons_only(_confirm_copy),
+    Control.GET_UNCONFIRMED_COPIES: _get_unconfirmed_copies,
 }

@@ -18,6 +18,7 @@ from ctdbpy.errors import ProtocolError
 from ctdbpy.wire.constants import Capability
 from ctdbpy.wire.profiles import (
     CLUSTER_PAUSE,
+    CONFIRMED_COPIES,
     DESIRED_STATE,
     DIRECTORY_REBUILD,
     EARLY_COMMITS,
@@ -64,6 +65,7 @@ FEATURES: Final = (
     GUARDED_FAILBACK,
     DIRECTORY_REBUILD,
     TWO_PASS_VACUUM,
+    CONFIRMED_COPIES,
 )
 
 

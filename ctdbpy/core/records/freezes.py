@@ -313,6 +313,17 @@ class Freezes:
         )
         return [each for each in databases if each.is_frozen]
 
+    def unconfirmed_copies(self) -> list[Database] | None:
+        """The volatile databases with records that no recovery is known to have fetched since this node left.
+
+        None if this daemon cannot know: it has not left, or has restarted since.
+        """
+        state = self._state
+        if not state.is_inactive or state.membership.last_generation == INVALID_GENERATION:
+            return None
+        volatile = [each for each in state.databases.values() if each.is_volatile]
+        return [each for each in volatile if not each.is_copy_confirmed and not self.is_empty(each)]
+
     async def pull_inactive_copy(
         self, database: Database, lmaster: int, requester: int, srvid: int
     ) -> ControlReply:

@@ -30,12 +30,13 @@ STEP_TIMEOUT_S: Final = 3.0
 
 async def prepare_directory(
     controls: ControlRound, routing: ControlRouter, plan: DirectoryPlan, suspects: Collection[int]
-) -> str:
+) -> tuple[tuple[int, ...], str]:
     """Have all members write the directory of a frozen database in a transaction, which stays open.
 
     suspects: sources that were banned, or stopped without a drain. They may hang, and are left out then.
 
-    Returns "", or why a step has failed. All steps are undone then. Raises RecoveryError.
+    Returns the sources that took part, and "" or why a step has failed. After a failure, all steps are
+    undone. Raises RecoveryError.
     """
     transaction = TransDb(plan.db_id, plan.generation).pack()
     await controls.call_all(plan.members, Control.DB_TRANSACTION_START, transaction)
@@ -58,7 +59,7 @@ async def prepare_directory(
         controls.state.log(LogLevel.WARNING, f"{name!r} needs a full rebuild: {failure}")
         abort = DirectoryRequest(DirectoryStep.ABORT, plan).pack()
         await controls.call_all(plan.members, Control.REBUILD_DIRECTORY, abort)
-    return failure
+    return plan.sources, failure
 
 
 def _start_step(

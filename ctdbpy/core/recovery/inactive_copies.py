@@ -46,7 +46,7 @@ def copies_to_merge(
 
 
 def report_lost_copy(state: State, pnn: int, db_id: int, why: str) -> None:
-    """The recovery goes on without this copy of a banned or stopped node. A drain looks for the event."""
+    """The recovery goes on without this copy of a banned or stopped node."""
     text = f"the last changes of node {pnn} to database {db_id:#010x} may be lost: {why}"
     state.log(LogLevel.WARNING, text)
     state.record_event(RECORDS_LOST, pnn, text)

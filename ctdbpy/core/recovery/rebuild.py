@@ -41,6 +41,7 @@ from ctdbpy.wire.constants import INVALID_GENERATION, LMASTER_ANY, ControlFlag, 
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.directory import DirectoryPlan
 from ctdbpy.wire.histories import UNDECIDED, Content, Copy, DbHistory
+from ctdbpy.wire.profiles import CONFIRMED_COPIES
 from ctdbpy.wire.records import EMPTY_COPY
 from ctdbpy.wire.structures import PullDbExt, TransDb
 
@@ -106,6 +107,8 @@ class Rebuild(ControlRound):
         self.current_remote_copies: dict[int, dict[int, int]] = {}
         self._logged_stale: set[int] = set()
         self._facts = facts
+        #: By database: the banned or stopped nodes whose copies its rebuild has used.
+        self._used_inactive: dict[int, set[int]] = {}
         #: The names of the volatile databases with records, by the reason for their full rebuild, or by "".
         self._choices: dict[str, list[str]] = {}
 
@@ -192,7 +195,9 @@ class Rebuild(ControlRound):
                 sources=tuple(sources),
             )
             suspects = [pnn for pnn in sources if pnn not in self._members]
-            reason = await prepare_directory(self, self._routing, plan, suspects)
+            used, reason = await prepare_directory(self, self._routing, plan, suspects)
+            if not reason:
+                self._used_inactive[db_id] = set(used) - set(self._nodes)
         self._choices.setdefault(reason, []).append(name)
         return not reason
 
@@ -208,6 +213,18 @@ class Rebuild(ControlRound):
             # A thawed node sends calls at once. ctdbd loses those that arrive before its own commit.
             await self.call_all(self._nodes, Control.DB_TRANSACTION_COMMIT, transaction)
             await self.call_all(self._nodes, Control.DB_THAW, packed_id)
+        self._confirm_inactive_copies(db_id)
+
+    def _confirm_inactive_copies(self, db_id: int) -> None:
+        """Tell drained nodes that the members have their records. A drain fails without this proof.
+
+        Each database is confirmed at once: if another one fails, the next recovery finds this copy stale.
+        """
+        state, rebuilt = self.state, TransDb(db_id, self._generation).pack()
+        for pnn in sorted(self._used_inactive.get(db_id, ())):
+            if state.nodes[pnn].is_drained and state.has_feature(pnn, CONFIRMED_COPIES):
+                # The recovery does not depend on the answer.
+                self._routing.call(pnn, Control.CONFIRM_LEFT_COPY, rebuilt, timeout_s=self.timeout_s)
 
     async def _leave_copies(self, db_id: int, copy: Copy) -> None:
         """Begin an epoch in which each node has the records that it has now."""
@@ -330,6 +347,7 @@ class Rebuild(ControlRound):
         try:
             (reply,) = await self.call_in_order(pnn, [(Control.PULL_LEFT_COPY, pull.request)], pipelined=True)
             await pull.complete(reply)
+            self._used_inactive.setdefault(spec.db_id, set()).add(pnn)
         except RecoveryError as failure:
             report_lost_copy(self.state, pnn, spec.db_id, str(failure))
         finally:
