@@ -6,6 +6,7 @@ from __future__ import annotations
 import errno
 import struct
 from collections.abc import Callable, Iterator, Mapping
+from random import Random
 from typing import Final
 
 from ctdbpy.core import inputs
@@ -20,6 +21,8 @@ from ctdbpy.wire.records import RecBuffer
 
 JOB_S: Final = (0.0001, 0.003)
 SLOW_JOB_S: Final = (0.01, 0.05)
+#: The share of nodes that write the whole file in a directory rebuild, as a node with many records does.
+REWRITE_SHARE: Final = 0.5
 _WRITES: Final = (
     JobKind.UPDATE,
     JobKind.HANDLES_UPDATE,
@@ -234,6 +237,8 @@ class MemoryWorkers:
             flags = self._records.flags(db_id)
             is_volatile = not flags & (DbFlag.PERSISTENT | DbFlag.REPLICATED)
             session = JobRunner(tdb, jobs.JobDatabase(self._records.path(db_id), 0, db_id, is_volatile))
+            if Random(f"rewrite {self._node.world.seed} {self._node.pnn}").random() < REWRITE_SHARE:
+                session.changes_in_place_max = 0
             self._sessions[db_id] = session
         return session
 

@@ -57,6 +57,8 @@ class JobRunner:
         self.database = database
         self.is_frozen = database.is_frozen
         self.in_transaction = False
+        #: The simulator lowers this, because its databases are small.
+        self.changes_in_place_max = CHANGES_IN_PLACE_MAX
         # True once libtdb's transaction has started. Starting copies the hash table, so it is deferred until
         # the first change: many databases stay empty in a recovery.
         self._is_started = False
@@ -261,7 +263,7 @@ class JobRunner:
     def _store_directory(self, directory: Directory) -> None:
         self._require_transaction("store the directory of")
         self._directory = None
-        changes_max = CHANGES_IN_PLACE_MAX if covers_small_transaction(self.tdb) else 0
+        changes_max = self.changes_in_place_max if covers_small_transaction(self.tdb) else 0
         is_wiped = not self._is_source or directory.changes > changes_max
         if is_wiped:
             self._run_simple(TaskKind.WIPE)
