@@ -12,6 +12,7 @@ from ctdbpy.core.state import Quorum
 from ctdbpy.sim.checkers import database_histories, invariants
 from ctdbpy.sim.checkers.arbiter import OneVote
 from ctdbpy.sim.checkers.connections import NoHealthyClientCutOff
+from ctdbpy.sim.checkers.drains import DrainKeepsRecords
 from ctdbpy.sim.checkers.fencing import (
     DiskOutageKeepsAddresses,
     FencedFirst,
@@ -77,7 +78,7 @@ WATCHDOG_S: Final = 2
 #: (largest number of nodes, clients on each node): with more nodes each change takes longer to simulate.
 CLIENTS: Final = ((4, 3), (10_000, 2))
 #: Faults that lose no change. If a run has no others, every acknowledged change must survive.
-LOSSLESS_FAULTS: Final = frozenset({"stop", "recover", "slow", "leave", "revive", "promote"})
+LOSSLESS_FAULTS: Final = frozenset({"stop", "drain", "recover", "slow", "leave", "revive", "promote"})
 #: Maximum number of nodes on which clients commit transactions.
 TRANSACTORS_MAX: Final = 3
 #: Maximum number of nodes on which clients work at all.
@@ -165,7 +166,7 @@ class Testbed:
         self._is_nesting = nesting
         self._is_pushing = pushes
         self._is_locking = locks
-        self._is_opening = opens
+        self.has_opens = opens
         self._clients: list[SimClient] = []
         self._db_id = db_id_of(self._database)
         self._tunables = Tunables(pause_tolerance=pause_tolerance_s)
@@ -194,6 +195,7 @@ class Testbed:
         self._availability = invariants.OthersKeepServing(self.history)
         self.no_lost_pushes = NoLostPushes(self.history)
         self.exact_opens = ExactOpens(self.history)
+        self._drains = DrainKeepsRecords(self.history)
         self._no_deadlock = NoDeadlock(self.history, self.world)
         self._one_holder = OneLockHolder(self.history)
         self._no_lost_writes = invariants.NoLostWrites(self.history)
@@ -229,6 +231,7 @@ class Testbed:
             self._one_path,
             self.no_lost_pushes,
             self.exact_opens,
+            self._drains,
             invariants.ClientsAnswered(self.history, self._clients),
             NoHealthyClientCutOff(self.history, self.services, {each.address for each in self._public}),
         )
@@ -367,7 +370,7 @@ class Testbed:
                 self._clients.append(
                     LockingClient(node, self._database, self._clients, self._one_holder.on_found_dead)
                 )
-            may_open = self._is_opening and node.is_serving and not node.is_remote
+            may_open = self.has_opens and node.is_serving and not node.is_remote
             if may_open and not any(isinstance(client, OpeningClient) for client in running):
                 self._clients.append(OpeningClient(node, random_keys(node), self.exact_opens))
             if running:
@@ -421,6 +424,15 @@ class Testbed:
     def when_recovering(self, callback: Callable[[], None]) -> None:
         """Call `callback` once, as soon as the next recovery has begun."""
         self._recovery_callbacks.append(callback)
+
+    def check_handover(self, node: SimNode, others: list[SimNode]) -> bool:
+        """True if a drained node counts the clients' database as handed over. That has to be true then."""
+        unconfirmed = node.node.components.freezes.unconfirmed_copies()
+        if unconfirmed is None or any(each.db_id == self._db_id for each in unconfirmed):
+            return False
+        if self._db_id in node.node.state.databases:
+            self._drains.on_handed_over(node, self._db_id, others)
+        return True
 
     def node_gone(self, node: SimNode) -> None:
         """A node has died or was stopped, so its copies of databases do not count any more."""

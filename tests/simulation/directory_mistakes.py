@@ -10,6 +10,7 @@ import struct
 from dataclasses import replace
 
 from ctdbpy.core.records.vacuum import Vacuum
+from ctdbpy.core.recovery import rebuild
 from ctdbpy.core.recovery.survey import Survey
 from ctdbpy.sim.machine.records import MemoryRecords
 from ctdbpy.store.directory import Directory
@@ -128,6 +129,17 @@ def a_late_record_counts(patch):
 
 def a_commit_makes_the_other_sources_stale(patch):
     patch.setattr(Survey, "count_prepared_copies", lambda _self: None)
+
+
+def a_copy_is_confirmed_unread(patch):
+    right = rebuild.prepare_directory
+
+    async def prepare(controls, routing, plan, _suspects):
+        sources = tuple(pnn for pnn in plan.sources if pnn in plan.members)
+        _, failure = await right(controls, routing, replace(plan, sources=sources), ())
+        return plan.sources, failure
+
+    patch.setattr(rebuild, "prepare_directory", prepare)
 
 
 def vacuuming_deletes_node_by_node(patch):

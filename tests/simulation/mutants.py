@@ -550,6 +550,13 @@ TABLE: tuple[Mutant, ...] = (
             (directory_mistakes.a_commit_makes_the_other_sources_stale, ("cut_in_commit", "revive")),
         )
     ),
+    Mutant(
+        "a copy is confirmed unread",
+        directory_mistakes.a_copy_is_confirmed_unread,
+        ("DrainKeepsRecords",),
+        ("drain", "reset", "revive"),
+        opens=True,
+    ),
 )
 
 

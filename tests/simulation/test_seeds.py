@@ -176,6 +176,11 @@ def test_records_have_exactly_the_opens_of_the_survivors(nodes, share):
         _replay(runs.RunSpec(seed, nodes, only=() if seed % 2 else losses, opens=True))
 
 
+def test_drains_lose_no_change(share):
+    for seed in range(9950, 9950 + max(4, SEEDS // 5))[share]:
+        _replay(runs.RunSpec(seed, 2 + seed % 3, only=("drain", "slow", "revive"), opens=True))
+
+
 def test_two_nodes_with_an_arbiter_lose_nothing(share):
     for seed in range(9800, 9800 + max(4, SEEDS // 2))[share]:
         _replay(runs.mixed_spec(seed, 8, arbiter=True))

@@ -108,6 +108,8 @@ PATH_FAULTS: Final = (
 )
 #: Only in runs in which nodes probe their parts. Each lasts until about when the cluster acts on it.
 PART_FAULTS: Final = (("dead_disk", 5), ("dead_port", 3), ("lossy_port", 4))
+#: Only in runs whose clients open and close files.
+OPEN_FAULTS: Final = (("drain", 10),)
 #: In any run that names them with `--only`.
 RARE_FAULTS: Final = (("upgrade", 4), ("intrude", 4), ("leave", 4), ("clock_jump", 4), ("cut_in_commit", 4))
 #: Faults in a recovery happen within this time after its start. A recovery takes a few tens of milliseconds.
@@ -120,6 +122,11 @@ POLL_S: Final = 0.02
 COMMIT_POLL_S: Final = 0.0002
 #: `stop_and_pause` pauses a stopped node within this time, in which it freezes its databases.
 STOPS_WITHIN_S: Final = 0.005
+#: A drain stops its node so long after it has disabled it, and then waits so long for the handover.
+DISABLED_S: Final = 0.05
+DRAIN_TIMEOUT_S: Final = 2.0
+#: The share of drains in which a link of the node is reset, unless the run has to be lossless.
+DRAIN_RESET_SHARE: Final = 0.3
 #: The share of pauses, and of times between two faults, that PauseTolerance makes longer.
 OUTLASTING_SHARE: Final = 0.5
 
@@ -153,6 +160,8 @@ class FaultInjector:
             known += PATH_FAULTS
         if cluster.probes_parts:
             known += PART_FAULTS
+        if cluster.has_opens:
+            known += OPEN_FAULTS
         if everyday:
             known += BACKGROUND_FAULTS
         if only or (everyday and self.administrator is None and not cluster.network.remote):
@@ -308,6 +317,29 @@ class FaultInjector:
         has_successor = any(each is not node and not each.is_remote for each in active)
         if has_successor and node in active and not node.is_blocked:
             self.stop_node(node)
+
+    def _drain(self, node: SimNode) -> None:
+        """As the tool does: disable the node, stop it, wait for the handover, and enable it."""
+        cluster, world = self._cluster, self._world
+        if node.is_remote or node.is_blocked or node.node.state.is_inactive:
+            return
+        running = {each: each.incarnation for each in cluster.nodes if each.is_up}
+        others = [each for each in running if each is not node]
+
+        def is_over() -> bool:
+            # A node that is lost may take records with it that it has just adopted.
+            is_any_lost = not all(each.is_running(incarnation) for each, incarnation in running.items())
+            return is_any_lost or cluster.check_handover(node, others)
+
+        cluster.send_control(node, Control.DISABLE_NODE)
+        world.run(DISABLED_S)
+        if not is_over():
+            self._stop(node)
+            if not cluster.history.is_lossless and world.random.random() < DRAIN_RESET_SHARE:
+                world.later(world.random.uniform(0.0, WITHIN_RECOVERY_S), lambda: self._reset(node))
+            world.run_until(is_over, DRAIN_TIMEOUT_S, STOPS_WITHIN_S)
+        if node.is_up:
+            cluster.send_control(node, Control.ENABLE_NODE)
 
     def _stop_and_pause(self, node: SimNode) -> None:
         self._stop(node)
