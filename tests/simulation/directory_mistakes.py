@@ -131,6 +131,17 @@ def a_commit_makes_the_other_sources_stale(patch):
     patch.setattr(Survey, "count_prepared_copies", lambda _self: None)
 
 
+def scanned_records_are_only_in_memory(patch):
+    """As if the scan emptied the file at once. That only matters after a second loss before the commit."""
+    right = job_runner.JobRunner._scan_copies
+
+    def scan(self, plan, pnn):
+        self._rollback_records.clear()
+        return right(self, plan, pnn)
+
+    patch.setattr(job_runner.JobRunner, "_scan_copies", scan)
+
+
 def a_copy_is_confirmed_unread(patch):
     right = rebuild.prepare_directory
 

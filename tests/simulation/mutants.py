@@ -548,6 +548,7 @@ TABLE: tuple[Mutant, ...] = (
             (directory_mistakes.a_late_record_counts, ("recover",)),
             (directory_mistakes.a_joiner_keeps_its_records, ("stop", "isolate", "revive")),
             (directory_mistakes.a_commit_makes_the_other_sources_stale, ("cut_in_commit", "revive")),
+            (directory_mistakes.scanned_records_are_only_in_memory, ("crash_in_recovery", "revive")),
         )
     ),
     Mutant(

@@ -42,6 +42,7 @@ FINDS = {
     "a booted node does not wait": "2-lock rest first=power ends=blackout",
     "an ancestor is kept": "2-lock rest first=stop",
     "the first path is left too late": "2-paths rest first=cut_first_one_way",
+    "scanned records are only in memory": "3-opens rest first=crash steps=power",
 }
 #: A checker or an invariant has to notice. Any other exception may only show that the mutant is outdated.
 _FOUND = re.compile(r"^FAILED: (\w+): .*?--replay ([^\n]*)", re.MULTILINE | re.DOTALL)
