@@ -8,7 +8,8 @@ from dataclasses import replace
 import pytest
 
 from ctdbpy.core.effects import JobKind
-from ctdbpy.core.inputs import ClientConnected
+from ctdbpy.core.inputs import ClientConnected, WorkProgressed
+from ctdbpy.core.membership.graceful_leave import BUSY_TIMEOUT_S
 from ctdbpy.core.state import Quorum, State
 from ctdbpy.sim.cluster import SimCluster
 from ctdbpy.sim.workloads.clients import SimClient
@@ -20,7 +21,7 @@ from ctdbpy.wire.directory import RECORDS_LOST
 from ctdbpy.wire.packets import ReqCall
 from ctdbpy.wire.profiles import DIRECTORY_REBUILD
 from ctdbpy.wire.records import RecordHeader, db_id_of
-from ctdbpy.wire.structures import Connection, SockAddr, TransDb
+from ctdbpy.wire.structures import BanState, Connection, SockAddr, TransDb
 from tests.simulation import directory_mistakes
 
 DB = db_id_of(FILES)
@@ -169,7 +170,40 @@ def test_a_drained_node_that_is_slow_hands_over_its_records(kind):
     site.assert_readable(site.leader, filled[node])
 
 
-@pytest.mark.parametrize(("is_drained", "kind"), [(False, JobKind.SCAN_COPIES), (True, JobKind.FREEZE)])
+def keep_busy(site, node):
+    """Let the node's daemon see twice a second that its worker runs."""
+    if node.is_up:
+        node.step(WorkProgressed(by_worker=True))
+        site.world.later(0.5, lambda: keep_busy(site, node))
+
+
+@pytest.mark.parametrize("who", ["leader", "follower"])
+@pytest.mark.parametrize(
+    ("kind", "delay_s"), [(JobKind.FREEZE, 0.3), (JobKind.FREEZE, 6.0), (JobKind.READ_COPIES, 15.0)]
+)
+def test_a_slow_node_that_shuts_down_hands_over_its_records(who, kind, delay_s):
+    site = Site()
+    filled, node = site.fill(), site.leader if who == "leader" else site.followers[0]
+    before_job(node, kind, lambda job: site.world.later(delay_s, lambda: node.workers._run(job)))
+    if kind is JobKind.READ_COPIES:
+        keep_busy(site, node)
+    site.after(lambda: site.shut_down(node))
+    assert not node.is_up
+    site.assert_readable(site.followers[1], filled[node])
+
+
+def test_a_node_exits_although_its_worker_is_busy_for_ever():
+    site = Site()
+    site.fill()
+    node = site.followers[0]
+    before_job(node, JobKind.READ_COPIES, lambda _job: keep_busy(site, node))
+    site.shut_down(node)
+    assert site.world.run_until(lambda: not node.is_up, BUSY_TIMEOUT_S + 2.0)
+
+
+@pytest.mark.parametrize(
+    ("is_drained", "kind"), [(False, JobKind.SCAN_COPIES), (False, JobKind.FREEZE), (True, JobKind.FREEZE)]
+)
 def test_the_leader_records_that_a_hanging_node_has_not_handed_over_its_records(is_drained, kind):
     site = Site()
     filled, node = site.fill(), site.followers[0]
@@ -180,6 +214,16 @@ def test_the_leader_records_that_a_hanging_node_has_not_handed_over_its_records(
     events = site.leader.node.state.history.events
     assert [each.pnn for each in events if each.kind == RECORDS_LOST] == [node.pnn]
     site.assert_readable(site.leader, filled[site.followers[1]])
+
+
+def test_the_leader_records_that_a_banned_node_has_not_offered_its_copy():
+    site = Site()
+    site.fill()
+    node = site.followers[0]
+    before_job(node, JobKind.FREEZE, lambda job: site.world.later(0.3, lambda: node.workers._run(job)))
+    log = site.after(lambda: site.send_control(node, Control.SET_BAN_STATE, BanState(node.pnn, 60).pack()))
+    assert f"the last changes of node {node.pnn} to database {DB:#010x} may be lost" in log
+    assert RECORDS_LOST in [each.kind for each in site.leader.node.state.history.events]
 
 
 def test_the_records_of_a_stopped_node_survive_the_loss_of_an_adopter_at_its_commit():
@@ -223,6 +267,21 @@ def test_a_failed_step_leads_to_a_full_rebuild_in_the_same_recovery(kind):
     assert log.count("recovery begins") == 1
     site.assert_readable(site.followers[1], *filled.values())
     assert "directory rebuild of" in site.resume(site.followers[0])
+
+
+def test_a_failed_step_is_logged_although_the_full_rebuild_fails_too():
+    site = Site()
+    site.fill()
+    stopped, broken = site.followers
+
+    def fail_twice(job):
+        fail_job(broken, JobKind.WIPE)
+        broken.workers._reply(job, True, 5, b"", "the scan is broken")
+
+    before_job(broken, JobKind.SCAN_COPIES, fail_twice)
+    before, failed, _ = site.stop(stopped).partition("recovery failed")
+    assert failed
+    assert f"the directory rebuild has failed on node {broken.pnn}: the scan is broken" in before
 
 
 def test_no_record_is_lost_if_only_one_node_commits():

@@ -12,6 +12,7 @@ from collections.abc import Collection, Mapping
 from dataclasses import replace
 from typing import Final
 
+from ctdbpy.core.effects import LogLevel
 from ctdbpy.core.messaging.requests import ControlReply, refuse
 from ctdbpy.core.messaging.routing import TIMED_OUT, ControlRouter
 from ctdbpy.core.procedures import Promise
@@ -29,12 +30,13 @@ STEP_TIMEOUT_S: Final = 3.0
 
 async def prepare_directory(
     controls: ControlRound, routing: ControlRouter, plan: DirectoryPlan, suspects: Collection[int]
-) -> str:
+) -> tuple[tuple[int, ...], str]:
     """Have all members write the directory of a frozen database in a transaction, which stays open.
 
     suspects: sources that were banned, or stopped without a drain. They may hang, and are left out then.
 
-    Returns "", or why a step has failed. All steps are undone then. Raises RecoveryError.
+    Returns the sources that took part, and "" or why a step has failed. After a failure, all steps are
+    undone. Raises RecoveryError.
     """
     transaction = TransDb(plan.db_id, plan.generation).pack()
     await controls.call_all(plan.members, Control.DB_TRANSACTION_START, transaction)
@@ -52,9 +54,12 @@ async def prepare_directory(
         or await _first_failure(_start_step(controls, routing, DirectoryStep.PREPARE, plan, plan.members))
     )
     if failure:
+        # At once, because the rest of the recovery may fail, too.
+        name = controls.state.databases[plan.db_id].name
+        controls.state.log(LogLevel.WARNING, f"{name!r} needs a full rebuild: {failure}")
         abort = DirectoryRequest(DirectoryStep.ABORT, plan).pack()
         await controls.call_all(plan.members, Control.REBUILD_DIRECTORY, abort)
-    return failure
+    return plan.sources, failure
 
 
 def _start_step(

@@ -20,8 +20,6 @@ from ctdbpy.wire.directory import RECORDS_LOST
 
 #: The longest wait for one step on a banned or stopped node, which may hang.
 INACTIVE_STEP_TIMEOUT_S: Final = 0.25
-#: The same for a member that is drained or shuts down. Only time without progress counts.
-LEAVING_STEP_TIMEOUT_S: Final = 10.0
 
 #: By node and database: the generation of that node's copy.
 CopyGenerations = Mapping[int, Mapping[int, int]]
@@ -48,7 +46,7 @@ def copies_to_merge(
 
 
 def report_lost_copy(state: State, pnn: int, db_id: int, why: str) -> None:
-    """The recovery goes on without this copy of a banned or stopped node. A drain looks for the event."""
+    """The recovery goes on without this copy of a banned or stopped node."""
     text = f"the last changes of node {pnn} to database {db_id:#010x} may be lost: {why}"
     state.log(LogLevel.WARNING, text)
     state.record_event(RECORDS_LOST, pnn, text)
