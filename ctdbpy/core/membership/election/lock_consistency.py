@@ -369,9 +369,11 @@ class LockConsistency:
 
     @property
     def deadline_s(self) -> float | None:
-        """When to check the lock, to leave the cluster, or to let this node lead again."""
+        """When to check the lock, to warn of it, to leave the cluster, or to let this node lead again."""
+        now_s = self._state.now_s
         leave_s = self._since_s + EXCLUDE_AFTER_S if self._state.lock.doubt else 0.0
-        return earliest(self._check_s, self._retry_s, leave_s if leave_s > self._state.now_s else None)
+        warn_s = 0.0 if self._unverified_since_s is None else self._unverified_since_s + UNVERIFIED_WARNING_S
+        return earliest(self._check_s, self._retry_s, *(each for each in (leave_s, warn_s) if each > now_s))
 
     def wake(self, now_s: float) -> None:
         """Check the lock if it is time. `reconcile` does the rest at the end of each step."""
