@@ -84,6 +84,19 @@ FOUND_MIXED = [
 FOUND_WITH_ODD_LOCKS = [
     runs.RunSpec(9000036, 3, CAMPAIGN_FAULTS, fencing=True, odd_locks=True),
     runs.RunSpec(120052, 3, 6, addresses=3, fencing=True, odd_locks=True),
+    runs.RunSpec(
+        59,
+        3,
+        12,
+        addresses=6,
+        fencing=True,
+        odd_locks=True,
+        remote=1,
+        everyday=True,
+        nesting=True,
+        opens=True,
+        pause_tolerance_s=10,
+    ),
 ]
 _FREEZES = ("stop_and_pause", "pause_in_recovery", "long_pause", "isolate", "revive")
 #: The same, with a fence command.
