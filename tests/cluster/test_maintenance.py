@@ -102,9 +102,9 @@ def test_a_node_with_a_new_disk_stays_in_maintenance(site):
 
 @pytest.mark.long
 def test_a_node_finishes_the_drain_of_a_command_that_has_died(site):
-    # The drain's recovery waits for this script, so the command is killed in the middle.
+    # The drain's takeover run waits for this script, so the command is killed in the middle.
     slow = site.lab.path("n1", "/etc/ctdb/events/legacy/51.slow.script")
-    slow.write_text('#!/bin/sh\nif [ "$1" = startrecovery ]; then touch /cluster/draining; sleep 2; fi\n')
+    slow.write_text('#!/bin/sh\nif [ "$1" = ipreallocated ]; then touch /cluster/draining; sleep 2; fi\n')
     slow.chmod(0o755)
     site.cluster.wait_logged("n1", "51.slow, enabled while the node runs, has started", timeout_s=60)
     drain = f"{sys.executable} -P -m ctdbpy.cli node drain 1 --yes"
