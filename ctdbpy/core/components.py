@@ -458,6 +458,7 @@ class Components:
     async def _shut_down(self, reason: str) -> None:
         if self.addresses.table.local and self.state.config.moves_addresses:
             await self.takeovers.hand_over()
+            await self.addresses.wait_for_releases()
             if self.addresses.table.local:
                 self.addresses.drop_all("this node is shutting down")
         result = await self.events.run("shutdown")

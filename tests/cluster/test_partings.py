@@ -88,8 +88,13 @@ assert not drainer.poll(), "the question has no answer yet"
 server.sendall(ANSWER)
 assert client.recv(1000) == ANSWER, "clients are served meanwhile"
 assert wait("1") == ""
+server.sendall(ANSWER)
 client.sendall(QUESTION)
+assert (client.recv(1000), server.recv(1000)) == (ANSWER, QUESTION)
 drainer.wait_for_idle("2", address, [port])
+time.sleep(0.2)
+assert not drainer.poll(), "the question has come right behind an answer, and has none yet"
+client.sendall(QUESTION)
 assert wait("2") == BUSY
 drainer.wait_for_idle("3", address, [port])
 assert drainer.forget(address) == "3"

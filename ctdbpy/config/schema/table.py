@@ -478,7 +478,8 @@ SETTINGS: tuple[SettingSpec, ...] = (
         "shutdown_failover_timeout_s",
         "seconds, 0 is off",
         "10",
-        "How long a node that shuts down waits until other nodes have taken over its addresses.",
+        "How long a node that shuts down serves its addresses until other nodes take them over. Then it "
+        "drops them.",
         values.read_integer(0),
         unit="s",
         is_after_4_17=True,

@@ -183,11 +183,11 @@ def _start_reallocate(components: Components, _request: ControlRequest, _value: 
 async def _run_startipreallocate(components: Components) -> str:
     """Run the event's scripts, then notify local clients.
 
-    Only a running node runs the scripts. A node that starts has nothing to prepare, and one that shuts down
-    must not delay the others.
+    A node that starts has nothing to prepare. Nor has one that shuts down and has given its addresses up, and
+    its event `shutdown` must not delay the others.
     """
     state, error = components.state, ""
-    if state.runstate is RunState.RUNNING:
+    if state.runstate is RunState.RUNNING or components.addresses.table.local:
         result = await components.events.run("startipreallocate")
         if not result.is_good:
             state.log(LogLevel.ERROR, f"{result.text}; the addresses move anyway")

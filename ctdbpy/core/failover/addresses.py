@@ -269,6 +269,16 @@ class LocalAddresses:
         """True while an address is being released."""
         return not all(each.done for each in self._releases.values())
 
+    async def wait_for_releases(self) -> None:
+        """Wait until the releases that have begun are done, for TakeoverTimeout at most."""
+
+        async def wait() -> None:
+            for each in list(self._releases.values()):
+                await each
+
+        timeout_s = self._state.tunables.takeover_timeout
+        await self._runner.with_timeout(self._runner.spawn("finish releases", wait()), timeout_s, None)
+
     async def _release(self, entry: AddressEntry, pnn: int, is_held: _IsHeld | None) -> str:
         request_serial = self._next_serial(entry)
         if pnn != NOBODY:
@@ -286,7 +296,7 @@ class LocalAddresses:
                 return SUPERSEDED
         # A client that learns of the move from the next node reconnects at once. One whose server closes the
         # connection here retries after a second. That is better only if it is never idle.
-        closes_first = is_held is not None or not await self._wait_for_idle_clients(entry)
+        closes_first = is_held is not None or not await self._wait_for_idle_clients(entry, pnn)
         if entry.request_serial != request_serial:
             return SUPERSEDED
         if closes_first and (problem := await self._close_connections(entry, is_held)):
@@ -309,10 +319,15 @@ class LocalAddresses:
             self._runner.spawn(f"releaseip {entry.address}", self._run_releaseip(entry, interface))
         return ""
 
-    async def _wait_for_idle_clients(self, entry: AddressEntry) -> bool:
-        """Wait for a good moment to remove the address. Returns False if a client is never idle."""
+    async def _wait_for_idle_clients(self, entry: AddressEntry, pnn: int) -> bool:
+        """Wait for a good moment to remove the address without telling its clients.
+
+        Returns False if a client is never idle, or if no next node would tell it.
+        """
         ports = self._served_ports(entry)
-        return not ports or not await self.operations.wait_for_idle(entry, ports)
+        if not ports:
+            return True
+        return pnn != NOBODY and not await self.operations.wait_for_idle(entry, ports)
 
     async def _close_connections(self, entry: AddressEntry, is_held: _IsHeld | None) -> str:
         """Give each client its last answer together with the end of its connection.
@@ -340,10 +355,7 @@ class LocalAddresses:
         return HELD
 
     def _served_ports(self, entry: AddressEntry) -> tuple[int, ...]:
-        """The ports on which local servers listen for an address, from the connections they registered.
-
-        These servers close their connections when the release is announced.
-        """
+        """The ports on which local servers listen for an address, from the connections they registered."""
         served = (each for client in self._state.clients.values() for each in client.connections)
         return tuple(sorted({each.dst.port for each in served if each.dst.host == entry.address}))
 

@@ -248,7 +248,7 @@ class TakeoverRun:
             resumes_failback=state.tunables.no_ip_failback == FAILBACK_WAITS,
             rebalance=rebalance,
             homes=homes,
-            unavailable_reasons=unavailable_reasons(flags),
+            unavailable_reasons=unavailable_reasons(flags) | dict.fromkeys(state.leaving, "shutting down"),
             owners=self._reasons.owners(),
         )
 

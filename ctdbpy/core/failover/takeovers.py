@@ -190,7 +190,7 @@ class Takeovers:
                 answer.resolve(True)
 
         state.listen(srvid, on_reply)
-        while not answer.done and state.now_s < deadline_s and len(state.active()) > 1:
+        while not answer.done and state.now_s < deadline_s and self._has_successor():
             run = SrvidMessage(state.pnn, srvid)
             state.send_message(BROADCAST_CONNECTED, SRVID_TAKEOVER_RUN, run.pack())
             again: Promise[bool] = Promise()
@@ -199,6 +199,11 @@ class Takeovers:
         state.unlisten(srvid)
         if answer.done and state.config.shutdown_extra_s:
             await self._runner.sleep(state.config.shutdown_extra_s)
+
+    def _has_successor(self) -> bool:
+        """True if another active node does not shut down."""
+        state = self._state
+        return any(pnn != state.pnn and pnn not in state.leaving for pnn in state.active())
 
     # -- when a run begins ------------------------------------------------------------------------------
 

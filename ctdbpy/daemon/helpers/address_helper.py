@@ -394,6 +394,10 @@ class AddressServer:
                 raise ValueError(f"unknown command, or wrong number of words ({len(words)})")
 
     def _start_drain(self, verb: str, request_id: str, address: bytes, ports: list[int]) -> None:
+        if verb == "wait_for_idle" and not self._host.can_destroy:
+            # Clients would be reset before the address has left, and connect to this host again.
+            self._send(f"done {request_id} this kernel cannot end connections silently")
+            return
         steps = {
             "hold_requests": self._drainer.hold_requests,
             "wait_for_idle": self._drainer.wait_for_idle,

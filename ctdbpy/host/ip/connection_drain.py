@@ -109,8 +109,8 @@ _HEAD: Final = struct.Struct("!BBxxHH16s16s")
 _QUEUES: Final = struct.Struct("=II")
 _QUEUES_OFFSET: Final = 56
 _ATTRIBUTES_OFFSET: Final = 72
-#: In tcp_info: milliseconds since data was last sent, and since it was last received.
-_IDLE_TIMES: Final = struct.Struct("=44xI4xI")
+#: In tcp_info: milliseconds since data was last sent, since it was last received, and since the last ACK.
+_IDLE_TIMES: Final = struct.Struct("=44xI4xII")
 
 
 @dataclass(frozen=True, slots=True)
@@ -125,6 +125,7 @@ class _SocketState:
     unsent: int
     sent_ms: int
     received_ms: int
+    acked_ms: int
 
     @property
     def has_sent_last(self) -> bool:
@@ -133,7 +134,11 @@ class _SocketState:
 
     def is_idle_for(self, time_ms: float) -> bool:
         """True if the client has received an answer last, at least this long ago."""
-        return not (self.unread or self.unsent) and self.has_sent_last and self.sent_ms >= time_ms
+        if self.unread or self.unsent or not self.has_sent_last:
+            return False
+        # If request and answer came in one tick of the kernel's clock, only a later ACK tells their order.
+        is_answered = min(self.sent_ms, self.acked_ms) < self.received_ms
+        return self.sent_ms >= (time_ms if is_answered else _IDLE_MS)
 
     @property
     def is_quiescent(self) -> bool:
@@ -358,11 +363,9 @@ def _parse_socket(answer: bytes) -> _SocketState:
     family, state, port, client_port, address, client = _HEAD.unpack_from(answer)
     unread, unsent = _QUEUES.unpack_from(answer, _QUEUES_OFFSET)
     info = dict(parse_attributes(answer, _ATTRIBUTES_OFFSET)).get(_TCP_INFO)
-    sent_ms, received_ms = _IDLE_TIMES.unpack_from(info) if info else (0, 0)
+    times_ms = _IDLE_TIMES.unpack_from(info) if info else (0, 0, 0)
     address = normalize_address(family, address)
-    return _SocketState(
-        address, port, (client, client_port), state == _CLOSED, unread, unsent, sent_ms, received_ms
-    )
+    return _SocketState(address, port, (client, client_port), state == _CLOSED, unread, unsent, *times_ms)
 
 
 def _elements(table: str, verb: str, sets: Collection[str], address: bytes, ports: Collection[int]) -> str:

@@ -13,7 +13,7 @@ from ctdbpy.sim.checkers.history import RunHistory
 from ctdbpy.sim.checkers.invariants import Checker
 from ctdbpy.sim.machine.node import SimNode
 from ctdbpy.sim.machine.services import ServiceFaults
-from ctdbpy.wire.constants import NodeFlag
+from ctdbpy.wire.constants import NodeFlag, RunState
 
 #: A reason counts for this long after it has ended: a node may be paused between a decision and its effect.
 REASON_S: Final = 10.0
@@ -25,7 +25,7 @@ class NoHealthyClientCutOff(Checker):
     """A node that could continue serving an address releases it only for a better node, or for balance.
 
     Exempt are addresses that an administrator adds and deletes, moves by the deterministic allocation,
-    and nodes that are, or have just been, suspended, banned or stopped.
+    and nodes that are, or have just been, suspended, banned or stopped, or that shut down.
     """
 
     def __init__(self, history: RunHistory, services: ServiceFaults, addresses: Collection[str]) -> None:
@@ -55,6 +55,8 @@ class NoHealthyClientCutOff(Checker):
         since_s = node.world.now_s - REASON_S
         state, services = node.node.state, self._services
         if node.out_of_service_s >= since_s or state.own.flags & NodeFlag.PERMANENTLY_DISABLED:
+            return True
+        if state.runstate is RunState.SHUTDOWN:
             return True
         recent = [self._present, *(each for until_s, each in self._recent if until_s >= since_s)]
         if any(sum(address in carried for carried in each.values()) > 1 for each in recent):

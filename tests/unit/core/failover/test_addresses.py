@@ -171,6 +171,12 @@ def test_an_idle_client_hears_nothing_until_the_next_node_has_its_address():
     assert order(harness.effects) == [*steps, "ReplyToClient"]
 
 
+def test_clients_are_told_if_no_node_takes_their_address():
+    harness = with_smb_client()
+    assert harness.ask(Control.RELEASE_IP, PublicIp(NOBODY, SockAddr(ONE)).pack()).status == 0
+    assert order(harness.effects)[:4] == ["HoldReplies", "StopAnnouncing", "RELEASE_IP", "DrainConnections"]
+
+
 def test_a_busy_client_gets_its_answer_before_its_address_leaves() -> None:
     harness = with_smb_client()
     harness.host.has_busy_client = True

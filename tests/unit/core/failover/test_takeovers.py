@@ -476,7 +476,7 @@ def test_shortly_after_moveip_a_nodes_failure_moves_addresses_after_a_moment(wha
         case "ends":
             cluster.give(node, ShutdownRequested("a test"))
     cluster.advance(0.5)
-    assert len(cluster.holders()) == (12 if what == "is disabled" else 8)
+    assert len(cluster.holders()) == (8 if what == "dies" else 12)
     cluster.advance(1.5)
     cluster.check_hosted()
     assert cluster.counts()[node] == 0
@@ -625,9 +625,20 @@ def test_a_node_that_shuts_down_serves_its_addresses_until_a_planned_move(offset
     cluster.advance(2)
     lines = [each.text for each in of_kind(node.effects, Log)]
     assert sum("takes it over" in line for line in lines) == count
+    reasons = [each.text for other in cluster.nodes for each in of_kind(other.effects, Log)]
+    assert any(f"node {pnn} is shutting down" in line for line in reasons)
     assert not any("drops public addresses" in line for line in lines)
     events = [each.name for each in node.events if each.name in ("releaseip", "shutdown")]
     assert events[-count - 1 :] == [*["releaseip"] * count, "shutdown"]
+
+
+def test_nodes_that_all_shut_down_do_not_wait_for_each_other():
+    cluster = Addressed()
+    cluster.message(SRVID_DISABLE_TAKEOVER_RUNS, DisableMessage(0, 0, 60).pack())
+    for pnn in range(3):
+        cluster.give(pnn, ShutdownRequested("a test"))
+    cluster.advance(2)
+    assert not cluster.holders()
 
 
 def test_the_log_and_the_plan_say_why_addresses_move() -> None:
