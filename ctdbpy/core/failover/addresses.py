@@ -131,6 +131,7 @@ class LocalAddresses:
         self.table.set_local(entry, interface)
         entry.is_assigned = False
         entry.needs_takeip = True
+        entry.orphans.clear()
         if exclude:
             problem = await exclude() or self.why_not_take()
             if entry.request_serial != request_serial:
@@ -150,7 +151,6 @@ class LocalAddresses:
                 return problem
         # Only these connections were the previous node's. Those added during `assign` are this node's own.
         inherited = tuple(entry.connections)
-        entry.orphans.clear()
         error = await self.operations.assign(entry)
         if entry.request_serial != request_serial:
             return SUPERSEDED

@@ -89,7 +89,7 @@ class AddressEntry:
     #: The event `takeip` for this address has not run yet, or has failed.
     needs_takeip: bool = False
     connections: dict[Connection, None] = field(default_factory=dict)
-    #: Connections to the previous node that are reported while this node assigns the address.
+    #: Connections to the previous node that are reported while this node takes the address.
     orphans: list[Connection] = field(default_factory=list)
 
     @property

@@ -9,7 +9,14 @@ import pytest
 
 from ctdbpy.core.effects import AnnounceAddress, Effect, SendControl, SendTickles
 from ctdbpy.core.failover import connections
-from ctdbpy.core.inputs import ConnectionsEnded, LinkDown, LinkUp, NodeControlArrived, PublicAddressEntry
+from ctdbpy.core.inputs import (
+    ConnectionsEnded,
+    EventEnded,
+    LinkDown,
+    LinkUp,
+    NodeControlArrived,
+    PublicAddressEntry,
+)
 from ctdbpy.wire.constants import ControlFlag
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.packets import ReqControl
@@ -33,10 +40,10 @@ def take_in_a_run(harness, address):
     assert address in harness.node.components.addresses.table.local
 
 
-def member() -> Harness:
+def member(**settings) -> Harness:
     """A running node of three, with one address here and one on node 1."""
     lines = tuple(PublicAddressEntry(each, 24, ("eth0",)) for each in (ONE, TWO))
-    harness = Harness(several_nodes(3, public_addresses=lines))
+    harness = Harness(several_nodes(3, public_addresses=lines, **settings))
     for pnn in (1, 2):
         harness.give(LinkUp(pnn))
     harness.running_with_all()
@@ -166,6 +173,15 @@ def test_clients_that_are_reported_late_are_tickled_all_the_same() -> None:
     effects = from_node(harness, Control.TCP_ADD, tcp(2, address=TWO).pack())
     assert of_kind(effects, SendTickles) == [SendTickles((tcp(2, address=TWO),))]
     assert tickles(harness, TWO) == []
+
+
+def test_a_client_that_is_reported_before_the_address_is_put_is_tickled():
+    harness = member(scripts_first=True)
+    harness.hold_events = True
+    take_in_a_run(harness, TWO)
+    from_node(harness, Control.TCP_ADD, tcp(1, address=TWO).pack())
+    effects = harness.give(EventEnded(harness.events[-1].event_id, 0, ""))
+    assert [each.connections for each in of_kind(effects, AnnounceAddress)] == [(tcp(1, address=TWO),)]
 
 
 def test_changed_lists_are_sent_at_intervals_and_all_lists_to_a_node_that_starts() -> None:
