@@ -8,6 +8,7 @@ import sqlite3
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import closing
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -78,13 +79,13 @@ def _check_sqlite(evidence: Evidence) -> Iterator[str]:
         yield f"committed rows are lost or doubled: {count}"
 
 
-def _check_trees(evidence: Evidence) -> Iterator[str]:
+def _check_trees(files: Mapping[str, int], evidence: Evidence) -> Iterator[str]:
     for number in evidence.values():
         folder = evidence.own(number)
         stored = {str(path.relative_to(folder)): _read(path) for path in folder.rglob("*") if path.is_file()}
-        if any(stored.get(name) != worker.content(name, size) for name, size in worker.TREE.items()):
+        if any(stored.get(name) != worker.content(name, size) for name, size in files.items()):
             yield "a copied tree differs"
-        for name in sorted(stored.keys() - worker.TREE.keys()):
+        for name in sorted(stored.keys() - files.keys()):
             yield f"{name} is left behind"
 
 
@@ -132,8 +133,9 @@ def _read(path: Path) -> bytes:
 _CHECKS: Final[dict[str, Callable[[Evidence], Iterator[str]]]] = {
     "git": _check_git,
     "sqlite3": _check_sqlite,
-    "tar": _check_trees,
-    "rsync": _check_trees,
+    "tar": partial(_check_trees, worker.TREE),
+    "rsync": partial(_check_trees, worker.TREE),
+    "cp": partial(_check_trees, worker.MANY_FILES),
     "fio": _check_fio,
     "dd": _check_dd,
     "counter": _check_counter,

@@ -31,6 +31,8 @@ AFFECTED, OTHER, THIRD = "affected", "other", "third"
 COMMON: Final = "common"
 #: What tar and rsync copy: the files' names and sizes.
 TREE: Final = {"empty": 0, "small": 300, "sub/page": 4096, "sub/text": 9000, "sub/large": 100_000}
+#: What cp copies.
+MANY_FILES: Final = {f"file{number}": 2000 for number in range(60)}
 #: fio and dd fill their files with this.
 PATTERN: Final = b"not-zero"
 #: dd's `nocache` acts on whole multiples of this size.
@@ -180,6 +182,14 @@ class Rsync(Program):
 
     def step(self, number: int) -> str:
         _run("rsync", "-rt", f"{_SOURCE}/", f"{self.own}/{number}")
+        return str(number)
+
+
+class Cp(Program):
+    """`cp -r` copies many small files into a new folder. Its mount is never idle meanwhile."""
+
+    def step(self, number: int) -> str:
+        _run("cp", "-r", f"{_SOURCE}-many", f"{self.own}/{number}")
         return str(number)
 
 
@@ -366,6 +376,7 @@ PROGRAMS: Final[dict[str, type[Program]]] = {
     "sqlite3": Sqlite,
     "tar": Tar,
     "rsync": Rsync,
+    "cp": Cp,
     "fio": Fio,
     "dd": Dd,
     "counter": Counter,
@@ -447,11 +458,12 @@ def _pause(program: Program, pause_s: float, last: Step) -> None:
 
 
 def _make_source() -> None:
-    for name, size in TREE.items():
-        with suppress(FileExistsError):
-            os.makedirs(os.path.dirname(f"{_SOURCE}/{name}"))
-        with open(f"{_SOURCE}/{name}", "wb") as file:
-            file.write(content(name, size))
+    for folder, files in ((_SOURCE, TREE), (f"{_SOURCE}-many", MANY_FILES)):
+        for name, size in files.items():
+            with suppress(FileExistsError):
+                os.makedirs(os.path.dirname(f"{folder}/{name}"))
+            with open(f"{folder}/{name}", "wb") as file:
+                file.write(content(name, size))
     _run("tar", "-cf", f"{_SOURCE}.tar", "-C", _SOURCE, *os.listdir(_SOURCE))
 
 

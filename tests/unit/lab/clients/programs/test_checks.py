@@ -49,6 +49,7 @@ def case(program, damage, words, *marks):
         case("tar", lambda each: punch_hole(each.own("1") / "sub/large"), "differs"),
         case("rsync", lambda each: (each.own("0") / "empty").unlink(), "differs"),
         case("rsync", lambda each: (each.own("0") / ".empty.a0UA49").touch(), "left behind"),
+        case("cp", lambda each: (each.own("1") / "file7").unlink(), "differs"),
         case("fio", lambda each: punch_hole(each.own("0")), "hole", pytest.mark.release),
         case("dd", lambda each: punch_hole(each.own("0")), "hole"),
         case("dd", lambda each: os.truncate(each.own("0"), 8), "8 of"),
