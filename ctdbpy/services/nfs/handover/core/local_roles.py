@@ -148,6 +148,7 @@ class LocalRoles:
         has_progress, self._reclaims = seen.reclaims.count != self._reclaims, seen.reclaims.count
         if has_progress:
             self._reclaimed_s = self._state.service_s
+        self._note_other_mounts(seen)
         for role in list(self.by_name.values()):
             awaited_before = set(role.awaited)
             if role.phase in (Phase.CLAIMING, *OPEN, Phase.CLOSING):
@@ -389,6 +390,13 @@ class LocalRoles:
             role.give_up(clients)
 
     # -- serving -----------------------------------------------------------------------------
+
+    def _note_other_mounts(self, seen: ClientsObserved) -> None:
+        """An unmount deletes a client's entry for all addresses, even if that mount was never observed."""
+        for unmounted_at, hosts in seen.unmounted.items():
+            for role in self.by_name.values():
+                if role.name != unmounted_at:
+                    self._ambiguous |= {client for client in role.known if host_of_client(client) in hosts}
 
     def _update_clients(self, role: Role, seen: ClientsObserved) -> None:
         if (

@@ -419,6 +419,17 @@ def test_the_unmount_of_another_client_of_its_host_does_not_end_the_wait_for_a_l
     world.settle()
 
 
+def test_a_client_stays_recorded_when_its_host_mounts_and_unmounts_between_two_observations():
+    world = World()
+    client, node = world.client(A), world.nodes[0]
+    world.move(B, node)
+    world.settle()
+    node.server.listed.clear()
+    node.server.unmounted[B] = {client.host}
+    world.run(20)
+    assert world.records.of(A).v4 == {client.name}
+
+
 @pytest.mark.parametrize("is_agent_new", [False, True])
 def test_a_client_stays_recorded_when_the_server_deletes_the_entry_of_its_earlier_visit(is_agent_new):
     world = World()
