@@ -7,6 +7,7 @@ test_nfs_linux_clients.py takes Linux clients through each kind of fault.
 from __future__ import annotations
 
 import time
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, nullcontext
 from functools import partial
 
@@ -41,6 +42,12 @@ def cephfs(release):
 @pytest.fixture
 def bed(cephfs):
     """Each node has an address, and nothing in the test has ended by a timeout."""
+    # The hosts of the last test have vanished, but their records stay for a while after their last lock.
+    wait_until(
+        "no NFSv3 client is recorded",
+        lambda: "client@" not in cephfs.cluster.tool("n0", "catdb", "ctdb_nfs.tdb").stdout,
+        timeout_s=120,
+    )
     if not cephfs.is_balanced():
         for pnn, address in enumerate(cephfs.addresses):
             cephfs.ctl(f"ip move {address} {pnn}")
@@ -284,6 +291,26 @@ def test_locks_outlive_the_hand_overs_process(bed):
         wait_until(
             "a new process has taken over", lambda: logged(bed, "have reclaimed") - before, timeout_s=120
         )
+        check(lockers)
+
+
+@pytest.mark.long
+def test_a_request_that_waits_for_the_status_monitor_does_not_get_a_lock_that_is_handed_over(bed):
+    host = lock_node(bed)
+    address = bed.holders()[other_than(bed, host)][0]
+    with Lockers(bed, [4], [address]) as lockers, NfsHost(bed.lab) as machine:
+        holder, rival = lockers.mounts["holder", 4, address], MOUNTS[3](machine, bed.addresses[0], EXPORT)
+        wanted = rival.open(holder.files[0].name, create=False)
+        with ThreadPoolExecutor() as pool, cut_off(bed, [holder]):
+            bed.lab.shell(host, "pkill -STOP -x rpc.statd")
+            is_granted = pool.submit(rival.lock, wanted, 0, 1)
+            time.sleep(0.5)
+            moved = pool.submit(bed.ctl, f"ip move {address} {host[1:]}")
+            # Nothing delays the release of the holder's lock this long, except the rival's request.
+            time.sleep(6)
+            bed.lab.shell(host, "pkill -CONT -x rpc.statd")
+            moved.result()
+        assert not is_granted.result()
         check(lockers)
 
 

@@ -196,8 +196,9 @@ class LocalServer:
 
     def observe(self, job: effects.Observe) -> None:
         # Connections come after the list of clients, and counters last: a client appears in this order.
-        unmounted = self._list_unmounts()
         v3, v4 = self.clients.v3_hosts(self.server), frozenset(self.server.v4_clients() or ())
+        # After the list, so that each entry that an unmount has deleted comes with that unmount.
+        unmounted = self._list_unmounts()
         idle_s, holdings = self._list_connections(), {}
         if job.with_holdings:
             with suppress(CtdbpyError, OSError):
@@ -243,9 +244,14 @@ class LocalServer:
                 _log.log(log.NOTICE, "%s", line)
 
     def check_storage(self, job: effects.CheckStorage) -> None:
-        """A stall shows only for NFS-Ganesha: on DLM, and with the FSAL CEPH if the kernel has tcp_diag."""
+        """A stall shows only for NFS-Ganesha: on DLM, and with the FSAL CEPH if the kernel has tcp_diag.
+
+        A lock request can also wait for rpc.statd on its way. It has to end while the old locks still exist.
+        """
         stalled, waits_for_dlm = [], False
         if isinstance(self.server, Ganesha):
+            if not job.blocked:
+                self.server.wait_for_status_monitor()
             pid = int(job.server.split()[0])
             with suppress(OSError):
                 waits_for_dlm = dlm_waits.is_stalled(pid)

@@ -25,6 +25,7 @@ from ctdbpy.services.runtime import commands, service_control
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.service_control import Daemon
 from ctdbpy.services.storage import expected_mounts, mount_guard
+from ctdbpy.waiting import attempts
 
 if TYPE_CHECKING:
     from ctdbpy.services.nfs.sentinel_locks import Sentinel
@@ -43,6 +44,8 @@ _STATUS_MONITOR: Final = oncrpc.RpcService("status", oncrpc.STATUS, 1)
 _STATD_DIR: Final = Path("/run/ctdb/nfs-statd")
 _OLD_STATD_DIR: Final = Path("/var/lib/ctdb/nfs/statd")
 _PING_TIMEOUT_S: Final = 1.0
+#: An idle rpc.statd answers within the first time. A busy one is awaited for the second.
+_IDLE_ANSWER_S, _BUSY_TIMEOUT_S = 0.2, 10.0
 _RPCBIND: Final = Daemon(("rpcbind",), ("rpcbind", "-w"), "rpcbind")
 #: systemd starts this unit with rpcbind, and would start rpcbind again for the next call to its port.
 _RPCBIND_SOCKET: Final = Daemon(("rpcbind.socket",), _RPCBIND.command, _RPCBIND.process)
@@ -179,6 +182,22 @@ class NfsServer(ABC):
         except ServiceError as error:
             self.event.warnings.append(f"{error}; status is restarted")
             service_control.restart(self.event, self._statd)
+
+    def wait_for_status_monitor(self) -> None:
+        """Wait until rpc.statd has no more calls of the lock manager to answer, or until a timeout.
+
+        It answers one call at a time, and its callout or a name lookup can take seconds. The lock manager
+        has checked for a grace period before that call, and does not check again. From 6.5 on, NFS-Ganesha
+        also begins a grace period without waiting for such requests, unless `Sticky_Grace` is set.
+        """
+        for _ in attempts(_IDLE_ANSWER_S, _BUSY_TIMEOUT_S):
+            try:
+                oncrpc.null(LOCALHOST, _STATUS_MONITOR, timeout_s=_IDLE_ANSWER_S)
+            except oncrpc.RpcTimeoutError:
+                continue
+            except ServiceError:
+                pass  # It does not run, so nothing waits for it.
+            return
 
     def _restart_nfs(self) -> None:
         if not mount_guard.is_stopped(self.event, "nfs"):
