@@ -28,7 +28,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         help="one bound, such as: 2-lock rest first steps=crash,cut (default: the full table)",
     )
     parser.add_argument(
-        "--small", action="store_true", help="the bounds of the gate instead of the full table"
+        "--small", action="store_true", help="the bounds of --release instead of the full table"
     )
     parser.add_argument("--replay", action="store_true", help="the words are a cluster, a start, and moves")
     parser.add_argument("--jobs", type=int, default=1, help="processes (default 1)")

@@ -75,7 +75,7 @@ def _table(*rows: str) -> tuple[Bound, ...]:
     return tuple(map(Bound.parse, rows))
 
 
-#: For the gate: 20 s of CPU time at most.
+#: For `./dev test --release`: about 20 s of CPU time.
 SMALL: Final = _table(
     "2-lock cold first=nodes,links,lock",
     "2-lock rest first",
@@ -84,7 +84,7 @@ SMALL: Final = _table(
     "3-majority rest first=nodes,links",
     "3-majority-lock rest first=lock",
 )
-#: About a quarter of an hour of CPU time.
+#: About 40 minutes of CPU time on a slow core, half of that for `3-opens`.
 FULL: Final = _table(
     "2-lock rest first=nodes,links,lock ends=nodes,links,lock,repair",
     "2-lock rest first=power,stop,cut ends=data",
