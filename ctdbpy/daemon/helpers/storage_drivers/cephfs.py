@@ -179,6 +179,8 @@ class CephFsDriver(EvictingDriver):
         #: By pnn and `LostBoot.expires_s`: the mounts that attempts to fence this loss have found.
         self._found: dict[tuple[int, float], set[str]] = {}
         self._versions: dict[Rank, str] = {}
+        #: When a lost client's stat was last seen waiting for another client.
+        self._waited_for_other_s = -math.inf
 
     def prepare(self) -> Prepared:
         own = hosts_in(self._ceph.addresses())
@@ -441,11 +443,15 @@ class CephFsDriver(EvictingDriver):
         return self._versions[rank]
 
     def _waits_only_for(self, clients: set[int], rank: Rank, stat: mds_stats.Stat) -> bool:
+        """A stat that has just stopped waiting for another client gets the time of a new one to end."""
         try:
             awaited = mds_stats.awaited_clients(stat, partial(self._ask, rank))
         except HostError:
             return False
-        return bool(awaited) and awaited <= clients
+        if awaited - clients:
+            self._waited_for_other_s = time.monotonic()
+            return False
+        return bool(awaited) and time.monotonic() >= self._waited_for_other_s + actions.RESTART_MDS.delay_s
 
     def _evict_in_restart(self, sessions: Collection[Session], ranks: set[Rank]) -> bool:
         """Like `_evict`, but the MDSs of these ranks restart first, and so forget all requests.
