@@ -32,7 +32,8 @@ def _finish_drain(event: ScriptEvent) -> None:
 
     with Connection(configured.daemon_socket(event)) as connection:
         if maintenance.is_draining(event, connection):
-            drain(connection, connection.pnn, force=maintenance.is_forced(event))
+            # The command has left a record, which says how long the drain lasts. This keeps that record.
+            drain(connection, connection.pnn, force=maintenance.is_forced(event), until_restart=True)
 
 
 JOBS: Final[dict[Job, JobFunction]] = {

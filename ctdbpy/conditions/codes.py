@@ -266,7 +266,7 @@ STAYS_STOPPED: Final = _code(
     "stays_stopped",
     _OK,
     "this node stays stopped: it is in planned maintenance {because}",
-    "The node was drained with a reason, and has learnt that from the other nodes, as after a new disk.",
+    "The node was drained, and has learnt that from the other nodes, as after a new disk.",
     "run 'ctdbctl node resume' when the work is done",
     cause=Cause.MAINTENANCE,
 )

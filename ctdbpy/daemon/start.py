@@ -596,7 +596,7 @@ class _Daemon:
         return runner
 
     def _is_in_maintenance(self) -> bool:
-        """True if this node was drained with a reason, and has not been resumed."""
+        """True if an administrator has drained this node, and has not resumed it."""
         path = self.configuration.paths.persistent / f"{MAINTENANCE_DATABASE}.{self.pnn}"
         record = read_maintenance(path, self.configuration.nodes[self.pnn].address)
         if record is None or not record.reason:

@@ -17,11 +17,13 @@ from ctdbpy.errors import ProtocolError
 DATABASE: Final = "ctdbpy_maintenance.tdb"
 #: The longest reason or name, in characters.
 TEXT_MAX: Final = 200
+#: The reason of an administrator who gives none. Earlier releases keep a node stopped for it, too.
+DEFAULT_REASON: Final = "no reason given"
 
 
 @dataclass(frozen=True, slots=True)
 class Maintenance:
-    """Why a node was drained ("" if no reason was given), by whom, and when."""
+    """Why a node was drained, by whom, and when. If `reason` is empty, a restart ends the maintenance."""
 
     reason: str
     by: str

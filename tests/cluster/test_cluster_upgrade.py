@@ -196,7 +196,7 @@ def go_back(node):
     """The steps of the changelog."""
     node.shell("ctdbctl node drain --wait --yes")
     node.shell("apt-get install --allow-downgrades ./old.deb; systemctl restart ctdbpyd ctdbpy-exporter")
-    node.wait_for("ctdb runstate RUNNING")
+    node.wait_for("ctdb nodestatus | grep STOPPED")
     node.shell("ctdbctl node resume --wait")
     node.wait_for("ctdb nodestatus all")
 

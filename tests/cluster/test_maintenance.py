@@ -8,6 +8,7 @@ import sys
 
 import pytest
 
+from ctdbpy.admin.maintenance.drain import drain
 from ctdbpy.lab import Lab, wait_until
 from ctdbpy.lab.services import Cluster
 from ctdbpy.store.maintenance import read_maintenance
@@ -70,16 +71,44 @@ def test_maintenance_lasts_through_a_crash_until_resume_has_seen_the_node_health
     assert "10.78.0.20" in site.lab.shell("n1", "ip -4 address show dev pub0")
 
 
-@pytest.mark.long
-def test_maintenance_ends_however_the_node_returns(site):
-    assert "one line" in site.run("n0", "node drain 1 --yes --reason", "a\nb", code=1)
+@pytest.mark.release
+def test_a_restart_keeps_a_drain_without_a_reason_but_neither_a_stop_nor_the_drain_of_an_upgrade(site):
+    def restart():
+        site.cluster.stop("n1")
+        site.start(1)
+
+    text = "planned maintenance by anna: no reason given"
+    assert "WARNING" not in site.run("n0", "node drain 1 --yes --by anna")
+    restart()
+    assert site.view("n1", 1) == (NodeFlag.STOPPED | NodeFlag.UNHEALTHY, text)
+    assert "10.78.0.20" not in site.lab.shell("n1", "ip -4 address show dev pub0")
+    site.run("n0", "node drain 1 --yes --by ben --reason fan")
     site.run("n0", "node drain 1 --yes")
-    site.cluster.stop("n1")
+    assert site.view("n0", 1)[1] == "planned maintenance by ben: fan"
+    site.run("n0", "node resume 1 --wait")
+
+    site.run("n0", "node stop 1 --yes")
+    restart()
+    site.cluster.wait_healthy()
+
+    with site.cluster.connect("n0") as connection:
+        drain(connection, 1, until_restart=True)
     assert site.view("n0", 1)[1]
-    site.start(1)
+    restart()
     site.cluster.wait_healthy()
     assert site.view("n0", 1) == (0, None)
 
+    # A node that is stopped already learns of its drain from the others.
+    site.run("n0", "node stop 1 --yes")
+    site.run("n0", "node drain 1 --yes --by anna")
+    restart()
+    wait_until("it stops itself", lambda: site.view("n1", 1)[0] & NodeFlag.STOPPED, timeout_s=90)
+    assert "10.78.0.20" not in site.lab.shell("n1", "ip -4 address show dev pub0")
+
+
+@pytest.mark.long
+def test_maintenance_ends_however_the_node_returns(site):
+    assert "one line" in site.run("n0", "node drain 1 --yes --reason", "a\nb", code=1)
     site.run("n0", "node drain 1 --yes --reason fan")
     site.run("n1", "node drain 2 --yes --reason fan")
     assert site.view("n0", 2)[1].endswith("fan")
@@ -107,9 +136,9 @@ def test_a_node_finishes_the_drain_of_a_command_that_has_died(site):
     slow.write_text('#!/bin/sh\nif [ "$1" = ipreallocated ]; then touch /cluster/draining; sleep 2; fi\n')
     slow.chmod(0o755)
     site.cluster.wait_logged("n1", "51.slow, enabled while the node runs, has started", timeout_s=60)
-    drain = f"{sys.executable} -P -m ctdbpy.cli node drain 1 --yes"
+    command = f"{sys.executable} -P -m ctdbpy.cli node drain 1 --yes"
     site.lab.shell(
-        "n0", f"{drain} & until [ -e /cluster/draining ]; do sleep 0.05; done; kill -KILL $!", timeout_s=60
+        "n0", f"{command} & until [ -e /cluster/draining ]; do sleep 0.05; done; kill -KILL $!", timeout_s=60
     )
     assert site.view("n0", 1)[0] == NodeFlag.PERMANENTLY_DISABLED
     wait_until("it is stopped", lambda: site.view("n0", 1)[0] & NodeFlag.STOPPED, timeout_s=90)

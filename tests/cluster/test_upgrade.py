@@ -149,7 +149,7 @@ class Rolling:
             self.cluster.install(host, release)
             prepare(host)
             self.cluster.start(host)
-            wait_until(f"'{host}' serves", partial(self.serves, host), timeout_s=60)
+            wait_until(f"'{host}' is back", partial(self.is_back, host), timeout_s=60)
             self.control(host, "node", "resume", "--wait")
             self.cluster.wait_healthy()
             self.check_commits()
@@ -163,9 +163,10 @@ class Rolling:
         program = [sys.executable, "-P", "-m", "ctdbpy.cli", *words]
         return self.lab.run(host, program, timeout_s=120, env={"PYTHONPATH": self.releases[host]}).stdout
 
-    def serves(self, host: str) -> bool:
-        """Whether the daemon has finished its first recovery."""
-        return self.cluster.tool(host, "runstate", "RUNNING", check=False).returncode == 0
+    def is_back(self, host: str) -> bool:
+        """Whether the daemon has finished its first recovery, or knows that it was drained."""
+        is_running = self.cluster.tool(host, "runstate", "RUNNING", check=False).returncode == 0
+        return is_running or "STOPPED" in self.cluster.tool(host, "nodestatus", check=False).stdout
 
     def commit(self, host: str) -> None:
         """Commit one more transaction."""

@@ -43,6 +43,7 @@ def remove(cluster: Cluster, *, node: int, force: bool = False) -> Done:
             pnn,
             force=force,
             by=cluster.requester,
+            until_restart=True,  # The node keeps its copy of the record, also if it joins again later.
             on_progress=lambda each: cluster.progress(f"it is drained: {each.text}"),
         )
         if errors := run_on_nodes(connection, [pnn], host.retire)[1]:

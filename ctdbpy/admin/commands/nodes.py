@@ -275,12 +275,14 @@ def drain(
 ) -> Done:
     """Take a node out of service gracefully: move its addresses, let its clients leave, then stop it.
 
+    The node stays out of service until `resume`, also after a reboot.
+
     It names the SMB locks and writers that this breaks. 'ctdbctl ip holders' names them without a drain.
 
     Args:
         clients_limit_s: How long to wait for clients to leave.
         force: Continue even if clients remain, or if no other node can serve an address.
-        reason: Why, for the status. With a reason the node stays out, also after a restart, until `resume`.
+        reason: Why, for the status.
         by: Who is responsible. Default: your user, or your grant.
     """
     reason, by = reason.strip(), by.strip()
@@ -291,7 +293,7 @@ def drain(
     target_pnn = resolve_node(cluster.connection, node)
     broken = holders.before_move(cluster, [target_pnn])
     with warned(cluster, drain, target_pnn) as warning:
-        draining.drain(
+        unrecorded = draining.drain(
             cluster.connection,
             target_pnn,
             clients_limit_s=clients_limit_s,
@@ -300,7 +302,7 @@ def drain(
             by=by or cluster.requester,
             on_progress=lambda progress: cluster.progress(f"it is drained: {progress.text}"),
         )
-    warning = "; ".join(filter(None, [warning, holders.describe(broken)])) or None
+    warning = "; ".join(filter(None, [warning, unrecorded, holders.describe(broken)])) or None
     return Done(f"node {target_pnn} is out of service", target_pnn, warning=warning, holders=broken.holders)
 
 

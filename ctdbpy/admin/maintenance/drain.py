@@ -31,6 +31,7 @@ from ctdbpy.wire.addresses import PublicIp, PublicIpList
 from ctdbpy.wire.constants import BROADCAST_CONNECTED, ControlFlag, NodeFlag
 from ctdbpy.wire.controls import Control, decode_reply
 from ctdbpy.wire.extensions import CheckResult, ServedConnections
+from ctdbpy.wire.maintenance import DEFAULT_REASON
 from ctdbpy.wire.nodes import BanState, NodeEntry, NodeMap, SrvidMessage
 from ctdbpy.wire.profiles import CONFIRMED_COPIES, HEALTH_CHECKS
 from ctdbpy.wire.srvids import SRVID_TAKEOVER_RUN, SRVID_TOOL_RANGE
@@ -92,20 +93,26 @@ def drain(
     force: bool = False,
     reason: str = "",
     by: str = "",
+    until_restart: bool = False,
     on_progress: _OnProgress = lambda _progress: None,
-) -> None:
+) -> str:
     """Move all addresses away from a node, wait for its clients to leave, and stop it.
+
+    The node stays stopped until `resume`, also after a restart. Returns a warning if it does not, or "".
 
     Args:
         force: Continue even if no other node can serve some address, if clients stay beyond the limit, or
             if records that they changed would be lost.
-        reason: Recorded for all nodes, with the name `by`. With a reason, the node restarts as stopped.
+        reason: Recorded for all nodes, with the name `by`.
+        until_restart: Without a reason, the node serves again when its daemon restarts.
 
     Raises:
         ClientError: The node cannot be drained; the text says why. If the first check fails, nothing has
             changed. After a later failure the node stays disabled; it still serves its connected clients.
     """
-    Drain(connection, pnn, on_progress).run(clients_limit_s, force=force, reason=reason, by=by)
+    if not reason and not until_restart:
+        reason = DEFAULT_REASON
+    return Drain(connection, pnn, on_progress).run(clients_limit_s, force=force, reason=reason, by=by)
 
 
 def resume(
@@ -133,22 +140,24 @@ class Drain:
 
     # -- drain ----------------------------------------------------------------------------------------
 
-    def run(self, clients_limit_s: float, *, force: bool, reason: str = "", by: str = "") -> None:
-        """Drain the node: all steps in order."""
+    def run(self, clients_limit_s: float, *, force: bool, reason: str = "", by: str = "") -> str:
+        """Drain the node: all steps in order. Returns a warning, or ""."""
         node = self._node()
         if node.flags & NodeFlag.INACTIVE:
+            warning = ""
             if reason:
-                self._record(reason, by, force=force)
+                warning = self._record(reason, by, force=force)
                 # A ban would end by itself.
                 self._send_control(Control.STOP_NODE)
             self._report(Step.DONE, f"node {self._pnn} is out of service already")
-            return
+            return warning
         self._check_takeover_possible(force=force)
         self._move_witness_clients()
         with records.draining(self._connection, self._pnn, force=force):
-            self._record(reason, by, force=force)
+            warning = self._record(reason, by, force=force)
             self._take_out(node, clients_limit_s, force=force)
         self._report(Step.DONE, f"node {self._pnn} is stopped, out of service")
+        return warning
 
     def _take_out(self, node: NodeEntry, clients_limit_s: float, *, force: bool) -> None:
         served = self._connections(_UNKNOWN_COUNT)
@@ -186,14 +195,20 @@ class Drain:
             if not has_failed:
                 raise
 
-    def _record(self, reason: str, by: str, *, force: bool) -> None:
-        """Record the maintenance. A drain without a reason also works where no node can do that."""
+    def _record(self, reason: str, by: str, *, force: bool) -> str:
+        """Record the maintenance. A drain without a reason also works where no node can do that.
+
+        Returns a warning, or "".
+        """
         try:
             records.begin(self._connection, self._pnn, reason, by)
         except ClientError as error:
-            if reason and not force:
+            if reason not in ("", DEFAULT_REASON) and not force:
                 raise ClientError(f"{error}; drain it without --reason") from error
             self._report(Step.CHECKED, f"alerts may fire: {error}")
+            if reason:
+                return f"node {self._pnn} may serve again after a restart: {error}"
+        return ""
 
     def _check_takeover_possible(self, *, force: bool) -> None:
         """Check that other nodes can serve every address of this node."""

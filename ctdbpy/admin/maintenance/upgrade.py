@@ -269,7 +269,14 @@ class RollingUpgrade:
             host.mark_unfinished()
             if pnn in connected(cluster.nodes()):
                 self._progress(f"{prefix}: draining")
-                drain.drain(cluster.connection, pnn, force=self._force, by="ctdbctl cluster upgrade")
+                # This process does not outlive the reboot of its own host, and could not resume that node.
+                drain.drain(
+                    cluster.connection,
+                    pnn,
+                    force=self._force,
+                    by="ctdbctl cluster upgrade",
+                    until_restart=True,
+                )
                 self._kill_winbindd[host]()
         if self._package and not self._has_package(host.inspect()):
             self._progress(f"{prefix}: installing {self._package.version}")

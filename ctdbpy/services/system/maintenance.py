@@ -28,7 +28,7 @@ from ctdbpy.services.runtime.state import Marker, StateFile
 from ctdbpy.store.maintenance import read_maintenance
 from ctdbpy.wire.constants import DbFlag, NodeFlag
 from ctdbpy.wire.controls import Control
-from ctdbpy.wire.maintenance import DATABASE, TEXT_MAX, Maintenance, record_key
+from ctdbpy.wire.maintenance import DATABASE, DEFAULT_REASON, TEXT_MAX, Maintenance, record_key
 from ctdbpy.wire.nodes import NodeEntry
 
 _TIMEOUT_S: Final = 10.0
@@ -116,9 +116,17 @@ def begin(event: ScriptEvent, *, node: int, reason: str, by: str) -> None:
     """Record a node's maintenance. A repeated drain without a reason keeps the first record."""
     with _connect(event) as connection:
         entry = Cluster(connection).node(node)
-        if reason or not (entry.flags & OUT_OF_SERVICE and find_record(connection, entry)):
+        earlier = find_record(connection, entry) if entry.flags & OUT_OF_SERVICE else None
+        if earlier is None or replaces(reason, earlier):
             record = Maintenance(reason[:TEXT_MAX], by[:TEXT_MAX], time.time_ns() // 1000)
             _store(connection, node, record.pack())
+
+
+def replaces(reason: str, earlier: Maintenance) -> bool:
+    """Whether a further drain of a node says more than its record: it lasts longer, or has a real reason."""
+    if reason == DEFAULT_REASON:
+        return not earlier.reason
+    return bool(reason)
 
 
 @action("maintenance.end", script="00.ctdb", needs_trust=False)

@@ -1,0 +1,58 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""What a drain records, which decides whether the node serves after a restart."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+from unittest.mock import Mock
+
+import pytest
+
+from ctdbpy.admin.maintenance import drain, records
+from ctdbpy.errors import ClientError
+from ctdbpy.services.system.maintenance import replaces
+from ctdbpy.wire.constants import NodeFlag
+from ctdbpy.wire.controls import Control
+from ctdbpy.wire.maintenance import DEFAULT_REASON, Maintenance
+
+
+@pytest.fixture
+def begin(monkeypatch):
+    """Stands for the writing of the record. Node 1 is banned, so a drain has no other work."""
+    monkeypatch.setattr(drain.Cluster, "nodes", lambda _self: [SimpleNamespace(pnn=1, flags=NodeFlag.BANNED)])
+    monkeypatch.setattr(records, "begin", Mock())
+    return records.begin
+
+
+def test_a_drain_without_a_reason_is_recorded_as_one_that_lasts(begin):
+    connection = Mock()
+    assert drain.drain(connection, 1, by="anna") == ""
+    begin.assert_called_once_with(connection, 1, DEFAULT_REASON, "anna")
+    connection.ask.assert_called_once_with(Control.STOP_NODE, destnode=1)
+
+
+def test_a_drain_until_the_restart_records_nothing_that_lasts(begin):
+    assert drain.drain(Mock(), 1, until_restart=True) == ""
+    begin.assert_not_called()
+
+
+def test_a_drain_that_cannot_be_recorded_warns_or_with_a_reason_fails(begin):
+    begin.side_effect = ClientError("no node leads")
+    assert drain.drain(Mock(), 1) == "node 1 may serve again after a restart: no node leads"
+    with pytest.raises(ClientError, match="drain it without --reason"):
+        drain.drain(Mock(), 1, reason="fan")
+
+
+@pytest.mark.parametrize(
+    ("earlier", "later", "kept"),
+    [
+        ("fan", "disk", "disk"),
+        ("fan", DEFAULT_REASON, "fan"),
+        ("fan", "", "fan"),
+        (DEFAULT_REASON, "fan", "fan"),
+        (DEFAULT_REASON, "", DEFAULT_REASON),
+        ("", DEFAULT_REASON, DEFAULT_REASON),
+    ],
+)
+def test_a_further_drain_neither_shortens_the_first_nor_loses_its_reason(earlier, later, kept):
+    assert (later if replaces(later, Maintenance(earlier, "anna", 1)) else earlier) == kept
