@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""`config set` for nodes that Pacemaker's resource agent runs, which have no cluster file.
+"""`config set` and `unset` for nodes that Pacemaker's resource agent runs, which have no cluster file.
 
 First all nodes check the value, then each stores it. A tunable takes effect at once, a setting at the
 daemon's next start.
@@ -16,16 +16,20 @@ from ctdbpy.client.nodes import Cluster, connected
 from ctdbpy.config import facts
 from ctdbpy.errors import ClientError
 from ctdbpy.services.runtime.node_actions import run_on_nodes
-from ctdbpy.services.system.settings import Change, set_unprivileged_value, set_value
+from ctdbpy.services.system import settings
+from ctdbpy.services.system.settings import Change, verb_for
 from ctdbpy.wire.constants import NodeFlag
 
 
 @dataclass(frozen=True, slots=True)
 class ValuePlan:
-    """A value that the nodes in `changes` have accepted. absent: nodes that cannot be asked."""
+    """A value that the nodes in `changes` have accepted.
+
+    value: None removes it. absent: nodes that cannot be asked.
+    """
 
     name: str
-    value: str
+    value: str | None
     changes: Mapping[int, Change]
     absent: tuple[int, ...]
 
@@ -45,19 +49,20 @@ class ValuePlan:
 
 
 def make_plan(
-    cluster: Cluster, name: str, value: str, node: int | None, *, skip_unreachable: bool
+    cluster: Cluster, name: str, value: str | None, node: int | None, *, skip_unreachable: bool
 ) -> ValuePlan:
     """Have one node, or all, check a value. Raises ClientError; nothing is changed."""
     nodes = cluster.nodes()
     wanted = [each.pnn for each in nodes if not each.flags & NodeFlag.DELETED and node in (None, each.pnn)]
     reachable = [pnn for pnn in connected(nodes) if pnn in wanted]
     absent = tuple(pnn for pnn in wanted if pnn not in reachable)
+    verb = verb_for(value)
     if not wanted:
-        raise ClientError(f"cannot set '{name}' for node {node}: there is no such node")
+        raise ClientError(f"cannot {verb} '{name}' for node {node}: there is no such node")
     if absent and not (skip_unreachable and reachable):
         raise ClientError(
-            f"cannot set '{name}': no daemon answers on node {format_pnns(absent)}; start it, or leave it "
-            "out with --skip-unreachable and set the value again later"
+            f"cannot {verb} '{name}': no daemon answers on node {format_pnns(absent)}; start it, or leave it "
+            f"out with --skip-unreachable and {verb} the value again later"
         )
     changes, errors = _ask(cluster, reachable, name, value, dry_run=True)
     if errors:
@@ -75,15 +80,21 @@ def apply_plan(cluster: Cluster, plan: ValuePlan) -> tuple[list[int], list[str]]
 
 
 def _ask(
-    cluster: Cluster, nodes: Collection[int], name: str, value: str, *, dry_run: bool
+    cluster: Cluster, nodes: Collection[int], name: str, value: str | None, *, dry_run: bool
 ) -> tuple[dict[int, Change], list[str]]:
     connection = cluster.connection
-    changes, errors = run_on_nodes(connection, nodes, set_value, name=name, value=value, dry_run=dry_run)
+
+    def run(pnns: Collection[int], *, is_privileged: bool) -> tuple[dict[int, Change], dict[int, str]]:
+        if value is None:
+            unset = settings.unset_value if is_privileged else settings.unset_unprivileged_value
+            return run_on_nodes(connection, pnns, unset, name=name, dry_run=dry_run)
+        set_ = settings.set_value if is_privileged else settings.set_unprivileged_value
+        return run_on_nodes(connection, pnns, set_, name=name, value=value, dry_run=dry_run)
+
+    changes, errors = run(nodes, is_privileged=True)
     # A node refuses that action over a plain link. If it had another objection, it repeats that one.
     others = [pnn for pnn in errors if pnn != connection.pnn]
-    more, still = run_on_nodes(
-        connection, others, set_unprivileged_value, name=name, value=value, dry_run=dry_run
-    )
+    more, still = run(others, is_privileged=False)
     errors = {pnn: text for pnn, text in (errors | still).items() if pnn not in more}
     return dict(sorted((changes | more).items())), [f"node {pnn}: {text}" for pnn, text in errors.items()]
 

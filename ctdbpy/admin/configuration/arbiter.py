@@ -23,7 +23,7 @@ from ctdbpy.config.key_file import MODE, read_keys
 from ctdbpy.config.paths import Paths
 from ctdbpy.config.schema.cluster_file import ClusterFile
 from ctdbpy.config.schema.storage import DLM, mounts_of
-from ctdbpy.config.yaml.text_edits import with_value, without_key
+from ctdbpy.config.yaml.text_edits import with_value, without_value
 from ctdbpy.core.quorum import ARBITERS
 from ctdbpy.errors import ClientError, InvalidArgument, ProtocolError
 from ctdbpy.wire import arbiter as wire
@@ -119,7 +119,7 @@ def with_arbiter(file: ClusterFile, endpoint: str) -> str:
     """The text of a cluster file that uses this arbiter."""
     text = with_value(file.text, ("arbiter",), endpoint, file.source)
     return (
-        without_key(text, "quorum", file.source)
+        without_value(text, ("quorum",), file.source)
         if _setting(file, "quorum").lower() in ("lock", "none")
         else text
     )
@@ -144,7 +144,7 @@ def remove(cluster: Cluster, paths: Paths) -> list[str]:
     file = edits.read_file(cluster)
     if not (endpoint := file.arbiter):
         raise InvalidArgument("cannot remove the arbiter: this cluster has none")
-    text = without_key(file.text, "arbiter", file.source)
+    text = without_value(file.text, ("arbiter",), file.source)
     edits.roll_out(cluster, edits.plan(cluster, file, text, skip_unreachable=False))
     cluster.until(
         "the nodes have agreed to do without the arbiter", lambda: not _agreed_arbiter(cluster) or None

@@ -73,10 +73,28 @@ def with_option(text: str, section: str | None, name: str, value: str) -> str:
     if last is None:
         heading = "" if current == section else f"[{section}]\n"
         return f"{text.rstrip()}\n{heading}{line}\n".lstrip("\n")
-    end = last
+    return "\n".join((*lines[:last], line, *lines[_after_continuation(lines, last) :]))
+
+
+def without_option(text: str, section: str | None, name: str) -> str:
+    """The text without any line of an option. All other lines stay. section: None in ctdb.tunables."""
+    lines = text.split("\n")
+    current = None
+    removed: set[int] = set()
+    for item in parse_items(text):
+        if isinstance(item, Section):
+            current = item.name.lower()
+        elif isinstance(item, Option) and current == section and item.name.lower() == name.lower():
+            removed.update(range(item.line - 1, _after_continuation(lines, item.line - 1)))
+    return "\n".join(line for index, line in enumerate(lines) if index not in removed)
+
+
+def _after_continuation(lines: list[str], first: int) -> int:
+    """The index after a line and those that continue it."""
+    end = first
     while lines[end].rstrip().endswith("\\") and end + 1 < len(lines):
         end += 1
-    return "\n".join((*lines[:last], line, *lines[end + 1 :]))
+    return end + 1
 
 
 def _joined_lines(text: str) -> Iterator[tuple[int, str]]:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Sets a value in the text of a cluster file by its name: a setting, a tunable or an option of scripts."""
+"""Sets or removes a setting, a tunable or an option of scripts in the text of a cluster file, by its name."""
 
 from __future__ import annotations
 
@@ -11,9 +11,9 @@ from ctdbpy.config.schema.cluster_file import EVERY_SCRIPT, ClusterFile
 from ctdbpy.config.schema.script_variables import VARIABLES, why_invalid
 from ctdbpy.config.schema.table import SETTINGS
 from ctdbpy.config.yaml.reader import MISPLACED_SETTINGS, TOP_LEVEL_SETTINGS, read_cluster
-from ctdbpy.config.yaml.text_edits import Keys, load_as_strings, with_value
+from ctdbpy.config.yaml.text_edits import Keys, has_value, load_as_strings, with_value, without_value
 from ctdbpy.errors import ConfigError
-from ctdbpy.wire.tunables import OWN_TUNABLES, TUNABLES
+from ctdbpy.wire.tunables import OWN_TUNABLES, TUNABLES, find_tunable
 
 #: Each name that can be set, and the headings above it.
 HEADINGS: Final[Mapping[str, tuple[str, ...]]] = {
@@ -34,22 +34,43 @@ def with_setting(
     file = read_cluster(text, source)
     name = name if script else resolve_name(name)
     headings = ("services",) if script else HEADINGS[name]
-    keys: Keys = (*headings, name)
-    if node is not None:
-        if headings in ((), ("services",)):
-            raise ConfigError(f"cannot set '{name}' for one node: it is the same on all; leave out --node")
-        if (found := file.node(node)) is None:
-            raise ConfigError(f"cannot set '{name}' for node {node}: '{source}' has no such node")
-        keys = ("nodes", file.nodes.index(found), *keys)
-    elif headings == ("services",):
-        if problem := why_invalid(name, value):
-            raise ConfigError(f"cannot set '{name}' to '{value}': {problem}")
-        keys = ("services", script.removesuffix(".script") if script else _script_with(name, file), name)
+    keys = _place(file, "set", name, headings, node, script)
+    if headings == ("services",) and (problem := why_invalid(name, value)):
+        raise ConfigError(f"cannot set '{name}' to '{value}': {problem}")
     return with_value(text, _as_written(keys, load_as_strings(text)), value, source)
 
 
-def resolve_name(requested: str) -> str:
-    """The key of HEADINGS for a name in any spelling. Raises ConfigError."""
+def without_setting(
+    text: str, source: str, name: str, *, node: int | None = None, script: str | None = None
+) -> tuple[str, list[str]]:
+    """The text of the cluster file without this value. The arguments are those of `with_setting`.
+
+    Also returns notes: that the file had no such value, and where else it has one. Raises ConfigError.
+    """
+    file = read_cluster(text, source)
+    # The file may have names that cannot be set: options of the administrator's scripts, obsolete tunables.
+    if script or any(each.name == name for each in file.services):
+        headings: tuple[str, ...] = ("services",)
+    elif tunable := find_tunable(name):
+        name, headings = tunable.name, ("tunables",)
+    else:
+        name = resolve_name(name, "unset")
+        headings = HEADINGS[name]
+    data = load_as_strings(text)
+    keys = _as_written(_place(file, "unset", name, headings, node, script), data)
+
+    notes = []
+    if not has_value(data, keys):
+        notes.append(f"'{source}' has no such value to remove")
+    for title, other in _all_places(file, name, headings).items():
+        written = _as_written(other, data)
+        if written != keys and has_value(data, written):
+            notes.append(f"'{name}' stays set for {title}")
+    return without_value(text, keys, source), notes
+
+
+def resolve_name(requested: str, verb: str = "set") -> str:
+    """The key of HEADINGS for a name in any spelling. Raises ConfigError, which has the verb."""
     names = {_normalize(name): name for name in HEADINGS}
     if _normalize(requested) in names:
         return names[_normalize(requested)]
@@ -58,7 +79,7 @@ def resolve_name(requested: str) -> str:
     if requested.isupper():
         hint = f"give --script if a script of your own reads it; else, {hint}"
     raise ConfigError(
-        f"cannot set '{requested}': "
+        f"cannot {verb} '{requested}': "
         f"{MISPLACED_SETTINGS.get(_normalize(requested)) or f'it is not known; {hint}'}"
     )
 
@@ -68,11 +89,42 @@ def _normalize(name: str) -> str:
     return name.lower().replace("-", " ").replace("_", " ")
 
 
-def _script_with(name: str, file: ClusterFile) -> str:
+def _place(
+    file: ClusterFile, verb: str, name: str, headings: tuple[str, ...], node: int | None, script: str | None
+) -> Keys:
+    """Where the value of this node, this script, or the whole cluster belongs. Raises ConfigError."""
+    if node is not None:
+        if headings in ((), ("services",)):
+            raise ConfigError(f"cannot {verb} '{name}' for one node: it is the same on all; leave out --node")
+        if (found := file.node(node)) is None:
+            raise ConfigError(f"cannot {verb} '{name}' for node {node}: '{file.source}' has no such node")
+        return ("nodes", file.nodes.index(found), *headings, name)
+    if headings == ("services",):
+        return (
+            "services",
+            script.removesuffix(".script") if script else _script_with(name, file, verb),
+            name,
+        )
+    return (*headings, name)
+
+
+def _all_places(file: ClusterFile, name: str, headings: tuple[str, ...]) -> dict[str, Keys]:
+    """Where the file can have a value of this name, by words that also say how to choose that place."""
+    if headings == ("services",):
+        return {f"--script {each.script}": ("services", each.script, name) for each in file.services}
+    places: dict[str, Keys] = {"the whole cluster": (*headings, name)}
+    for index, each in enumerate(file.nodes):
+        places[f"--node {each.number}"] = ("nodes", index, *headings, name)
+    return places
+
+
+def _script_with(name: str, file: ClusterFile, verb: str) -> str:
     """The script that has this option already: its own value would hide one for all scripts."""
     scripts = [each.script for each in file.services if each.name == name]
     if len(scripts) > 1:
-        raise ConfigError(f"cannot set '{name}': it is set for {' and '.join(scripts)}; choose with --script")
+        raise ConfigError(
+            f"cannot {verb} '{name}': it is set for {' and '.join(scripts)}; choose with --script"
+        )
     return scripts[0] if scripts else EVERY_SCRIPT
 
 

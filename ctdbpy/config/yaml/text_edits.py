@@ -6,6 +6,7 @@ Comments, order and all other lines stay as they are.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping, Sequence
 from typing import Any
 
@@ -38,26 +39,39 @@ def with_value(text: str, keys: Keys, value: str, source: str) -> str:
     )
 
 
-def without_key(text: str, name: str, source: str) -> str:
-    """The text without the lines of the value `name` at the top. Raises ConfigError as `with_value` does."""
+def without_value(text: str, keys: Keys, source: str) -> str:
+    """The text without the value at `keys`, if it has one, and without the headings that had only that.
+
+    Raises ConfigError as `with_value` does.
+    """
+    expected = load_as_strings(text)
+    if not has_value(expected, keys):
+        return text
     text = text if text.endswith("\n") else f"{text}\n"
+    while len(keys) > 1 and len(_data_at(expected, keys[:-1])) == 1:
+        keys = keys[:-1]
+    del _data_at(expected, keys[:-1])[keys[-1]]
     top = yaml.compose(text, yaml.BaseLoader)
     assert top is not None, "a valid cluster file is not empty"
-    changed = text
-    for key, value in (pair for pair in top.value if pair[0].value == name):
-        first = text.rfind("\n", 0, key.start_mark.index) + 1
-        changed = text[:first] + text[text.index("\n", _end_of(text, value)) + 1 :]
+    changed = _remove(text, top, keys)
     try:
-        if load_as_strings(changed) == {
-            key: each for key, each in load_as_strings(text).items() if key != name
-        }:
+        if load_as_strings(changed) == expected:
             return changed
     except yaml.YAMLError:
         pass  # reported below
     raise ConfigError(
-        f"cannot remove '{name}' from '{source}' without changing other lines; "
+        f"cannot remove '{keys[-1]}' from '{source}' without changing other lines; "
         "edit the file, and run 'ctdbctl config apply'"
     )
+
+
+def has_value(data: Any, keys: Keys) -> bool:
+    """Whether the result of `load_as_strings` has anything at `keys`."""
+    try:
+        _data_at(data, keys)
+    except (LookupError, TypeError):  # A heading without entries is a text.
+        return False
+    return True
 
 
 def with_items(
@@ -92,6 +106,12 @@ def load_as_strings(text: str) -> Any:
     return yaml.load(text, yaml.BaseLoader)
 
 
+def _data_at(data: Any, keys: Keys) -> Any:
+    for key in keys:
+        data = data[key]
+    return data
+
+
 def _changed_data(data: Any, keys: Keys, value: str) -> Any:
     if not keys:
         return value
@@ -117,6 +137,42 @@ def _edit(text: str, node: yaml.Node, keys: Keys, value: str) -> str:
         # A heading without entries, such as `tunables:`.
         return _insert_below(text, end, _block_style(rest, value, name.start_mark.column + 2))
     return f"{text[:start]}{' ' if start == end else ''}{_flow_style(rest, value)}{text[end:]}"
+
+
+def _remove(text: str, node: yaml.Node, keys: Keys) -> str:
+    """Cut an entry out. The comments in it and beside it stay, but its line goes if that is empty then."""
+    key, *rest = keys
+    if isinstance(key, int):
+        return _remove(text, node.value[key], rest)
+    assert isinstance(node, yaml.MappingNode), "the reader has accepted the file"
+    name, value = next(pair for pair in node.value if pair[0].value == key)
+    if rest:
+        return _remove(text, value, rest)
+    start, end = name.start_mark.index, _end_of(text, value)
+    before, after = text[:start], text[end:]
+    if node.flow_style and after.lstrip().startswith(","):
+        after = after.lstrip().removeprefix(",")
+    elif node.flow_style and after.lstrip(" ").startswith("}"):
+        before = re.sub(r", *\Z", "", before)
+    indent = " " * name.start_mark.column
+    for comment in _comments_between(text, start, end):
+        before += f" {comment}\n{indent}" if before[-1:].strip() else f"{comment}\n{indent}"
+
+    lines_above, newline, left = before.rpartition("\n")
+    right, _newline, lines_below = after.lstrip(" ").partition("\n")
+    line = (left + right).rstrip()
+    return lines_above + newline + (f"{line}\n" if line else "") + lines_below
+
+
+def _comments_between(text: str, start: int, end: int) -> list[str]:
+    """The comments between the tokens of a part of the text. A '#' within a value is none."""
+    comments: list[str] = []
+    position = start
+    for token in yaml.scan(text, yaml.BaseLoader):
+        if start <= token.start_mark.index < end:
+            comments += re.findall(r"#.*", text[position : token.start_mark.index])
+            position = max(position, token.end_mark.index)
+    return comments
 
 
 def _edit_list(

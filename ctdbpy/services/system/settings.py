@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Node actions that set one value in the files which Pacemaker's resource agent leaves alone.
+"""Node actions that set or remove one value in the files which Pacemaker's resource agent leaves alone.
 
 The agent rewrites ctdb.conf and script.options at each start. So settings go to ctdbpy.conf, and tunables
 to ctdb.tunables.
@@ -17,7 +17,7 @@ from ctdbpy.config import facts
 from ctdbpy.config.configuration import load_files
 from ctdbpy.config.legacy.tunables_file import normalize_tunable, parse_tunable
 from ctdbpy.config.parsing.files import read_text
-from ctdbpy.config.parsing.inifile import with_option
+from ctdbpy.config.parsing.inifile import with_option, without_option
 from ctdbpy.config.parsing.values import InvalidValue
 from ctdbpy.config.paths import Paths
 from ctdbpy.config.schema.table import SETTINGS
@@ -28,6 +28,7 @@ from ctdbpy.errors import ConfigError
 from ctdbpy.host.files.atomic import replace_file, rewrite_file
 from ctdbpy.services.runtime.actions import action
 from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.wire.tunables import Tunables
 
 #: The settings that the agent writes, and its parameter for each.
 _AGENT_PARAMETERS: Final = {
@@ -68,36 +69,47 @@ def set_value(event: ScriptEvent, *, name: str, value: str, dry_run: bool) -> Ch
 @action("settings.set-unprivileged", script="00.ctdb", needs_trust=False)
 def set_unprivileged_value(event: ScriptEvent, *, name: str, value: str, dry_run: bool) -> Change:
     """The same over a plain link, with the limits that `config apply` has there."""
-    paths = Paths.from_environment(event.environ)
-    refusal = ConfigError(
-        f"cannot set '{name}' over a link without TLS: run the command on that node, with its --node"
-    )
-    if os.path.lexists(paths.cluster_key):
-        raise refusal
-    edit = plan_edit(paths, name, value)
-    fact = edit.change["fact"]
-    if needs_administrator({fact: edit.change["before"]}, {fact: edit.change["after"]}):
-        raise refusal
-    return _finish(edit, dry_run=dry_run)
+    return _finish(_plan_unprivileged(Paths.from_environment(event.environ), name, value), dry_run=dry_run)
 
 
-def plan_edit(paths: Paths, name: str, value: str) -> Edit:
-    """Check a value for a key of HEADINGS. Changes nothing. Raises ConfigError."""
+@action("settings.unset", script="00.ctdb")
+def unset_value(event: ScriptEvent, *, name: str, dry_run: bool) -> Change:
+    """Remove a setting or a tunable."""
+    return _finish(plan_edit(Paths.from_environment(event.environ), name, None), dry_run=dry_run)
+
+
+@action("settings.unset-unprivileged", script="00.ctdb", needs_trust=False)
+def unset_unprivileged_value(event: ScriptEvent, *, name: str, dry_run: bool) -> Change:
+    """The same over a plain link, with the limits that `config apply` has there."""
+    return _finish(_plan_unprivileged(Paths.from_environment(event.environ), name, None), dry_run=dry_run)
+
+
+def verb_for(value: str | None) -> str:
+    """The command that gives a name this value, for messages."""
+    return "unset" if value is None else "set"
+
+
+def plan_edit(paths: Paths, name: str, value: str | None) -> Edit:
+    """Check a value for a key of HEADINGS, or with None its removal. Changes nothing. Raises ConfigError."""
+    cannot = f"cannot {verb_for(value)} '{name}'"
     if os.path.lexists(paths.cluster):
-        raise ConfigError(f"cannot set '{name}': this node uses '{paths.cluster}', and others do not")
-    if not value.isprintable() or value.rstrip().endswith("\\"):
-        raise ConfigError(f"cannot set '{name}' to {value!r}: the value has to be one line")
+        raise ConfigError(f"{cannot}: this node uses '{paths.cluster}', and others do not")
+    if value is not None and (not value.isprintable() or value.rstrip().endswith("\\")):
+        raise ConfigError(f"{cannot} to {value!r}: the value has to be one line")
     try:
-        file, section, fact, written = _locate(paths, name, value)
+        file, section, fact = _locate(paths, name)
+        written = None if value is None else _normalize(name, value)
     except InvalidValue as error:
-        raise ConfigError(f"cannot set '{name}' to '{value}': {error}") from None
+        what = "" if value is None else f" to '{value}'"
+        raise ConfigError(f"{cannot}{what}: {error}") from None
     old_text = read_text(file) or ""
-    text = with_option(old_text, section, name, written)
+    if written is None:
+        text = without_option(old_text, section, name)
+    else:
+        text = with_option(old_text, section, name, written)
     after = _facts_with(paths, file, text, is_strict=True)[fact]
-    if section is None and after != written:
-        raise ConfigError(
-            f"cannot set '{name}': a file in '{paths.tunables_directory}' overrides it; edit that"
-        )
+    if section is None and after != (written or str(Tunables().get(name))):
+        raise ConfigError(f"{cannot}: a file in '{paths.tunables_directory}' overrides it; edit that")
     try:
         before = _facts_with(paths, file, old_text, is_strict=False)[fact]
     except ConfigError:
@@ -105,22 +117,44 @@ def plan_edit(paths: Paths, name: str, value: str) -> Edit:
     return Edit(file, text, Change(fact=fact, before=before, after=after))
 
 
-def _locate(paths: Paths, name: str, value: str) -> tuple[Path, str | None, str, str]:
-    """The file, section and fact of a name, and the value as that file needs it. Raises InvalidValue."""
+def _plan_unprivileged(paths: Paths, name: str, value: str | None) -> Edit:
+    refusal = ConfigError(
+        f"cannot {verb_for(value)} '{name}' over a link without TLS: "
+        "run the command on that node, with its --node"
+    )
+    if os.path.lexists(paths.cluster_key):
+        raise refusal
+    edit = plan_edit(paths, name, value)
+    fact = edit.change["fact"]
+    if needs_administrator({fact: edit.change["before"]}, {fact: edit.change["after"]}):
+        raise refusal
+    return edit
+
+
+def _locate(paths: Paths, name: str) -> tuple[Path, str | None, str]:
+    """The file, section and fact of a name. Raises InvalidValue."""
     if parameter := _AGENT_PARAMETERS.get(name):
         raise InvalidValue(f"Pacemaker sets it; change the parameter {parameter} of the resource")
     if HEADINGS.get(name) == ("tunables",):
-        parsed = parse_tunable(name, normalize_tunable(name, value))
-        if isinstance(parsed, str):
-            raise InvalidValue(parsed)
-        return paths.tunables, None, facts.TUNABLE + name, str(parsed[1])
+        return paths.tunables, None, facts.TUNABLE + name
     for row in SETTINGS:
         if row.option == name and name in HEADINGS:
-            return paths.own_conf, row.section, f"[{row.section}] {name}", row.normalize(value)
+            return paths.own_conf, row.section, f"[{row.section}] {name}"
     raise InvalidValue(
-        f"the resource agent rewrites script.options; write it into '{paths.event_scripts}/SCRIPT.options' "
+        f"the resource agent rewrites script.options; its place is '{paths.event_scripts}/SCRIPT.options' "
         "on each node"
     )
+
+
+def _normalize(name: str, value: str) -> str:
+    """The value of a setting or a tunable, as its file needs it. Raises InvalidValue."""
+    for row in SETTINGS:
+        if row.option == name:
+            return row.normalize(value)
+    parsed = parse_tunable(name, normalize_tunable(name, value))
+    if isinstance(parsed, str):
+        raise InvalidValue(parsed)
+    return str(parsed[1])
 
 
 def _facts_with(paths: Paths, file: Path, text: str, *, is_strict: bool) -> dict[str, str]:
@@ -146,6 +180,6 @@ def _finish(edit: Edit, *, dry_run: bool) -> Change:
         return edit.change
     if file.exists():
         rewrite_file(file, data)
-    else:
+    elif data:
         replace_file(file, data, _MODE)
     return edit.change

@@ -1,8 +1,9 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""`ctdbctl config set` changes a value on all nodes, and undoes no other change."""
+"""`ctdbctl config set` and `unset` change a value on all nodes, and undo no other change."""
 
 from __future__ import annotations
 
+import json
 from functools import partial
 
 import pytest
@@ -42,3 +43,27 @@ def test_a_value_is_stored_and_used_on_every_node(make: Cluster, run: Run) -> No
     files[0].write_text(before)
     assert "on node 1 is another one" in set_("log-level", "INFO", "--yes").stderr
     assert "MonitorInterval: 44" in files[1].read_text()
+
+
+@pytest.mark.release
+def test_a_removed_value_has_its_default_on_every_node(make: Cluster, run: Run) -> None:
+    first, _second = daemons = make(2)
+    config = partial(run, "config", socket=first.socket, CTDB_TEST_MODE="1", CTDB_BASE=str(first.base))
+    before = start_all(
+        daemons, "quorum: none\ntunables:\n  MonitorInterval: 44 # slow\n", log=first.base.parent / "log"
+    )
+    files = [daemon.base / "cluster.yaml" for daemon in daemons]
+    preview = json.loads(config("unset", "monitorinterval", "--dry-run", "--json").stdout)
+    assert "every node: tunable MonitorInterval: 44 s -> 15 s (at once)" in preview.get("changes", ()), (
+        preview
+    )
+    assert "add --yes" in config("unset", "MonitorInterval").stderr
+    assert [file.read_text() for file in files] == [before] * 2
+
+    assert json.loads(config("unset", "MonitorInterval", "--yes", "--json").stdout)["kept"] == [0, 1]
+    assert [tunable(daemon, "MonitorInterval") for daemon in daemons] == [15, 15]
+    assert [file.read_text() for file in files] == [
+        before.replace("tunables:\n  MonitorInterval: 44 ", "")
+    ] * 2
+    again = config("unset", "MonitorInterval")
+    assert (again.returncode, "no such value to remove" in again.stderr) == (0, True)

@@ -21,6 +21,7 @@ from ctdbpy.client.nodes import Cluster
 from ctdbpy.config.parsing.files import decode_text
 from ctdbpy.config.paths import Paths
 from ctdbpy.config.yaml.reader import read_cluster
+from ctdbpy.services.system.settings import verb_for
 
 _ROLLED_BACK: Final = "rolled back; the nodes keep the new file as cluster.yaml.rejected\n"
 
@@ -86,18 +87,26 @@ def apply_text(
     return _report(session, plan.reachable, plan.fresh, plan.restarts(), result.failed, copied=result.copied)
 
 
-def set_under_agent(session: Session, name: str, value: str, node: int | None, options: ApplyOptions) -> int:
-    """Set one value in the files that Pacemaker's resource agent leaves alone. Returns the exit code."""
+def set_under_agent(
+    session: Session, name: str, value: str | None, node: int | None, options: ApplyOptions
+) -> int:
+    """Set one value in the files that Pacemaker's resource agent leaves alone, or with None remove it.
+
+    Returns the exit code.
+    """
+    verb = verb_for(value)
     with session.connect() as connection:
         cluster = Cluster(connection)
         plan = agent_settings.make_plan(cluster, name, value, node, skip_unreachable=options.skip_unreachable)
         changes = plan.told()
-        absent = [f"node {pnn} cannot be asked: set the value again when it is back" for pnn in plan.absent]
+        absent = [
+            f"node {pnn} cannot be asked: {verb} the value again when it is back" for pnn in plan.absent
+        ]
         _show_changes(session, changes, absent, options)
         if options.dry_run:
             return 0
         if changes:
-            session.confirm(f"'{name}' is set on node {format_pnns(plan.changes)}")
+            session.confirm(f"'{name}' is {verb} on node {format_pnns(plan.changes)}")
         stored, failures = agent_settings.apply_plan(cluster, plan)
     restarts = {pnn: names for pnn, names in plan.restarts().items() if pnn in stored}
     return _report(session, stored, (), restarts, failures)

@@ -25,7 +25,7 @@ from ctdbpy.config.importer import export_file, import_nodes
 from ctdbpy.config.paths import Paths
 from ctdbpy.config.schema.settings import is_written_by_agent
 from ctdbpy.config.validation.secrets import has_secrets
-from ctdbpy.config.yaml.edits import HEADINGS, resolve_name, with_setting
+from ctdbpy.config.yaml.edits import HEADINGS, resolve_name, with_setting, without_setting
 from ctdbpy.config.yaml.writer import cluster_data, format_cluster
 from ctdbpy.errors import ConfigError
 
@@ -210,13 +210,45 @@ def set_(
     rolled back.
     """
     paths = _paths()
-    if not os.path.lexists(paths.cluster) and is_written_by_agent(paths.conf):
+    if _is_under_agent(paths):
         return set_under_agent(
             session, name if script else resolve_name(name), value, node, ApplyOptions(**options)
         )
     before = read_cluster_text(paths.cluster)
     text = with_setting(before, str(paths.cluster), name, value, node=node, script=script)
     return apply_text(session, paths, text, paths.cluster, ApplyOptions(**options), made_from=before)
+
+
+@config.command("unset")
+@click.argument("name", shell_complete=_complete_names)
+@click.option(
+    "-n", "--node", type=NODE, metavar="NODE", help="Remove this node's own value (number or name)."
+)
+@click.option("--script", metavar="SCRIPT", help="NAME is an option of this event script, or of 'all'.")
+@yes_option
+@click.option("--dry-run", is_flag=True, help="Only show what would be changed.")
+@click.option("--skip-unreachable", is_flag=True, help="Leave out nodes whose daemon cannot be reached.")
+@_rollback_option
+@click.pass_obj
+def unset(session: Session, /, name: str, node: int | None, script: str | None, **options: Any) -> int:
+    """Remove one value from the cluster file, so that its default applies, and apply the file on every node.
+
+    This undoes `config set`, and takes the same names. A node's own value stays, unless --node names that
+    node. It is no error if the value is not set. Comments and all other lines of the file stay as they are.
+    """
+    paths = _paths()
+    if _is_under_agent(paths):
+        name = name if script else resolve_name(name, "unset")
+        return set_under_agent(session, name, None, node, ApplyOptions(**options))
+    before = read_cluster_text(paths.cluster)
+    text, notes = without_setting(before, str(paths.cluster), name, node=node, script=script)
+    for note in notes:
+        print_note(f"note: {note}")
+    return apply_text(session, paths, text, paths.cluster, ApplyOptions(**options), made_from=before)
+
+
+def _is_under_agent(paths: Paths) -> bool:
+    return not os.path.lexists(paths.cluster) and is_written_by_agent(paths.conf)
 
 
 def _paths() -> Paths:

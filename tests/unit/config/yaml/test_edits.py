@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""A value is set at its place in a cluster file, and all other text stays."""
+"""A value is set at its place in a cluster file, or removed, and all other text stays."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from ctdbpy.config.schema.table import SETTINGS
-from ctdbpy.config.yaml.edits import with_setting
+from ctdbpy.config.yaml.edits import with_setting, without_setting
 from ctdbpy.config.yaml.reader import read_cluster
 from ctdbpy.errors import ConfigError
 from tests.tidy.tree import ROOT
@@ -74,3 +74,74 @@ def test_a_value_without_a_clear_place_is_refused(name: str, where: dict[str, An
     text = NODES + "services: {all: {CTDB_MONITOR_LOAD: 1}, 05.system: {CTDB_MONITOR_LOAD: 2}}\n"
     with pytest.raises(ConfigError, match=said):
         with_setting(text, "file", name, "7", **where)
+
+
+@pytest.mark.parametrize(
+    ("before", "after"),
+    [
+        ("tunables:\n  MonitorInterval: 9", ""),
+        ("tunables:\n  MonitorInterval: 9\n  EnableBans: 0\n", "tunables:\n  EnableBans: 0\n"),
+        ("tunables:\n EnableBans: 0\n monitorinterval: 9 # why\n", "tunables:\n EnableBans: 0\n # why\n"),
+        ("tunables: # a\n  # b\n  MonitorInterval: '9' # c\n# d\n", "# a\n# b\n# c\n# d\n"),
+        ("tunables:\n MonitorInterval: >-\n  5\n\n# x\nquorum: none\n", "\n# x\nquorum: none\n"),
+        ("tunables: {MonitorInterval: 9} # a\n...\n", "# a\n...\n"),
+        ("tunables: {MonitorInterval: 9, EnableBans: no}\n", "tunables: {EnableBans: no}\n"),
+        ("tunables: {EnableBans: no, MonitorInterval: 9}\n", "tunables: {EnableBans: no}\n"),
+        ("tunables: {EnableBans: no, # a,\n MonitorInterval: 9}\n", "tunables: {EnableBans: no, # a,\n }\n"),
+        ("tunables: {\n MonitorInterval: 9,\n EnableBans: no\n}\n", "tunables: {\n EnableBans: no\n}\n"),
+    ],
+)
+def test_a_removed_value_takes_only_its_empty_headings_with_it(before, after):
+    assert without_setting(NODES + before, "file", "monitorinterval") == (NODES + after, [])
+
+
+@pytest.mark.parametrize(
+    ("name", "value", "where"),
+    [
+        ("arbiter", "192.0.2.9", {}),
+        ("leader-timeout", "7", {}),
+        ("leader_capability", "no", {"node": 0}),
+        ("EnableBans", "no", {"node": 1}),
+        ("CTDB_NFS_THREADS", "8", {}),
+        ("MY_OWN", "a #b", {"script": "50.samba.script"}),
+    ],
+)
+@pytest.mark.parametrize("is_flow", [False, True])
+def test_unset_undoes_set(name, value, where, is_flow):
+    text = (ROOT / "etc/cluster.yaml").read_text().replace("services:\n", "")  # It has no entries.
+    if is_flow:
+        text = "{nodes: [{number: 0, address: 10.0.0.1}, {number: 1, address: 10.0.0.2}]}\n"
+    changed = with_setting(text, "file", name, value, **where)
+    assert without_setting(changed, "file", name, **where)[0] == text != changed
+
+
+def test_the_first_entry_of_a_node_is_removed():
+    text = "nodes:\n- tunables:\n    EnableBans: no\n  number: 0\n  address: 10.0.0.1\n"
+    changed, _notes = without_setting(text, "file", "EnableBans", node=0)
+    assert changed == "nodes:\n-\n  number: 0\n  address: 10.0.0.1\n"
+
+
+def test_unset_says_what_it_has_not_found_and_what_stays():
+    nothing = "'file' has no such value to remove"
+    for rest in ("", "tunables:\n", "tunables: ~"):
+        assert without_setting(NODES + rest, "file", "EnableBans") == (NODES + rest, [nothing])
+    own = with_setting(NODES, "file", "EnableBans", "no", node=4)
+    assert without_setting(own, "file", "EnableBans") == (
+        own,
+        [nothing, "'EnableBans' stays set for --node 4"],
+    )
+    both = with_setting(own, "file", "EnableBans", "yes")
+    assert without_setting(both, "file", "EnableBans", node=4)[1] == [
+        "'EnableBans' stays set for the whole cluster"
+    ]
+
+
+def test_the_option_of_an_own_script_is_found_by_its_name_unless_several_scripts_have_it():
+    text = NODES + "services: {all: {MY_OWN: 1}, 05.system.script: {MY_OWN: 2}}\n"
+    with pytest.raises(ConfigError, match=r"cannot unset 'MY_OWN': it is set for all and 05\.system"):
+        without_setting(text, "file", "MY_OWN")
+    text, notes = without_setting(text, "file", "MY_OWN", script="all")
+    assert notes == ["'MY_OWN' stays set for --script 05.system"]
+    assert without_setting(text, "file", "MY_OWN") == (NODES, [])
+    with pytest.raises(ConfigError, match=r"cannot unset 'MonitorIntervall': .*did you mean"):
+        without_setting(text, "file", "MonitorIntervall")

@@ -7,11 +7,16 @@ import pytest
 
 from ctdbpy.config.configuration import load
 from ctdbpy.config.importer import import_files
-from ctdbpy.config.parsing.inifile import with_option
+from ctdbpy.config.parsing.inifile import with_option, without_option
 from ctdbpy.config.paths import Paths
 from ctdbpy.errors import ConfigError
 from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.system.settings import set_unprivileged_value, set_value
+from ctdbpy.services.system.settings import (
+    set_unprivileged_value,
+    set_value,
+    unset_unprivileged_value,
+    unset_value,
+)
 
 MARK = "# CTDB-RA: Auto-generated\n"
 LOCK = "[cluster]\n\trecovery lock = /cluster/lock\n"
@@ -105,3 +110,30 @@ def test_a_node_with_a_cluster_key_takes_no_value_over_a_plain_link(event, paths
 )
 def test_other_lines_of_the_file_stay(before, after):
     assert with_option(before, "cluster", "port", "2") == after
+
+
+def test_each_line_of_a_removed_option_goes():
+    text = "# mine\n[Cluster]\nport = \\\n 1\nx = 1\nPort = 2\n[legacy]\nport = 3\n"
+    assert without_option(text, "cluster", "port") == "# mine\n[Cluster]\nx = 1\n[legacy]\nport = 3\n"
+
+
+def test_a_removed_value_has_its_default_again(event, paths):
+    default = unset_value.function(event, name="PauseTolerance", dry_run=False)["after"]
+    assert not paths.tunables.exists()
+    for name, value, after in (("PauseTolerance", "25", default), ("quorum", "majority", "lock")):
+        set_value.function(event, name=name, value=value, dry_run=False)
+        unset_value.function(event, name=name, dry_run=True)
+        change = unset_unprivileged_value.function(event, name=name, dry_run=False)
+        assert (change["before"], change["after"]) == (value, after)
+    assert load(paths).quorum.value == "lock"
+
+
+def test_a_value_that_another_file_would_keep_is_not_removed(event, paths):
+    paths.tunables_directory.mkdir()
+    (paths.tunables_directory / "site.tunables").write_text("MonitorInterval=30\n")
+    for name, why in (("MonitorInterval", "overrides it"), ("log level", "ctdb_debuglevel")):
+        with pytest.raises(ConfigError, match=f"cannot unset '{name}': .*{why}"):
+            unset_value.function(event, name=name, dry_run=False)
+    paths.cluster_key.touch()
+    with pytest.raises(ConfigError, match="without TLS"):
+        unset_unprivileged_value.function(event, name="quorum", dry_run=False)
