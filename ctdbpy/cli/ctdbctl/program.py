@@ -151,7 +151,14 @@ def ctdbctl(
     as_json: bool,
     only: str,
 ) -> None:
-    """Inspect and manage the cluster through this node's ctdbpy daemon."""
+    """Inspect and manage the cluster through this node's ctdbpy daemon.
+
+    \b
+    Examples:
+      ctdbctl status                          # Does the cluster serve?
+      ctdbctl share add docs /clusterfs/docs  # Share a folder by SMB.
+      ctdbctl node drain 2                    # Take node 2 out for maintenance.
+    """
     if context.resilient_parsing:  # a shell completes a word
         return
     session = context.ensure_object(Session)

@@ -32,6 +32,16 @@ def test_everyday_commands_come_first(output):
     assert text.index("  status") < text.index("--socket")
 
 
+def test_the_help_begins_with_three_examples_that_are_commands(output):
+    beginning, _commands = output("--help").split("See what is going on")
+    examples = re.findall(r"(?m)^ +ctdbctl (.+?) +#", beginning)
+    assert len(examples) == 3
+    by_words = {tuple(words): command for words, command in commands()}
+    for words in map(str.split, examples):
+        command = by_words[tuple(words[:2])]
+        command.make_context(words[-1], words[2:])  # It raises a usage error for wrong arguments.
+
+
 @pytest.mark.parametrize("line", ["o2cb", "node pnn", "node stop", "ip wake", "db freeze", "cluster recover"])
 def test_plumbing_is_hidden_from_the_help(output, line):
     *group, name = line.split()
