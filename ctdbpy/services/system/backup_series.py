@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import os
+import re
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
@@ -31,8 +32,10 @@ class BackupSeries:
     prefix: str
 
     def paths(self) -> list[Path]:
-        """All backups, the newest first."""
-        return sorted(self.directory.glob(f"{self.prefix}*{_SUFFIX}"), reverse=True)
+        """All backups, the newest first. A file that was given another name is no longer one of them."""
+        name = re.compile(rf"{re.escape(self.prefix)}\d{{8}}T\d{{6}}Z(\.partial)?\.tar\.gz")
+        found = self.directory.glob(f"{self.prefix}*")
+        return sorted((path for path in found if name.fullmatch(path.name)), reverse=True)
 
     def new_path(self, *, is_complete: bool) -> Path:
         """The path for a backup that is made now."""

@@ -141,3 +141,14 @@ def test_backups_of_one_database_and_of_a_cluster_are_distinguished(tmp_path: Pa
         write_backup(str(path), "registry.tdb", DbFlag.PERSISTENT, 1, tdb)
     with pytest.raises(ClientError, match=r"it has database 'registry\.tdb' alone; use `ctdbctl db restore`"):
         read_manifest(path)
+
+
+def test_a_backup_that_was_renamed_is_neither_counted_nor_deleted(tmp_path: Path) -> None:
+    names = [
+        "cluster-2025.tar.gz",
+        "cluster-20250101T000000Z-before-upgrade.tar.gz",
+        "cluster-20240101T000000Z.tar.gz",
+    ]
+    for name in names:
+        (tmp_path / name).touch()
+    assert prune_backups(tmp_path, 1) == []
