@@ -16,10 +16,10 @@ from ctdbpy.services.network import address_conflict, natgw
 from ctdbpy.services.nfs import kerberos
 from ctdbpy.services.runtime import configured, supervisor
 from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.runtime.jobs import Job
+from ctdbpy.services.runtime.jobs import Job, Outcome
 from ctdbpy.services.smb import configuration_cache
 from ctdbpy.services.storage import mount_watcher
-from ctdbpy.services.system import backup, maintenance, risks
+from ctdbpy.services.system import backup, maintenance, nightly_backup, risks
 
 
 def _watch_address(event: ScriptEvent) -> None:
@@ -36,6 +36,13 @@ def _finish_drain(event: ScriptEvent) -> None:
             drain(connection, connection.pnn, force=maintenance.is_forced(event), until_restart=True)
 
 
+def _back_up_cluster(event: ScriptEvent) -> Outcome:
+    # Many clusters never need this.
+    from ctdbpy.admin.backup.nightly import back_up_if_due
+
+    return back_up_if_due(event)
+
+
 JOBS: Final[dict[Job, JobFunction]] = {
     node.RECONCILE: node.reconcile,
     node.HAND_OVER_EXPORTS: node.hand_over_exports,
@@ -45,6 +52,7 @@ JOBS: Final[dict[Job, JobFunction]] = {
     health.JOB: health.check_in_background,
     keytabs.JOB: keytabs.update,
     backup.JOB: backup.back_up_if_due,
+    nightly_backup.JOB: _back_up_cluster,
     maintenance.FINISH_DRAIN: _finish_drain,
     supervisor.JOB: supervisor.run_exit_event,
     # Watchers.

@@ -1717,6 +1717,26 @@ RESOURCES_EXHAUSTED: Final = _code(
 BACKUP_FAILING: Final = _code(
     "backup_failing", _WARNING, "{error}", "The scheduled backup of the persistent databases has failed."
 )
+NIGHTLY_BACKUP_FAILED: Final = _code(
+    "nightly_backup_failed",
+    _WARNING,
+    "the nightly backup fails: {error}",
+    "A node cannot use the options, the directory or the key, or the last attempt has failed. The nodes "
+    "retry a failed attempt each hour.",
+)
+NIGHTLY_BACKUP_INCOMPLETE: Final = _code(
+    "nightly_backup_incomplete",
+    _WARNING,
+    "the nightly backup lacks {missing}",
+    "The backup is kept as `.partial.tar.gz`, and replaces no complete one. The nodes retry each hour.",
+)
+NIGHTLY_BACKUP_MISSED: Final = _code(
+    "nightly_backup_missed",
+    _WARNING,
+    "the nightly backup was missed: node {maker} has begun it, and has not finished",
+    "That node was lost or restarted meanwhile, or its job hangs. The nodes retry after an hour.",
+    "see the log of node {maker}",
+)
 CONFIGURATION_ERRORS: Final = _code(
     "configuration_errors",
     _WARNING,

@@ -22,6 +22,7 @@ from ctdbpy.lab.clients.iscsi import IscsiWriter
 from ctdbpy.lab.clients.nfs import MOUNTS, NfsHost
 from ctdbpy.lab.clients.nfs.lockers import Lockers
 from ctdbpy.lab.services import PASSWORD
+from tests.cluster import nightly
 from tests.cluster.export_rules import RULES, make_directory, who_can_do_what
 from tests.cluster.handover import check
 from tests.cluster.initiators import INITIATOR, Initiator, target_of
@@ -286,3 +287,26 @@ def test_the_last_release_is_upgraded_and_goes_back_while_clients_work(tmp_path)
         with connect(bed, bed.addresses[0], bed.share, "first"):
             pass
         assert not [host for host in lab.nodes if "Traceback" in bed.cluster.log(host).read_text()]
+
+
+@pytest.mark.release
+def test_nightly_backups_and_a_drain_without_a_reason_work_beside_the_last_release():
+    with OldBed(LAST_RELEASE, 2, []) as bed:
+        bed.change_release("n0", ROOT)
+        nightly.prepare(bed)
+        bed.ctl(f"config set CTDB_BACKUP_DIR {nightly.DIRECTORY} --yes")
+        wait_until("there is a backup", lambda: nightly.backups(bed), timeout_s=LIMIT_S, pause_s=1)
+        (name,) = nightly.backups(bed)
+        assert "partial" not in name
+        assert "2 nodes, with secrets" in nightly.check_backup(bed, name)
+
+        # The older node starts with the option in its file, and with the record of the drain.
+        bed.ctl("node drain n1 --yes")
+        bed.restart_daemon("n1")
+        bed.lab.wait_for("n1", "ctdb nodestatus | grep STOPPED")
+        bed.lab.wait_for("n0", "ctdbctl node resume n1")
+        bed.wait_balanced()
+
+        bed.change_release("n0", bed.old)
+        assert "'CTDB_BACKUP_DIR' has no effect" in bed.ctl("config check --local", check=False)
+        assert "2 nodes, with secrets" in nightly.check_backup(bed, name)

@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from dataclasses import replace
@@ -43,14 +43,25 @@ def check_target(target: Path, keep: int | None) -> Path:
 
 
 def create(
-    connection: Connection, target: Path, *, keep: int | None, key: bytes, progress: Callable[[str], None]
+    connection: Connection,
+    target: Path,
+    *,
+    keep: int | None,
+    key: bytes,
+    progress: Callable[[str], None],
+    prefix: str = creation.PREFIX,
+    check_parts: Callable[[Sequence[NodePart]], list[str]] = lambda _parts: [],
 ) -> tuple[Path, Manifest, list[Path]]:
-    """Write a backup. Returns its path, its manifest, and the deleted old backups. Raises ClientError."""
+    """Write a backup. Returns its path, its manifest, and the deleted old backups. Raises ClientError.
+
+    prefix: of the names in a directory. check_parts: returns what else the backup lacks.
+    """
     directory = check_target(target, keep)
     require_active(connection, "back the cluster up")
     nodes = _nodes(connection)
     progress(f"{len(nodes)} nodes have sent their files")
     parts, missing = _fetch_parts(nodes, secrets=bool(key))
+    missing += check_parts(parts)
     with ExitStack() as stack:
         try:
             stored, unread = creation.read_databases(
@@ -58,10 +69,12 @@ def create(
             )
             missing += unread
             is_whole = not missing and not any(part.missing for part in parts)
-            path = creation.new_path(target, is_whole=is_whole) if directory == target else target
+            path = (
+                creation.new_path(target, is_whole=is_whole, prefix=prefix) if directory == target else target
+            )
             progress(f"'{path}' is written")
             manifest = creation.write_cluster(path, parts, stored, missing, key)
-            old = creation.prune_backups(directory, keep) if keep is not None else []
+            old = creation.prune_backups(directory, keep, prefix) if keep is not None else []
         except OSError as error:
             raise ClientError(f"cannot write the backup into '{directory}': {error.strerror}") from error
     return path, manifest, old

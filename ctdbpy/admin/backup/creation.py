@@ -31,7 +31,8 @@ SAMBA_SECRET_DATABASES: Final = frozenset({"secrets.tdb", "passdb.tdb"})
 #: The API's database has the private key of its CA.
 SECRET_DATABASES: Final = SAMBA_SECRET_DATABASES | {"ctdbpy_api.tdb", "ctdbpy_alerts.tdb"}
 
-_PREFIX: Final = "cluster-"
+#: The beginning of the names that `ctdbctl backup create` gives.
+PREFIX: Final = "cluster-"
 
 
 @dataclass(frozen=True, slots=True)
@@ -222,11 +223,11 @@ def _filter_files(part: NodePart, *, is_secret: bool) -> NodePart:
 # -- retention ----------------------------------------------------------------------------------
 
 
-def new_path(directory: Path, *, is_whole: bool) -> Path:
+def new_path(directory: Path, *, is_whole: bool, prefix: str = PREFIX) -> Path:
     """The path for a backup that is made now."""
-    return BackupSeries(directory, _PREFIX).new_path(is_complete=is_whole)
+    return BackupSeries(directory, prefix).new_path(is_complete=is_whole)
 
 
-def prune_backups(directory: Path, keep: int) -> list[Path]:
+def prune_backups(directory: Path, keep: int, prefix: str = PREFIX) -> list[Path]:
     """Delete and return the old backups of a cluster, as `BackupSeries.prune` does."""
-    return BackupSeries(directory, _PREFIX).prune(keep)
+    return BackupSeries(directory, prefix).prune(keep)

@@ -7,6 +7,7 @@ checks that the table has the options that the scripts and services read.
 
 from __future__ import annotations
 
+import datetime
 import difflib
 import re
 from collections.abc import Callable
@@ -57,6 +58,13 @@ def read_directory_limits(word: str) -> tuple[str, int | None, int | None]:
     return directory, *read_limits(limits, PERCENT_MAX)
 
 
+def read_time_of_day(text: str) -> datetime.time:
+    """Parse HH:MM. Raises ValueError."""
+    if (found := re.fullmatch(r"([0-9]{1,2}):([0-9]{2})", text)) is None:
+        raise ValueError
+    return datetime.time(int(found[1]), int(found[2]))
+
+
 def _parse_limit(text: str, maximum: int) -> int | None:
     if text and not 0 <= int(text) <= maximum:
         raise ValueError
@@ -104,6 +112,10 @@ _PORT: Final = number(1, PORT_MAX)
 _ROUTING_TABLE: Final = number(1, 0xFFFFFFFF)
 
 VARIABLES: Final = {
+    "CTDB_BACKUP_DIR": ValueRule("an absolute path", _check_absolute),
+    "CTDB_BACKUP_KEEP": number(1),
+    "CTDB_BACKUP_SECRETS": _FLAG,
+    "CTDB_BACKUP_TIME": ValueRule("a time of day, as 03:00", read_time_of_day),
     "CTDB_CLAMD_SOCKET": _TEXT,
     "CTDB_DOMAIN_CHECK_INTERVAL": number(1),
     "CTDB_GANESHA_CONF": _TEXT,

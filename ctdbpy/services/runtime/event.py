@@ -36,6 +36,7 @@ SERVICES: Final[dict[str, str]] = {
     "new_node": "ctdbpy.services.nas.node",
     "nfs": "ctdbpy.services.nfs.events",
     "nfs_addresses": "ctdbpy.services.nfs.address_events",
+    "nightly_backup": "ctdbpy.services.system.nightly_backup",
     "nlm": "ctdbpy.services.nfs.locking.nlm",
     "policy_routing": "ctdbpy.services.network.policy_routing",
     "reclock": "ctdbpy.services.storage.reclock",

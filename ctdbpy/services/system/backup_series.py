@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Names, writes and rotates backup files, for both 95.database and `ctdbctl backup create`."""
+"""Names, writes and rotates backup files, for 95.database and for the backups of a whole cluster."""
 
 from __future__ import annotations
 

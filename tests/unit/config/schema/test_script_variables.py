@@ -68,6 +68,7 @@ def test_numbers_have_the_same_bounds_as_in_the_services() -> None:
 @pytest.mark.parametrize(
     ("name", "good", "bad"),
     [
+        ("CTDB_BACKUP_TIME", "3:05", "3:60"),
         ("CTDB_MONITOR_FILESYSTEM_USAGE", "/var:80:95 /:90", "/var:x"),
         ("CTDB_MONITOR_MEMORY_USAGE", ":90", "101"),
         ("CTDB_MONITOR_LOAD", "500", "much"),
