@@ -81,9 +81,8 @@ def test_nodes_from_pip_and_from_the_rpm_serve_and_are_removed_without_a_trace(i
         by_rpm.shell("rpm --erase ctdbpy", timeout_s=600)
         by_pip.shell("ctdbctl system uninstall --yes")
         assert lab.on_nodes(listing) == before
-        lab.on_nodes(
-            "! pgrep -x ctdbpyd; test -s /etc/ctdbpy/cluster.yaml; ls /var/lib/ctdb/persistent/passdb*"
-        )
+        lab.on_nodes("! pgrep -x ctdbpyd")  # `sh -e` ignores a negated command, unless it is the last one.
+        lab.on_nodes("test -s /etc/ctdbpy/cluster.yaml; ls /var/lib/ctdb/persistent/passdb*")
 
 
 def test_a_cluster_serves_with_firewalld_networkmanager_and_the_units_of_rhel(image):
