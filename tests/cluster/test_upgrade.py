@@ -255,7 +255,6 @@ class Mixed:
         self.cluster = Site(lab).cluster
         self.commits = Committers(self.cluster)
         self.releases: dict[str, Path] = {}
-        self.needless_copies: list[str] = []
         self._start_all(release)
 
     def change(self, host: str, release: Path) -> None:
@@ -266,7 +265,7 @@ class Mixed:
         self._start(host, release)
         self.lab.wait_for(host, "ctdb runstate RUNNING")
         self._control(host, "node", "resume", "--wait")
-        self.wait_all_well()
+        self.wait_all_well(may_keep_copy=True)
 
     def change_all_at_once(self, release: Path) -> None:
         """Stop all nodes and start this release, so that it has only the files that the other one wrote."""
@@ -284,17 +283,21 @@ class Mixed:
             self.commits.wait_for_commits(*self._others(leader))
             self.commits.assert_none_lost(*self._others(leader))
             self.cluster.start(leader)
-            self.wait_all_well()
+            self.wait_all_well(may_keep_copy=True)
             spared.discard(self.releases[leader])
             if not spared:
                 return
         pytest.fail(f"no node of {spared} has led")
 
-    def wait_all_well(self) -> None:
-        """Wait until all nodes commit, and none has a warning. Then no commit may be missing."""
+    def wait_all_well(self, *, may_keep_copy: bool = False) -> None:
+        """Wait until all nodes commit, and none has a warning. Then no commit may be missing.
+
+        may_keep_copy: A node has left during commits, while the cluster had a node without histories.
+        """
         self.cluster.wait_healthy()
         self.commits.wait_for_commits(*self.lab.nodes)
-        self._dismiss_unknown_copies()
+        if may_keep_copy:
+            self._dismiss_unknown_copies()
         for host in self.lab.nodes:
             self.lab.wait_for(host, self._command(host, "status", "--check"), timeout_s=60)
         self.commits.assert_none_lost(*self.lab.nodes)
@@ -303,10 +306,10 @@ class Mixed:
         """A node that leaves during a commit is one commit behind or ahead of the others.
 
         If it returns without a history, no digest shows that, and its copy is kept although nothing is lost.
+        Source: docs/how-to/upgrade.md, "While releases are mixed".
         """
         for host in self.lab.nodes:
-            if kept := list(self.lab.path(host, "/var/lib/ctdb/persistent").glob("*.unknown.*Z")):
-                self.needless_copies += [each.name for each in kept]
+            if any(self.lab.path(host, "/var/lib/ctdb/persistent").glob("*.unknown.*Z")):
                 self._control(host, "db", "dismiss", "--node", host[1:])
 
     def _start(self, host: str, release: Path) -> None:
@@ -354,5 +357,3 @@ def test_no_commit_is_lost_in_an_upgrade_and_back_while_leaders_of_both_releases
             assert "defect" not in log
             assert "internal error" not in log
             assert "Traceback" not in log
-    if mixed.needless_copies:
-        pytest.xfail(f"no commit is lost, but status has warned of {mixed.needless_copies}")
