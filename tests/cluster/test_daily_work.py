@@ -138,9 +138,8 @@ def test_each_receiver_hears_once_of_each_beginning_and_each_end(lab, tmp_path):
         assert ["accepted 3" in each for each in shown] == [True, True, False], shown
         expect(*["Test of alerts"] * 3, "WARNING: .*quota")
 
-        # n0 has sent that. If it died before it has told the others, they would rightly send it again.
-        journal = "cat $(find /var/lib/ctdb -name alert-journal.json)"
-        wait_until("n1 knows of both", lambda: n1.shell(journal).count("used up") == 2, timeout_s=LIMIT_S)
+        # n0 has sent that, and has two heartbeats' time to tell the others. Otherwise they send it again.
+        time.sleep(2 * INTERVAL_S)
         lab.power_off(n0)
         expect("WARNING: node 0 cannot", "WARNING: .*receiver 'dead'")
         shown += [n1.run(f"ctdbctl {line} 2>&1").stdout for line in ("alert list", "dump", "status")]

@@ -6,7 +6,7 @@ from __future__ import annotations
 import pytest
 
 from ctdbpy.admin.alerts.journal import Journal
-from ctdbpy.admin.alerts.machine import INTERVAL_S, Alerter
+from ctdbpy.admin.alerts.machine import BEGIN_S, INTERVAL_S, Alerter
 from ctdbpy.admin.alerts.view import OUTAGE, View
 from ctdbpy.admin.checks.findings import Cause, Finding, Level
 from ctdbpy.services.alerts.delivery import mask
@@ -51,6 +51,16 @@ def test_a_condition_has_one_beginning_and_one_end_although_its_sender_is_lost()
     assert watchers.run({(1, 2): seeing("quota", "node 0")}) == ["1+node 0"]
     assert watchers.run({(1, 2): seeing("node 0")}) == ["1-quota"]
     assert watchers.run({ALL: seeing()}) == ["0-node 0"]
+
+
+def test_a_sender_that_is_lost_before_it_has_told_the_others_causes_one_repeat():
+    watchers = Watchers()
+    watchers.run({ALL: seeing()})
+    assert watchers.run({ALL: seeing("quota")}, seconds=BEGIN_S) == []
+    assert watchers.run({(0,): seeing("quota")}, seconds=INTERVAL_S) == ["0+quota"]
+    assert watchers.run({(1, 2): seeing("quota")}) == ["1+quota"]
+    assert watchers.run({ALL: seeing("quota")}) == []
+    assert watchers.run({ALL: seeing()}) == ["0-quota"]
 
 
 def test_each_part_tells_of_a_lost_quorum_and_nothing_ends_meanwhile():
