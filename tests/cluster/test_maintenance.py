@@ -104,6 +104,15 @@ def test_a_restart_keeps_a_drain_without_a_reason_but_neither_a_stop_nor_the_dra
     restart()
     wait_until("it stops itself", lambda: site.view("n1", 1)[0] & NodeFlag.STOPPED, timeout_s=90)
     assert "10.78.0.20" not in site.lab.shell("n1", "ip -4 address show dev pub0")
+    site.run("n0", "node resume 1 --wait")
+
+    # That must not undo a resume which comes at the same moment.
+    site.run("n0", "node stop 1 --yes")
+    site.run("n0", "node drain 1 --yes")
+    restart()
+    site.run("n0", "node resume 1 --no-wait")
+    site.cluster.wait_healthy()
+    assert site.view("n0", 1) == (0, None)
 
 
 @pytest.mark.long

@@ -380,6 +380,16 @@ class Drain:
 
     def undo(self, health_limit_s: float = 0.0) -> None:
         """Unban, continue and enable the node, then let it serve addresses."""
+        self._rejoin()
+        # A node that was inactive when it was drained learns of that after its next start, and stops itself.
+        if self._own_view().flags & NodeFlag.STOPPED:
+            self._rejoin()
+        if health_limit_s:
+            self._wait_healthy(health_limit_s)
+            self._reallocate()
+        self._report(Step.DONE, f"node {self._pnn} serves {len(self._addresses())} addresses")
+
+    def _rejoin(self) -> None:
         node = self._own_view()
         if node.flags & NodeFlag.BANNED:
             self._connection.ask(Control.SET_BAN_STATE, BanState(self._pnn, 0), destnode=self._pnn)
@@ -392,10 +402,6 @@ class Drain:
         self._report(Step.STOPPING, f"node {self._pnn} takes part again")
         self._reallocate()
         records.end(self._connection, self._pnn)
-        if health_limit_s:
-            self._wait_healthy(health_limit_s)
-            self._reallocate()
-        self._report(Step.DONE, f"node {self._pnn} serves {len(self._addresses())} addresses")
 
     def _wait_healthy(self, limit_s: float) -> None:
         self._report(Step.STOPPING, f"node {self._pnn} starts and checks its services")

@@ -56,3 +56,24 @@ def test_a_drain_that_cannot_be_recorded_warns_or_with_a_reason_fails(begin):
 )
 def test_a_further_drain_neither_shortens_the_first_nor_loses_its_reason(earlier, later, kept):
     assert (later if replaces(later, Maintenance(earlier, "anna", 1)) else earlier) == kept
+
+
+def test_a_node_that_stops_itself_during_its_resume_is_resumed(monkeypatch):
+    node = SimpleNamespace(pnn=1, flags=NodeFlag(0))
+    ended_with = []
+
+    def ask(opcode, **_options):
+        if opcode is Control.CONTINUE_NODE:
+            node.flags = NodeFlag(0)
+        return SimpleNamespace(nodes={1: node})
+
+    def take_over(_self):
+        if not ended_with:
+            node.flags = NodeFlag.STOPPED  # Its `startup` event has found the record.
+
+    monkeypatch.setattr(drain.Cluster, "nodes", lambda _self: [node])
+    monkeypatch.setattr(drain.Drain, "_reallocate", take_over)
+    monkeypatch.setattr(drain.Drain, "_addresses", lambda _self: set())
+    monkeypatch.setattr(records, "end", lambda *_args: ended_with.append(node.flags))
+    drain.resume(Mock(ask=ask), 1)
+    assert ended_with == [NodeFlag.STOPPED, 0]
