@@ -16,6 +16,11 @@ from tests.cluster.browser import Browser
 
 LIMIT_S = 90
 PICTURES = os.environ.get("CTDBPY_PICTURES")
+#: A single server's page has none of these.
+CLUSTER_WORDS = (
+    *("Never qualified", "nodes need", "Nodes", "leader", "Public addresses", "Run a recovery", "Actions…"),
+    *("sees it", "Fencing", "Records", "Availability", "The cluster"),
+)
 
 
 @contextmanager

@@ -15,7 +15,7 @@ from ctdbpy.lab.clients import initiator
 from ctdbpy.lab.services import PASSWORD
 from ctdbpy.lab.stack import booted
 from tests.cluster import hung_mount
-from tests.cluster.api_server import login_link, open_page, see
+from tests.cluster.api_server import CLUSTER_WORDS, login_link, open_page, see
 from tests.cluster.initiators import INITIATOR
 
 pytestmark = [pytest.mark.release(large=True), pytest.mark.timeout(1800)]
@@ -82,9 +82,10 @@ def test_the_web_ui_opens_during_its_start_and_says_nothing_of_a_cluster(host):
     assert "#login=" in host.shell("systemctl start --no-block ctdbpy-api; ctdbctl page")
     with login_link(host.path(DEFAULT_SOCKET)) as link, open_page(link) as browser:
         see(browser, "#shares", "/srv/docs")
+        browser.click("#internals > summary")
         text = browser.value("document.body.innerText")
     host.shell("systemctl stop ctdbpy-api")
-    assert not any(words in text for words in ("Never qualified", "nodes need", "%S"))
+    assert [words for words in (*CLUSTER_WORDS, "%S") if words in text] == []
 
 
 @pytest.mark.parametrize("oldest", ["SMB3_11", "NT1", "SMB2_02"])

@@ -27,7 +27,7 @@ export function openAccess(share, suggestNames) {
   ];
   const rows = h("div", { id: "access-rows", "aria-live": "polite" });
   const load = async () => {
-    const waiting = note("Asking the nodes…");
+    const waiting = note("Checking the access…");
     rows.replaceChildren(waiting);
     const answer = await query("access", { share, ...readFields(fields) });
     // A later question may have replaced this one.

@@ -2,7 +2,7 @@
 // Administrative actions. Disruptive ones need the same confirmation as in `ctdbctl`; the server supplies the
 // text. Each request has an id, which makes retries idempotent.
 
-import { byId, formatClock, pluralize, h, formatLatency, timeElement, withNodeNames, nodeName, now, show } from "./dom.js";
+import { byId, formatClock, isCluster, pluralize, h, formatLatency, timeElement, withNodeNames, nodeName, now, show } from "./dom.js";
 import { mayAct } from "./cluster.js";
 import { dialog, loadDialog, readFields, renderFields } from "./dialog.js";
 import { LoggedOut, Refusal, actionOf, post, query, session } from "./session.js";
@@ -172,10 +172,10 @@ export async function showNodeDetails(number) {
   const { why, running } = details;
   const profile = node.profile ?? {};
   const values = [
-    ["Address", node.address],
-    ["Link to it", why.link],
+    ["Address", isCluster() && node.address],
+    ["Link to it", isCluster() && why.link],
     ["Runs since", running && timeElement(running.started_at)],
-    ["Last recovery", running?.last_recovery_at && [timeElement(running.last_recovery_at), ` in ${formatLatency(running.last_recovery_seconds)}`]],
+    ["Last recovery", isCluster() && running?.last_recovery_at && [timeElement(running.last_recovery_at), ` in ${formatLatency(running.last_recovery_seconds)}`]],
     ["Release", profile.version],
     ["Kernel", profile.kernel],
     ["Watchdog", profile.watchdog && `resets it after ${formatLatency(profile.watchdog / 1000)}`],
@@ -203,7 +203,7 @@ export async function about(address) {
     details.connections
       ? h("p", {}, h("b", {}, `${pluralize(details.connections, "connection")}: `), details.clients.join(", "))
       : null,
-    mayAct()
+    mayAct() && isCluster()
       ? h("p", { class: "note" }, others.length
         ? "If you move it, its clients connect again. A later distribution may move it once more."
         : "No other healthy node can serve it.")

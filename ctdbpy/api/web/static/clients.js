@@ -3,7 +3,7 @@
 
 import { openForm } from "./actions.js";
 import { dialog, loadDialog } from "./dialog.js";
-import { byId, cardTable, formatBytes, formatClock, h, nodeName, note, now, pluralize, show, timeElement, withNodeNames } from "./dom.js";
+import { byId, cardTable, formatBytes, formatClock, h, isCluster, nodeName, note, now, pluralize, show, timeElement, withNodeNames } from "./dom.js";
 import { actionOf, query } from "./session.js";
 
 const UNFOLDED_MAX = 8;
@@ -16,6 +16,7 @@ export function setClients(found) {
 
 const formatRate = (bytes) => (bytes === null ? "–" : `${formatBytes(bytes)}/s`);
 const rates = (row) => [row.read_bytes_per_s, row.write_bytes_per_s].map(formatRate);
+const onNode = (row) => (isCluster() ? ` on ${nodeName(row)}` : "");
 const warnings = (found) => found.warnings.map((each) => h("p", { class: "state WARNING" }, withNodeNames(each)));
 
 // The tile of the overview.
@@ -29,7 +30,7 @@ export function load() {
 }
 
 export function showClients() {
-  if (!answer || answer.error) return show(byId("client-list"), note(withNodeNames(answer?.error) ?? "Asking the nodes…"));
+  if (!answer || answer.error) return show(byId("client-list"), note(withNodeNames(answer?.error) ?? "Asking for the clients…"));
   const filter = byId("client-filter").value.trim().toLowerCase();
   const rows = answer.clients
     .filter((each) => [each.user, each.client, nodeName(each), ...each.shares].join("\n").toLowerCase().includes(filter))
@@ -40,7 +41,7 @@ export function showClients() {
     warnings(answer),
     rows.length > 0 && cardTable(titles, rows),
     more.length > 0 && h("details", { "data-key": "more" }, h("summary", {}, `${more.length} more`), cardTable(titles, more)),
-    answer.nodes.map((each) => note(h("b", {}, nodeName(each)), `: ${pluralize(each.connections, "connection")}, reads ${rates(each).join(", writes ")}`)),
+    isCluster() && answer.nodes.map((each) => note(h("b", {}, nodeName(each)), `: ${pluralize(each.connections, "connection")}, reads ${rates(each).join(", writes ")}`)),
     note(rows.length || answer.warnings.length ? "As of " : "No client found at ", timeElement(answer.at), ".",
       answer.total > answer.clients.length && ` This list has ${answer.clients.length} of ${answer.total}; 'ctdbctl clients' searches all.`));
 }
@@ -50,7 +51,7 @@ export function showClients() {
 const lockOf = (file) => [file.denies && `denies ${file.denies}`, file.locks && pluralize(file.locks, "byte-range lock")].filter(Boolean).join(", ");
 
 async function searchFiles() {
-  const waiting = note("Asking the nodes…");
+  const waiting = note("Asking for the files…");
   byId("file-list").replaceChildren(waiting);
   const found = await query("files", { path: byId("file-path").value.trim() });
   // A newer search has begun.
@@ -60,7 +61,7 @@ async function searchFiles() {
     warnings(found),
     found.total > 0 && cardTable(["File", "User", "Access", "Lock", "Since", ""], found.files.map((file) => ({ cells: [
       [file.path.split("/").at(-1), h("small", {}, file.path)],
-      [file.user, h("small", {}, file.client ? `${file.client} on ${nodeName(file)}` : "disconnected")],
+      [file.user, h("small", {}, file.client ? `${file.client}${onNode(file)}` : "disconnected")],
       file.access,
       lockOf(file) || "none",
       file.opened_at && timeElement(file.opened_at),
@@ -73,7 +74,7 @@ async function searchFiles() {
 function nfsRow(each) {
   const free = () => openForm("free-locks", { subject: each.client, values: { client: each.client }, onDone: searchFiles });
   return { cells: [
-    [each.client, h("small", {}, `NFSv${each.version} on ${nodeName(each)}`)],
+    [each.client, h("small", {}, `NFSv${each.version}${onNode(each)}`)],
     `${each.opens ?? "unknown"}`,
     `${each.locks ?? "unknown"}`,
     each.files.join(", ") || "the server does not tell",

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-3.0-or-later
 // The verdict, what to repair, and the nodes with their addresses.
 
-import { MARKS, stateLabel, now, formatCompact, byId, pluralize, h, timeElement, withNodeNames, nodeName, show, formatDuration } from "./dom.js";
+import { MARKS, stateLabel, now, formatCompact, byId, isCluster, pluralize, h, timeElement, withNodeNames, nodeName, show, formatDuration } from "./dom.js";
 import { session } from "./session.js";
 
 // This many addresses of a node are shown at once: fewer if there are many nodes.
@@ -26,7 +26,7 @@ export function showVerdict(status) {
     byId("verdict"),
     h("h1", { class: level },
       h("span", { class: "mark", "aria-hidden": "true" }, MARKS[level]),
-      h("span", {}, h("b", {}, level), " ", headline(status.verdict), level !== "OK" && h("small", {}, summary(status)))),
+      h("span", {}, h("b", {}, level), " ", headline(status.verdict), level !== "OK" && isCluster() && h("small", {}, summary(status)))),
   );
   show(
     byId("findings"),
@@ -45,9 +45,12 @@ export function showVerdict(status) {
   );
 }
 
+// A single server may have public addresses, too.
+const showsAddresses = (status) => isCluster() || status.unserved_addresses.length > 0 || status.nodes[0].addresses.length > 0;
+
 export function showNodes(status, figures) {
   const lost = status.unserved_addresses;
-  const isCluster = status.nodes.length > 1;
+  const titles = [isCluster() ? "Node" : "Server", "State", ...(showsAddresses(status) ? ["Public addresses", "SMB clients"] : []), ""];
   show(
     byId("node-list"),
     lost.length
@@ -56,18 +59,17 @@ export function showNodes(status, figures) {
           addressList(lost, "lost", 8))
       : null,
     h("table", { class: "nodes", "data-key": "nodes" },
-      h("thead", {}, h("tr", {}, ["Node", "State", "Public addresses", "SMB clients", ""]
-        .map((title) => h("th", { scope: "col" }, title)))),
+      h("thead", {}, h("tr", {}, titles.map((title) => h("th", { scope: "col" }, title)))),
       h("tbody", {}, status.nodes.map((node) => nodeRow(node, figures?.[node.node], status)))),
   );
   show(byId("facts"),
-    mayAct()
+    mayAct() && isCluster()
       ? h("p", { class: "more", "data-key": "all" },
           status.nodes.some((node) => node.addresses.length) && h("button", { type: "button", "data-all": "distribute" }, "Distribute addresses…"),
           h("button", { type: "button", "data-all": "recover" }, "Run a recovery…"))
       : null,
-    isCluster || status.qualification ? renderQualification(status.qualification) : null,
-    status.quorum && (isCluster || status.quorum.waits) ? h("p", { class: "note" }, `To serve, nodes need ${withNodeNames(status.quorum.needed)}. `, withNodeNames(status.quorum.waits) ?? "") : null,
+    isCluster() || status.qualification ? renderQualification(status.qualification) : null,
+    status.quorum && (isCluster() || status.quorum.waits) ? h("p", { class: "note" }, `To serve, nodes need ${withNodeNames(status.quorum.needed)}. `, withNodeNames(status.quorum.waits) ?? "") : null,
     renderArbiter(status.quorum?.arbiter),
     status.notes.filter((note) => note !== status.qualification?.text).map((note) => h("p", { class: "note" }, `Note: ${withNodeNames(note)}.`)));
 }
@@ -135,20 +137,21 @@ function nodeRow(node, figures, status) {
   return h("tr", { "data-key": `node ${node.node}`, class: node.service },
     h("th", { scope: "row" },
       h("button", { type: "button", class: "name", "data-about": node.node, title: "Why it is in its state, and more" }, nodeName(node)),
-      node.is_leader ? h("span", { class: "badge", title: "It runs recoveries and distributes the addresses" }, "leader") : null,
-      h("small", { title: node.profile?.version ? `release ${node.profile.version}` : null }, node.name ? `node ${node.node}, ` : "", node.address)),
+      node.is_leader && isCluster() ? h("span", { class: "badge", title: "It runs recoveries and distributes the addresses" }, "leader") : null,
+      isCluster() && h("small", { title: node.profile?.version ? `release ${node.profile.version}` : null }, node.name ? `node ${node.node}, ` : "", node.address)),
     h("td", { "data-title": "State" },
       stateLabel(node.service, state.words),
       isDated ? h("small", {}, " since ", timeElement(node.since_at)) : null,
       node.taken_back_s ? h("small", {}, `, ban ends in ${formatDuration(node.taken_back_s)}`) : null,
       state.why ? h("p", { class: "why" }, withNodeNames(state.why)) : null),
-    h("td", { "data-title": "Public addresses" }, node.addresses.length ? addressList(node.addresses, node.node, addressesMax(status.nodes)) : h("small", {}, "none")),
-    h("td", { "data-title": "SMB clients", class: "number", title: "Connections to its public addresses" }, formatCompact(figures?.clients)),
+    showsAddresses(status) && h("td", { "data-title": "Public addresses" }, node.addresses.length ? addressList(node.addresses, node.node, addressesMax(status.nodes)) : h("small", {}, "none")),
+    showsAddresses(status) && h("td", { "data-title": "SMB clients", class: "number", title: "Connections to its public addresses" }, formatCompact(figures?.clients)),
     h("td", { class: "acts" },
       !mayAct() || (node.state.includes("DISCONNECTED") && session.role !== "administer") ? null
         : [
           isOut && h("button", { type: "button", "data-key": "resume", "data-act": "resume", "data-node": node.node, "aria-label": `Resume ${nodeName(node)}` }, "Resume"), " ",
-          h("button", { type: "button", "data-key": "menu", "data-menu": node.node, "aria-label": `Actions for ${nodeName(node)}` }, "Actions…")]));
+          // Each of them hands the node's clients to other nodes.
+          isCluster() && h("button", { type: "button", "data-key": "menu", "data-menu": node.node, "aria-label": `Actions for ${nodeName(node)}` }, "Actions…")]));
 }
 
 function addressList(addresses, key, limit) {

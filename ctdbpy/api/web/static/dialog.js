@@ -23,7 +23,7 @@ byId("ask").addEventListener("close", () => byId("ask").open || byId("ask-body")
 
 // Shows the dialog while a request runs. Returns the answer, or null if it has failed or the user has left.
 export async function loadDialog(title, request) {
-  const waiting = note("Asking the nodes…");
+  const waiting = note("Asking…");
   dialog(title, [waiting], []);
   const answer = await request.catch((error) => ({ error: error.message }));
   if (!waiting.isConnected || !byId("ask").open) return null;

@@ -69,11 +69,16 @@ function updateAttributes(old, node) {
 }
 
 // A table whose rows become cards on a phone. A row is { key, cells }; its first cell is its heading.
-export const cardTable = (titles, rows) =>
-  h("table", { class: "cards", "data-key": "table" },
+// A single server has no column "Node".
+export function cardTable(allTitles, rows) {
+  const shown = (items) => items.filter((_, index) => isCluster() || allTitles[index] !== "Node");
+  const titles = shown(allTitles);
+  const renderRow = (key, [heading, ...cells]) =>
+    h("tr", { "data-key": key }, h("th", { scope: "row" }, heading), cells.map((cell, index) => h("td", { "data-title": titles[index + 1] }, cell)));
+  return h("table", { class: "cards", "data-key": "table" },
     h("thead", {}, h("tr", {}, titles.map((title) => h("th", { scope: "col" }, title)))),
-    h("tbody", {}, rows.map(({ key, cells: [heading, ...cells] }) =>
-      h("tr", { "data-key": key }, h("th", { scope: "row" }, heading), cells.map((cell, index) => h("td", { "data-title": titles[index + 1] }, cell))))));
+    h("tbody", {}, rows.map((row) => renderRow(row.key, shown(row.cells)))));
+}
 
 export const MARKS = { OK: "✓", WARNING: "!", ERROR: "✕", MAINTENANCE: "◆", UNKNOWN: "?" };
 
@@ -101,7 +106,13 @@ export const nodeName = (node) => (node.name ? node.name : `node ${node.node}`);
 
 let names = new Map();
 
-export function setNodeNames(nodes) {
+let nodeCount = 0;
+
+// False on a single server, whose page leaves out all that only a cluster has.
+export const isCluster = () => nodeCount > 1;
+
+export function setNodes(nodes) {
+  nodeCount = nodes.length;
   names = new Map(nodes.filter((node) => node.name).map((node) => [String(node.node), node.name]));
 }
 

@@ -2,7 +2,7 @@
 // The Active Directory domain. Its state is not polled: the verdict reports a fault, and then the nodes are asked.
 
 import { formButton, openForm } from "./actions.js";
-import { byId, cardTable, h, nodeName, note, show, stateLabel, timeElement, withNodeNames } from "./dom.js";
+import { byId, cardTable, h, isCluster, nodeName, note, show, stateLabel, timeElement, withNodeNames } from "./dom.js";
 import { query } from "./session.js";
 
 const WORDS = { OK: "domain users can log in", WARNING: "needs attention", ERROR: "domain users cannot log in", UNKNOWN: "unknown" };
@@ -35,7 +35,7 @@ export function showDomain({ verdict, nodes }) {
         each.controller,
         each.checked_at && timeElement(each.checked_at),
       ] })))]
-    : note(answer ? withNodeNames(answer.error) ?? "The cluster is not a member of a domain." : "Asking the nodes…"));
+    : note(answer ? withNodeNames(answer.error) ?? `The ${isCluster() ? "cluster" : "server"} is not a member of a domain.` : "Asking for the domain…"));
 }
 
 const account = (required) => [
@@ -50,11 +50,11 @@ export const FORMS = {
     values: { realm: "this domain", name: "", password: "" },
     fields: [
       { name: "realm", label: "Domain", value: answer?.realm, required: true, help: "Its DNS name, such as ad.example.com." },
-      { name: "name", label: "Name of the cluster", value: answer?.name, required: true, help: "Clients connect to NAME.DOMAIN." },
+      { name: "name", label: `Name of the ${isCluster() ? "cluster" : "server"}`, value: answer?.name, required: true, help: "Clients connect to NAME.DOMAIN." },
       ...account(true),
-      { name: "dns_server", label: "DNS servers (optional)", value: [], help: "If the nodes do not use the domain's DNS yet." },
+      { name: "dns_server", label: "DNS servers (optional)", value: [], help: "If the domain's DNS is not in use yet." },
       { name: "ou", label: "Organizational unit (optional)" },
-      { name: "register_dns", label: "Keep the public addresses in the domain's DNS", value: !answer?.is_member || answer.registers_dns },
+      { name: "register_dns", label: `Keep the ${isCluster() ? "public " : ""}addresses in the domain's DNS`, value: !answer?.is_member || answer.registers_dns },
     ],
   }),
   "domain-leave": () => openForm("domain-leave", {

@@ -2,7 +2,7 @@
 // What happened. Events that follow each other closely are one incident. It opens into a table with a column for
 // each node and a row for each second. Titles and lanes show the verdict of that time, which the server supplies.
 
-import { MARKS, byId, formatClock, pluralize, h, timeElement, withNodeNames, nodeName, now, secondOf, show, formatDuration, svg } from "./dom.js";
+import { MARKS, byId, formatClock, isCluster, pluralize, h, timeElement, withNodeNames, nodeName, now, secondOf, show, formatDuration, svg } from "./dom.js";
 
 // A pause this long ends an incident, unless an error or the cluster's start goes on.
 const PAUSE_S = 5;
@@ -91,7 +91,10 @@ export function findIncidents(events, periods, now_ms) {
   return found.reverse().slice(0, INCIDENTS_MAX).map((each) => ({ ...each, ...summarize(each, spans) }));
 }
 
-const incidents = () => findIncidents(inOrder, periods, now());
+// A single server elects itself and recovers at each start, which tells its administrator nothing.
+const isShown = (event) => isCluster() || !["leader", "recovery"].includes(event.kind);
+
+const incidents = () => findIncidents(inOrder.filter(isShown), periods, now());
 
 const ERROR_LABELS = { storage: "Storage error", domain: "Domain error", script: "Service error" };
 const rank = (period) => ({ WARNING: 1, ERROR: 2 })[period?.level] ?? 0;
@@ -203,7 +206,7 @@ function showLanes(nodes, found) {
           return to > begin && svg("rect", { class: level, x: x(period.ms).toFixed(1), width: Math.max(2, x(to) - x(period.ms)).toFixed(1), y: (LANE - height) / 2, height },
             svg("title", {}, `${formatClock(period.ms)} ${withNodeNames(period.text)}`));
         })));
-  const lanes = [lane("service", "Service", (period) => period.level), nodes.map((node) => lane(node.node, nodeName(node), (period) => period.services[node.node]))];
+  const lanes = [lane("service", "Service", (period) => period.level), isCluster() && nodes.map((node) => lane(node.node, nodeName(node), (period) => period.services[node.node]))];
   show(byId("lanes"),
     h("p", { class: "range", "data-key": "range" },
       h("label", { for: "range" }, "The last "),

@@ -2,7 +2,7 @@
 // iSCSI LUNs, and the forms that add, grow and remove them.
 
 import { formButton, openForm } from "./actions.js";
-import { byId, cardTable, formatBytes, h, note, show, withNodeNames } from "./dom.js";
+import { byId, cardTable, formatBytes, h, isCluster, note, show, withNodeNames } from "./dom.js";
 import { suggestDirectories } from "./shares.js";
 
 // After an error, the rows of the last good answer stay.
@@ -28,7 +28,7 @@ export function showLuns() {
 export const FORMS = {
   "lun-add": () => openForm("lun-add", { staysOpen: true, fields: [
     { name: "target", label: "Target", required: true, suggest: () => [...new Set(list.luns.map((lun) => lun.target))], help: "Such as iqn.2026-11.com.example:mail. It is created if needed." },
-    { name: "file", label: "File", required: true, suggest: suggestDirectories, help: "On the cluster file system." },
+    { name: "file", label: "File", required: true, suggest: suggestDirectories, help: isCluster() ? "On the cluster file system." : undefined },
     { name: "size", label: "Size of a new file", help: "Such as 100G." },
     { name: "address", label: "Public address of a new target", help: "A single server needs none." },
     { name: "initiator", label: "Initiators", value: [], help: "Names, addresses or networks, with commas between them." },

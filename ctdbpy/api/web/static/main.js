@@ -6,7 +6,7 @@ import * as alerts from "./alerts.js";
 import * as changes from "./changes.js";
 import * as clients from "./clients.js";
 import { showNodes, showTitle, showVerdict } from "./cluster.js";
-import { byId, formatClock, setNodeNames, nodeName, setClock, h, show } from "./dom.js";
+import { byId, formatClock, isCluster, setNodes, nodeName, setClock, h, show } from "./dom.js";
 import * as domain from "./domain.js";
 import * as graphs from "./graphs.js";
 import * as incidents from "./incidents.js";
@@ -65,11 +65,12 @@ const HANDLERS = {
   },
   status(data) {
     status = data;
-    setNodeNames(status.nodes);
+    setNodes(status.nodes);
+    document.body.classList.toggle("cluster", isCluster());
     actions.updateState({ status });
     // Another node may see the cluster differently, for example if a cable is pulled.
     const own = status.nodes.find((node) => node.this_node);
-    byId("about").textContent = `as ${nodeName(own)} sees it · ${session.name} may ${session.role}`;
+    byId("about").textContent = `${isCluster() ? `as ${nodeName(own)} sees it · ` : ""}${session.name} may ${session.role}`;
   },
   alive(data) {
     setClock(data.at);
@@ -103,7 +104,7 @@ const HANDLERS = {
 };
 
 function showLost(why) {
-  const other = "The page tries again; 'ctdbctl page' on another node opens that node's view.";
+  const other = `The page tries again${isCluster() ? "; 'ctdbctl page' on another node opens that node's view" : ""}.`;
   const message = seenAt ? `What you see is from ${formatClock(seenAt)}. ${other} Reason: ${why}` : `${other} Reason: ${why}`;
   byId("stale").hidden = false;
   byId("stale").textContent = message;

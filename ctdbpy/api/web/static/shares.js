@@ -3,7 +3,7 @@
 
 import { accessButton, openAccess, renderChanges } from "./access.js";
 import { formButton, openForm } from "./actions.js";
-import { byId, cardTable, formatBytes, h, note, pluralize, show, stateLabel, svg, timeElement, withNodeNames } from "./dom.js";
+import { byId, cardTable, formatBytes, h, isCluster, note, pluralize, show, stateLabel, svg, timeElement, withNodeNames } from "./dom.js";
 import { query } from "./session.js";
 import { suggestUsers } from "./users.js";
 
@@ -20,7 +20,7 @@ export function setList(kind, answer) {
 const allRows = () => [...lists.shares.rows, ...lists.exports.rows];
 // The [homes] of a distribution's smb.conf has no directory, no space and no buttons.
 const isStockHomes = (row) => row.share?.toLowerCase() === "homes" && !row.is_managed && !row.path;
-const shownRows = (status) => allRows().filter((row) => status.nodes.length > 1 || !isStockHomes(row));
+const shownRows = () => allRows().filter((row) => isCluster() || !isStockHomes(row));
 const isComplete = () => Object.values(lists).every((list) => list.at);
 const placeholder = () => (Object.values(lists).some((list) => list.error) ? "Unknown" : "…");
 const percentUsed = (row) => Math.floor(100 * (1 - row.free_bytes / row.size_bytes));
@@ -41,13 +41,13 @@ export function stateOf(row, { verdict, nodes }) {
   if (general?.cause === "address_unserved") return { level: "ERROR", words: "partly served", why: withNodeNames(general.text) };
   if (general) return { level: "UNKNOWN", words: "may be failing", why: withNodeNames(general.text) };
   if (lists[row.share ? "shares" : "exports"].error) return { level: "UNKNOWN", words: "unknown", why };
-  if (row.is_checked === false) return { level: "", words: "not checked", why: "It has no directory of its own on the nodes." };
+  if (row.is_checked === false) return { level: "", words: "not checked", why: "It has no directory of its own." };
   return { level: why ? "WARNING" : "OK", words: "served", why };
 }
 
 // The tiles of the overview.
 export function served(status) {
-  const rows = shownRows(status);
+  const rows = shownRows();
   if (!rows.length) return { value: isComplete() ? "None yet" : placeholder() };
   const states = rows.map((row) => stateOf(row, status));
   const level = ["ERROR", "UNKNOWN"].find((each) => states.some((state) => state.level === each));
@@ -63,7 +63,7 @@ export function fullest() {
 }
 
 export function showShares(status) {
-  const rows = shownRows(status);
+  const rows = shownRows();
   const hasUnlistedHomes = allRows().some((row) => isStockHomes(row) && !row.problem && !rows.includes(row));
   show(byId("share-buttons"), formButton("share-add", "Add share…"), formButton("export-add", "Add NFS export…"), formButton("lun-add", "Add iSCSI LUN…"));
   show(byId("share-list"),
@@ -88,7 +88,7 @@ function renderRow(row, status) {
       && [formButton("share-grant", "Grant…", name), " ", formButton("share-revoke", "Revoke…", name)])],
     row.is_managed
       ? [formButton(`${kind}-set`, "Change…", name), " ", row.snapshots ? formButton(`${kind}-snapshot`, "Snapshot…", name) : null, " ",
-        row.share ? formButton("share-continuous", "Availability…", name) : null, " ", formButton(`${kind}-remove`, "Remove…", name)]
+        row.share && (isCluster() || row.is_continuous) ? formButton("share-continuous", "Availability…", name) : null, " ", formButton(`${kind}-remove`, "Remove…", name)]
       : [h("small", {}, "made by hand"), row.share && row.is_checked ? formButton("share-adopt", "Adopt…", name) : null],
   ] };
 }
@@ -121,7 +121,7 @@ export const suggestDirectories = (prefix) => choices("directories", { prefix })
 const suggestGroups = (part) => choices("groups", { part });
 const suggestNames = async (text) => [...suggestUsers(text), ...(await suggestGroups(text.replace(/^@/, ""))).map((each) => `@${each}`)];
 
-const PATH = { name: "path", label: "Directory", required: true, suggest: suggestDirectories, help: "On the cluster file system. It is created if needed." };
+const pathField = () => ({ name: "path", label: "Directory", required: true, suggest: suggestDirectories, help: `${isCluster() ? "On the cluster file system. " : ""}It is created if needed.` });
 const OWNERS = [
   { name: "owner", label: "Owner (optional)" },
   { name: "group", label: "Group that can write (optional)", suggest: suggestGroups, help: "Owner and group apply to a new or empty directory." },
@@ -148,7 +148,7 @@ const shareFields = (row) => [
     ...(row.share ? [] : OWNERS),
     { name: "allow", label: "Who else may connect", value: row.allow, suggest: suggestNames, help: "This grants no access to files." },
     { name: "read_only", label: "Read-only", value: row.is_read_only },
-    { name: "write_through", label: "Write through", value: row.writes_through, help: "No acknowledged write is lost with a node. Writes are slower." },
+    { name: "write_through", label: "Write through", value: row.writes_through, help: "No acknowledged write is lost in a power failure. Writes are slower." },
     { name: "guest", label: "Admit guests, without a password", value: row.admits_guests },
     { name: "hosts_allow", label: "Only these clients", value: row.hosts_allow, help: "Addresses or networks, such as 192.0.2.0/24; or ALL." },
     { name: "hidden", label: "Hidden in the list of shares", value: !row.is_browseable },
@@ -166,7 +166,7 @@ const exportFields = (row) => [
   { title: "Kerberos, versions and groups", fields: [
     { name: "sec", label: "Security", value: row.sec, suggest: () => ["sys", "krb5", "krb5i", "krb5p"], help: "krb5p encrypts, and needs a domain. sys turns Kerberos off." },
     { name: "versions", label: "Version of NFS", value: row.versions?.join(","), help: "3, 4 or all." },
-    ...(row.path ? [{ name: "manage_gids", label: "The nodes look up each user's groups", value: row.manage_gids ?? false }] : []),
+    ...(row.path ? [{ name: "manage_gids", label: "The server looks up each user's groups", value: row.manage_gids ?? false }] : []),
   ] },
   { title: "Quota and snapshots", fields: storageFields(row) },
 ];
@@ -174,7 +174,7 @@ const exportFields = (row) => [
 export const FORMS = {
   "share-add": () => openForm("share-add", {
     staysOpen: true,
-    fields: [{ name: "share", label: "Name", required: true }, PATH, ...shareFields(NEW_SHARE)],
+    fields: [{ name: "share", label: "Name", required: true }, pathField(), ...shareFields(NEW_SHARE)],
     // Without the tick, the cluster chooses by what the directory has.
     convert: (entries) => shareEntries({ ...entries, no_acls: entries.no_acls || undefined }),
   }),
@@ -209,7 +209,7 @@ export const FORMS = {
       : "this turns it on: open files and locks will survive the loss of a node. For the first such share smbd restarts, which ends all SMB connections",
   }),
   "share-remove": (share) => openForm("share-remove", { subject: share, values: { share } }),
-  "export-add": () => openForm("export-add", { staysOpen: true, fields: [PATH, ...OWNERS, ...exportFields({ clients: [], is_read_only: false, root_squash: true, privileged_port: true })] }),
+  "export-add": () => openForm("export-add", { staysOpen: true, fields: [pathField(), ...OWNERS, ...exportFields({ clients: [], is_read_only: false, root_squash: true, privileged_port: true })] }),
   "export-set": (path) => openForm("export-set", {
     staysOpen: true, subject: path, values: { path },
     fields: exportFields(lists.exports.rows.find((row) => row.is_managed && row.path === path)),

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-3.0-or-later
 // What protects the data: whether a lost node can be fenced, and whether the databases are healthy.
 
-import { byId, pluralize, h, timeElement, withNodeNames, nodeName, show } from "./dom.js";
+import { byId, isCluster, pluralize, h, timeElement, withNodeNames, nodeName, show } from "./dom.js";
 
 const table = (label, titles, rows) =>
   h("div", { class: "wide", tabindex: "0", role: "group", "aria-label": label },
@@ -25,7 +25,7 @@ export function showDatabases({ databases }) {
   const damaged = databases.filter((each) => each.health !== "OK").length;
   show(byId("database-list"), databases.length
     ? h("details", { "data-key": `damaged ${damaged}`, open: damaged > 0 },
-      h("summary", {}, `${pluralize(databases.length, "database")} on this node: `, state(!damaged, damaged ? `${damaged} unhealthy` : "healthy")),
+      h("summary", {}, `${pluralize(databases.length, "database")}${isCluster() ? " on this node" : ""}: `, state(!damaged, damaged ? `${damaged} unhealthy` : "healthy")),
       table("Databases", ["Name", "Kind", "Health"], databases.map((each) =>
         h("tr", {}, h("th", { scope: "row" }, each.name), h("td", {}, [each.kind, ...each.modes].join(", ")), h("td", {}, state(each.health === "OK", each.health))))))
     : h("p", { class: "note" }, "No database is attached."));
