@@ -19,7 +19,7 @@ from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.jobs import Job, Outcome
 from ctdbpy.services.smb import configuration_cache
 from ctdbpy.services.storage import mount_watcher
-from ctdbpy.services.system import backup, maintenance, nightly_backup, risks
+from ctdbpy.services.system import api_server, backup, maintenance, nightly_backup, risks
 
 
 def _watch_address(event: ScriptEvent) -> None:
@@ -49,6 +49,7 @@ JOBS: Final[dict[Job, JobFunction]] = {
     previous_versions.JOB: previous_versions.follow_schedules,
     configuration_cache.JOB: configuration_cache.refresh,
     risks.JOB: risk_survey.survey,
+    api_server.JOB: api_server.ensure_listening,
     health.JOB: health.check_in_background,
     keytabs.JOB: keytabs.update,
     backup.JOB: backup.back_up_if_due,

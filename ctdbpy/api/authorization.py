@@ -9,6 +9,7 @@ missed a revocation allows only the role `view`.
 from __future__ import annotations
 
 import asyncio
+import hmac
 import logging
 import time
 from collections.abc import Callable, Iterable, Mapping
@@ -20,10 +21,12 @@ from typing import Final
 from ctdbpy.admin.access.grants import (
     CertificateAuthority,
     Grant,
+    SharedCertificate,
     get_or_create_ca,
     hash_token,
     parse_ca,
     parse_grants,
+    parse_shared_certificate,
 )
 from ctdbpy.admin.access.replica import Replica, update_replica
 from ctdbpy.admin.commands.definition import Role
@@ -44,7 +47,6 @@ _RELOAD_DELAY_S: Final = 0.1
 _STALE_S: Final = 10.0
 #: A caller waits this long for a reload, and is then checked against the cached grants.
 _RELOAD_WAIT_S: Final = 5.0
-_POLL_S: Final = 2.0
 _DAEMON_TIMEOUT_S: Final = 10.0
 
 
@@ -92,6 +94,8 @@ class Authenticator:
         self._reloading: asyncio.Task[None] | None = None
         #: When the last finished reload began, and the last one that found the grants current.
         self._loaded_s = self._current_s = float("-inf")
+        #: When the last reload without an error began.
+        self._answered_s = float("-inf")
         self._last_error = ""
 
     async def authorize(
@@ -173,6 +177,15 @@ class Authenticator:
 
     # -- the replica ----------------------------------------------------------------------------------
 
+    @property
+    def replica(self) -> Replica:
+        return self._replica
+
+    @property
+    def unanswered_s(self) -> float:
+        """For how long the replica could not be reloaded."""
+        return time.monotonic() - self._answered_s
+
     async def has_quorum(self) -> bool:
         """True if this node is in touch with the part of the cluster that may serve."""
         try:
@@ -202,11 +215,16 @@ class Authenticator:
     def browser_ca(self) -> CertificateAuthority | None:
         return parse_ca(self._replica.records, for_browsers=True)
 
-    async def poll(self) -> None:
-        """Follow the grants until cancelled, so that they are recent when an outage begins."""
-        while True:
-            await self.refresh()
-            await asyncio.sleep(_POLL_S)
+    def shared_certificate(self) -> SharedCertificate | None:
+        return parse_shared_certificate(self._replica.records)
+
+    def session_secret(self) -> bytes | None:
+        """The secret with which all nodes sign the sessions of browsers. It derives from the cluster's CA."""
+        try:
+            ca = parse_ca(self._replica.records)
+        except (ValueError, TypeError):  # Root's links have to work with a damaged record, too.
+            return None
+        return hmac.digest(ca.key.encode(), b"web UI sessions", "sha256") if ca else None
 
     async def refresh(self, max_age_s: float = GRANT_CACHE_S) -> None:
         """Reload the grants if they are older than this. Concurrent callers share one reload."""
@@ -231,7 +249,7 @@ class Authenticator:
         try:
             replica = await asyncio.get_running_loop().run_in_executor(self._thread, read)
             grants: Mapping[str, Grant] = {each.mark: each for each in parse_grants(replica.records)}
-            self._last_error = ""
+            self._answered_s, self._last_error = started_s, ""
         except (CtdbpyError, ValueError, TypeError) as error:  # The last two: a damaged record.
             if str(error) != self._last_error:
                 log.warning("cannot reload the grants: %s", error)

@@ -1,8 +1,9 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """`ctdbpy-api`: the gRPC API and the web UI of this node's cluster, an ordinary client of the daemon.
 
-Both listen on Unix sockets for root. On the network they listen only if `--listen` names an address, and then
-with TLS 1.3 for callers with credentials. docs/reference/api.md explains how to use the API.
+Both listen on Unix sockets for root. On the network they listen only after `ctdbctl page --open`, or if
+`--listen` names an address, and then with TLS 1.3 for callers with credentials. docs/reference/api.md
+explains how to use the API.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ import logging
 import os
 import signal
 import sys
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from contextlib import AsyncExitStack, closing, suppress
 from logging.handlers import WatchedFileHandler
 from pathlib import Path
@@ -22,9 +23,9 @@ from typing import Final
 import grpc
 
 from ctdbpy.admin.access.grants import AUDIT_LOG, CertificateAuthority
-from ctdbpy.admin.access.login_links import PAGE_SOCKET
 from ctdbpy.admin.commands import daemons
 from ctdbpy.admin.remote.channels import PORT
+from ctdbpy.api import network_port
 from ctdbpy.api.admission import STREAMS_MAX
 from ctdbpy.api.authorization import Authenticator
 from ctdbpy.api.command_runner import CommandRunner
@@ -37,6 +38,7 @@ from ctdbpy.client.tasks import until_one_ends
 from ctdbpy.config.paths import Paths
 from ctdbpy.errors import ClientError, CtdbpyError, HostError
 from ctdbpy.host.unix_socket import ListeningSocket
+from ctdbpy.services.system.api_server import PAGE_SOCKET
 from ctdbpy.services.system.host import host_names
 from ctdbpy.store.tdb import robust_mutexes_supported
 from ctdbpy.wire.text import printable
@@ -109,12 +111,14 @@ class ApiServer:
         self._path.unlink(missing_ok=True)
 
     async def serve_network(
-        self, endpoints: Iterable[tuple[str, int]], page: Path, site_certificate: SiteCertificate | None
+        self, endpoints: Sequence[tuple[str, int]], page: Path, site_certificate: SiteCertificate | None
     ) -> None:
         """Serve callers with credentials on the network, until cancelled. Raises HostError.
 
-        page: The Unix socket of the web UI, for browsers.
+        endpoints: These are open whatever the cluster's setting says. page: The Unix socket of the web UI.
         """
+        if not endpoints:
+            await network_port.wait_until_wanted(self.authenticator)
         ca = await self._wait_for_ca()
         backends = {b"h2": str(self._path), b"http/1.1": str(page)}
         names = await asyncio.to_thread(host_names)
@@ -122,7 +126,7 @@ class ApiServer:
             for host, port in endpoints:
                 await proxy.listen(host, port)
                 log.info("listening on %s port %d, with TLS 1.3", host, port)
-            await self.authenticator.poll()
+            await network_port.follow_setting(self.authenticator, proxy)
 
     async def _has_daemon(self) -> bool:
         try:
@@ -195,12 +199,9 @@ async def _serve(args: argparse.Namespace, daemon_socket: str, run_dir: Path) ->
             WebServer(runner, link_validator(run_dir), authenticator=server.authenticator)
         )
         await page.listen(listener.socket)
-        if args.listen:
-            await until_one_ends(
-                server.serve_network(args.listen, run_dir / PAGE_SOCKET, certificate), stop.wait()
-            )
-        else:
-            await stop.wait()
+        await until_one_ends(
+            server.serve_network(args.listen or (), run_dir / PAGE_SOCKET, certificate), stop.wait()
+        )
 
 
 class _EscapingFormatter(logging.Formatter):

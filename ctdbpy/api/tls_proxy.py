@@ -15,13 +15,21 @@ import logging
 import socket
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
 from OpenSSL import SSL, crypto
 
-from ctdbpy.admin.access.grants import CertificateAuthority, browser_hosts, constrained_ca, issue_certificate
+from ctdbpy.admin.access.grants import (
+    CertificateAuthority,
+    SharedCertificate,
+    browser_hosts,
+    constrained_ca,
+    issue_certificate,
+)
 from ctdbpy.admin.remote.channels import SERVER_NAME
 from ctdbpy.api.admission import CONNECTIONS_MAX, Admission, Peer
 from ctdbpy.api.authorization import Authenticator
@@ -88,6 +96,14 @@ class SiteCertificate:
         return context
 
 
+@dataclass(slots=True, eq=False)
+class Listener:
+    """One endpoint of the proxy, and the connections that it has accepted. server: None when it is closed."""
+
+    server: asyncio.Server | None = None
+    connections: set[asyncio.WriteTransport] = field(default_factory=set)
+
+
 class TlsProxy:
     """The TLS listeners.
 
@@ -113,40 +129,73 @@ class TlsProxy:
         self._names = names
         self._site_certificate = site_certificate
         #: By CA and local address. Browsers require the address in the certificate, and public ones move.
-        self._contexts: dict[tuple[CertificateAuthority, str], SSL.Context] = {}
+        self._contexts: dict[tuple[CertificateAuthority, str, SharedCertificate | None], SSL.Context] = {}
         self._renew_at_s = 0.0
-        self._servers: list[asyncio.Server] = []
+        self._listeners: list[Listener] = []
         self._admission = Admission()
 
-    async def listen(self, host: str, port: int) -> None:
-        """Begin to listen. Raises HostError."""
+    async def listen(self, host: str | None, port: int) -> Listener:
+        """Begin to listen; without a host, on all addresses. Raises HostError."""
+        listener = Listener()
+        serve = partial(self._serve, listener)
         try:
-            self._servers.append(await asyncio.start_server(self._serve, host, port))
+            # With SO_REUSEPORT, an address of `--listen` and the cluster's setting can have the same port.
+            listener.server = await asyncio.start_server(
+                serve, host, port, reuse_port=True, start_serving=False
+            )
+            await listener.server.start_serving()
         except OSError as error:
-            raise HostError(f"cannot listen on {host} port {port}: {error.strerror}") from error
+            self._close(listener)
+            where = host or "all addresses,"
+            raise HostError(f"cannot listen on {where} port {port}: {error.strerror}") from error
+        self._listeners.append(listener)
+        return listener
+
+    def stop_listening(self, listener: Listener) -> None:
+        """Close an endpoint, and the connections that have come through it."""
+        self._listeners.remove(listener)
+        self._close(listener)
+        for transport in tuple(listener.connections):
+            transport.abort()
 
     def close(self) -> None:
         """Stop listening."""
-        while self._servers:
-            self._servers.pop().close()
+        while self._listeners:
+            self._close(self._listeners.pop())
 
-    def _context(self, ca: CertificateAuthority, address: str) -> SSL.Context:
+    def _close(self, listener: Listener) -> None:
+        if listener.server is not None:
+            listener.server.close()
+            listener.server = None
+
+    def _context(
+        self, ca: CertificateAuthority, address: str, shared: SharedCertificate | None = None
+    ) -> SSL.Context:
         now_s = asyncio.get_running_loop().time()
         if now_s >= self._renew_at_s or len(self._contexts) >= CONNECTIONS_MAX:
             self._contexts.clear()
             self._renew_at_s = now_s + RENEW_S
-        if (ca, address) not in self._contexts:
-            self._contexts[ca, address] = self._new_context(ca, address)
-        return self._contexts[ca, address]
+        if (ca, address, shared) not in self._contexts:
+            certificate, key = self._certificate(ca, address, shared)
+            self._contexts[ca, address, shared] = self._new_context(certificate, key, address)
+        return self._contexts[ca, address, shared]
 
-    def _new_context(self, ca: CertificateAuthority, address: str) -> SSL.Context:
-        expires = datetime.now(UTC) + timedelta(days=CERTIFICATE_DAYS)
+    def _certificate(
+        self, ca: CertificateAuthority, address: str, shared: SharedCertificate | None
+    ) -> tuple[str, str]:
+        """A certificate of this CA and its key: the shared one if it fits, or else a new one."""
+        now = datetime.now(UTC)
         if ca == self._ca:
             name, hosts = socket.gethostname(), [*self._names, address]
         else:
             # Some verifiers apply name constraints to the common name, too.
             name, hosts = SERVER_NAME, browser_hosts(ca, self._names, address)
-        certificate, key = issue_certificate(ca, name, expires, for_server=True, hosts=hosts)
+        if shared is not None and shared.is_usable(ca, hosts, now + timedelta(seconds=RENEW_S)):
+            return shared.certificate, shared.key
+        expires = now + timedelta(days=CERTIFICATE_DAYS)
+        return issue_certificate(ca, name, expires, for_server=True, hosts=hosts)
+
+    def _new_context(self, certificate: str, key: str, address: str) -> SSL.Context:
         context = SSL.Context(SSL.TLS_SERVER_METHOD)
         context.set_min_proto_version(SSL.TLS1_3_VERSION)
         context.use_certificate(crypto.load_certificate(crypto.FILETYPE_PEM, certificate.encode()))
@@ -171,12 +220,18 @@ class TlsProxy:
             connection.set_context(self._site_certificate.context())
         else:
             ca = self._authenticator.browser_ca() or self._placeholder_ca
-            connection.set_context(self._context(ca, address))
+            connection.set_context(self._context(ca, address, self._authenticator.shared_certificate()))
         return b"http/1.1"
 
     # -- one connection -------------------------------------------------------------------------------
 
-    async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def _serve(
+        self, listener: Listener, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+    ) -> None:
+        if listener.server is None:  # It was accepted just before the close.
+            writer.transport.abort()
+            return
+        listener.connections.add(writer.transport)
         peer = Peer(str((writer.get_extra_info("peername") or ("?",))[0]))
         self._admission.add(peer)
         try:
@@ -184,6 +239,7 @@ class TlsProxy:
         except (OSError, SSL.Error, TimeoutError) as error:
             log.debug("connection from %s ended: %r", peer.address, error)
         finally:
+            listener.connections.discard(writer.transport)
             self._admission.remove(peer)
             writer.transport.abort()
         if peer.evicted.is_set():

@@ -1690,6 +1690,17 @@ ALERT_WITHOUT_URL: Final = _code(
     subject="receiver",
 )
 
+_section("The web UI")
+
+WEB_UI_NOT_SERVED: Final = _code(
+    "web_ui_not_served",
+    _WARNING,
+    "the web UI is not served on port {port}{error:: }",
+    "'ctdbctl page --open' is in force, but this node's ctdbpy-api does not listen. Another program may have "
+    "the port, or the server may still be that of an older release.",
+    "see 'journalctl -u ctdbpy-api' on that node, and restart that unit",
+)
+
 _section("The host")
 
 DISK_USAGE_HIGH: Final = _code(

@@ -385,7 +385,7 @@ class Bed:
         self.cluster.install_programs(host)
 
     def _install_units(self, host: str) -> None:
-        """Wait for the end of a node's boot, and give it its firewall and the daemon's unit."""
+        """Wait for the end of a node's boot, and give it its firewall and the package's units."""
         self.lab.wait_for(host, "systemctl is-active multi-user.target")
         units = self.lab.path(host, systemd.UNITS)
         environ = dict(self._environ)
@@ -394,6 +394,11 @@ class Bed:
             text = text.replace("/usr/bin/ctdbpyd", f"{sys.executable} -m ctdbpy.daemon")
             (units / "ctdbpyd.service").write_text(text, encoding="utf-8")
             environ |= {"PYTHONPATH": str(_TREE), "PATH": host_init.ENVIRONMENT["PATH"]}
+            text = (_TREE / "etc/ctdbpy-api.service").read_text(encoding="utf-8")
+            text = text.replace("/usr/bin/ctdbpy-api", f"{sys.executable} -P -m ctdbpy.api.server")
+            # The tree may lie in a home directory.
+            text = text.replace("ProtectHome=yes", f'Environment="PYTHONPATH={_TREE}"')
+            (units / "ctdbpy-api.service").write_text(text, encoding="utf-8")
         lines = "".join(f'Environment="{name}={value}"\n' for name, value in environ.items())
         # Without systemd, Samba's servers inherit the daemon's environment.
         for name in (self.unit_name, "smbd", "winbind"):

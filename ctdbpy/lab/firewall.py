@@ -25,7 +25,7 @@ table inet filter {
         meta l4proto { icmp, ipv6-icmp } accept
         ip saddr $nodes meta l4proto { tcp, udp } th dport 4379 accept
         ip saddr $nodes tcp dport 22 accept
-        tcp dport { 445, 2049, 3260 } accept
+        tcp dport { 445, 2049, 3260, 4380 } accept
         meta l4proto { tcp, udp } th dport $nfs3 accept
     }
     chain forward {

@@ -54,6 +54,7 @@ SUBJECTS: Final = {
     "settings": "ctdbpy.services.system.settings",
     "shares": "ctdbpy.services.smb.share_list",
     "api": "ctdbpy.services.system.api_database",
+    "api_server": "ctdbpy.services.system.api_server",
     "smbd": "ctdbpy.services.smb.smbd",
     "snapshots": "ctdbpy.services.nas.previous_versions",
     "space": "ctdbpy.services.storage.space",

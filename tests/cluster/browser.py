@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Debian's Chromium without a window, controlled by its DevTools protocol. It only reaches this host."""
+"""Debian's Chromium without a window, controlled by its DevTools protocol. It reaches no other site."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import os
 import shutil
 import subprocess
 import tempfile
-from collections.abc import Coroutine
+from collections.abc import Coroutine, Sequence
 from pathlib import Path
 from typing import Any, Self, TypeVar
 
@@ -20,21 +20,29 @@ from ctdbpy.client.tasks import spawn
 from ctdbpy.lab import wait_until
 
 LIMIT_S = 20.0
+_START_LIMIT_S = 90.0
 T = TypeVar("T")
 
-#: The first group stops what Chromium sends by itself. No name is looked up, and only this host is reached.
+#: The first group stops what Chromium sends by itself.
 _OPTIONS = (
     *("--disable-background-networking", "--disable-component-update", "--disable-sync", "--disable-quic"),
-    "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE localhost, EXCLUDE 127.0.0.1",
     *("--headless", "--disable-gpu", "--no-first-run", "--hide-scrollbars", "--disable-dev-shm-usage"),
     "--remote-debugging-port=0",
 )
 
 
 class Browser:
-    """One tab. `log` has what the page wrote to its console, and errors such as breaches of its policy."""
+    """One tab. `log` has what the page wrote to its console, and errors such as breaches of its policy.
 
-    def __init__(self, width: int = 1280, height: int = 900) -> None:
+    No name is looked up, and only this host and the `addresses` are reached.
+    trusts: a CA in PEM, which it imports. Otherwise it has the certificates of this user.
+    """
+
+    def __init__(
+        self, width: int = 1280, height: int = 900, *, addresses: Sequence[str] = (), trusts: str = ""
+    ) -> None:
+        self._hosts = ["localhost", "127.0.0.1", *addresses]
+        self._ca = trusts
         self.log: list[str] = []
         self._size = width, height
         self._loop = asyncio.new_event_loop()
@@ -48,14 +56,20 @@ class Browser:
         assert program is not None, "chromium is missing: ./dev setup installs it"
         # The browser's own sandbox refuses to work for root.
         root = ["--no-sandbox"] if os.geteuid() == 0 else []
-        argv = [program, *_OPTIONS, *root, f"--user-data-dir={self._folder.name}", "about:blank"]
-        self._process = subprocess.Popen(argv, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+        rules = ", ".join(["--host-resolver-rules=MAP * ~NOTFOUND", *(f"EXCLUDE {e}" for e in self._hosts)])
+        argv = [program, *_OPTIONS, rules, *root, f"--user-data-dir={self._folder.name}", "about:blank"]
+        environ = {**os.environ, "HOME": self._home_with_ca()} if self._ca else None
+        self._process = subprocess.Popen(
+            argv, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, env=environ
+        )
         try:
             ports = Path(self._folder.name, "DevToolsActivePort")
             wait_until(
-                "the browser listens", lambda: ports.exists() and "\n" in ports.read_text(), timeout_s=LIMIT_S
+                "the browser listens",
+                lambda: ports.exists() and "\n" in ports.read_text(),
+                timeout_s=_START_LIMIT_S,
             )
-            self._run(self._open(ports.read_text().splitlines()[0]))
+            self._run(self._open(ports.read_text().splitlines()[0]), _START_LIMIT_S)
         except BaseException:
             self.__exit__()
             raise
@@ -69,6 +83,14 @@ class Browser:
         self._loop.run_until_complete(self._loop.shutdown_asyncgens())
         self._loop.close()
         self._folder.cleanup()
+
+    def _home_with_ca(self) -> str:
+        store = Path(self._folder.name, "home/.pki/nssdb")
+        store.mkdir(parents=True)
+        certutil = ["certutil", "-d", f"sql:{store}"]
+        subprocess.run([*certutil, "-N", "--empty-password"], check=True)
+        subprocess.run([*certutil, "-A", "-a", "-n", "nas", "-t", "C,,"], input=self._ca.encode(), check=True)
+        return str(store.parents[1])
 
     # -- what a person does ------------------------------------------------------------------------------
 

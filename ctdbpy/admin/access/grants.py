@@ -46,6 +46,9 @@ _CA_LIFETIME_DAYS: Final = 3650
 _BACKDATE: Final = timedelta(hours=1)
 _CA_KEY: Final = b"authority"
 _BROWSER_CA_KEY: Final = b"browser-ca"
+_SHARED_CERTIFICATE_KEY: Final = b"browser-certificate"
+#: It outlasts the login that is made with it. No browser refuses this lifetime.
+_SHARED_CERTIFICATE_DAYS: Final = 397
 _DNS_NAME: Final = re.compile(r"([a-z0-9][a-z0-9-]{0,62}\.){0,20}[a-z][a-z0-9-]{0,62}")
 _CA_KEY_USAGE: Final = x509.KeyUsage(
     digital_signature=False,
@@ -87,6 +90,25 @@ class CertificateAuthority:
     key: str
 
 
+@dataclass(frozen=True, slots=True)
+class SharedCertificate:
+    """The certificate that all nodes show to browsers, with its key and its CA's certificate, all in PEM.
+
+    A user who has not imported the CA accepts one certificate. Another one would fail after a failover.
+    """
+
+    certificate: str
+    key: str
+    issuer: str
+    hosts: tuple[str, ...]
+    ends_at: str
+
+    def is_usable(self, ca: CertificateAuthority, hosts: Sequence[str], until: datetime) -> bool:
+        """Whether it can stand in for a new certificate of this CA for these hosts."""
+        is_valid = self.issuer == ca.certificate and until < datetime.fromisoformat(self.ends_at)
+        return is_valid and set(hosts) <= set(self.hosts)
+
+
 def find_grants(cluster: Cluster) -> tuple[Grant, ...]:
     """List the grants that this node knows, sorted by name. Raises ClientError."""
     return parse_grants(update_replica(cluster.connection, Replica()).records)
@@ -104,9 +126,18 @@ def parse_ca(records: Mapping[bytes, bytes], *, for_browsers: bool = False) -> C
     return CertificateAuthority(**json.loads(stored)) if stored else None
 
 
+def parse_shared_certificate(records: Mapping[bytes, bytes]) -> SharedCertificate | None:
+    if not (stored := records.get(_SHARED_CERTIFICATE_KEY)):
+        return None
+    fields = json.loads(stored)
+    return SharedCertificate(
+        fields["certificate"], fields["key"], fields["issuer"], tuple(fields["hosts"]), fields["ends_at"]
+    )
+
+
 def get_or_create_ca(cluster: Cluster) -> CertificateAuthority:
     """Return the cluster's CA, creating it on first use. Raises ClientError."""
-    with _transaction(cluster) as transaction:
+    with transaction_of(cluster) as transaction:
         stored = transaction.fetch(_CA_KEY)
         if stored:
             return CertificateAuthority(**json.loads(stored))
@@ -122,6 +153,16 @@ def grant(
 
     Raises ClientError.
     """
+    new_grant, credentials = create_grant(cluster, name, role, days, with_token=with_token)
+    with transaction_of(cluster) as transaction:
+        store_grant(transaction, new_grant)
+    return new_grant, credentials
+
+
+def create_grant(
+    cluster: Cluster, name: str, role: Role, days: int, *, with_token: bool
+) -> tuple[Grant, Credentials]:
+    """A grant and its credentials, which count only after `store_grant`. Raises ClientError."""
     if not name or not name.isprintable() or "/" in name or len(name) > 64:
         raise ClientError(f"cannot grant a role to {name!r}: use up to 64 printable characters, without '/'")
     signer = get_or_create_ca(cluster)
@@ -142,9 +183,14 @@ def grant(
         now.isoformat(timespec="seconds"),
         expires.isoformat(timespec="seconds"),
     )
-    with _transaction(cluster) as transaction:
-        transaction.store(_record_key(new_grant), json.dumps(asdict(new_grant)).encode())
     return new_grant, credentials
+
+
+def store_grant(transaction: Transaction, entry: Grant) -> bytes:
+    """Returns the key of its record."""
+    key = _record_key(entry)
+    transaction.store(key, json.dumps(asdict(entry)).encode())
+    return key
 
 
 def revoke(cluster: Cluster, name: str) -> int:
@@ -153,13 +199,14 @@ def revoke(cluster: Cluster, name: str) -> int:
     if not revoked:
         known = ", ".join(dict.fromkeys(each.name for each in find_grants(cluster))) or "none"
         raise ClientError(f"cannot revoke '{name}': there is no such grant; there are {known}")
-    with _transaction(cluster) as transaction:
+    with transaction_of(cluster) as transaction:
         for each in revoked:
             transaction.store(_record_key(each), b"")
     return len(revoked)
 
 
-def _transaction(cluster: Cluster) -> Transaction:
+def transaction_of(cluster: Cluster) -> Transaction:
+    """A transaction on the API's database. Raises ClientError."""
     require_active(cluster.connection, "change grants or CAs")
     try:
         return Transaction(cluster.connection, attach(cluster.connection, DATABASE, DbFlag.PERSISTENT))
@@ -181,12 +228,13 @@ def hash_token(token: str) -> str:
 # -- certificates -------------------------------------------------------------------------------------
 
 
-def cluster_names(cluster: Cluster) -> list[str]:
+def cluster_names(cluster: Cluster, nodes: Sequence[int] | None = None) -> list[str]:
     """The names and addresses of all nodes, the public addresses, and the cluster's name in its domain.
 
-    Raises ClientError if a node does not answer: a CA cannot be extended later.
+    nodes: Ask only these. Raises ClientError if a node does not answer: a CA cannot be extended later.
     """
-    nodes = [node.pnn for node in cluster.nodes() if not node.flags & NodeFlag.DELETED]
+    if nodes is None:
+        nodes = [node.pnn for node in cluster.nodes() if not node.flags & NodeFlag.DELETED]
     results, errors = run_on_nodes(cluster.connection, nodes, names_and_addresses)
     for pnn, error in errors.items():
         raise ClientError(f"cannot find the names of node {pnn}: {error}; give the names of the web UI")
@@ -200,9 +248,29 @@ def cluster_names(cluster: Cluster) -> list[str]:
 def create_browser_ca(cluster: Cluster, names: Sequence[str]) -> CertificateAuthority:
     """Replace the CA for browsers with a `constrained_ca`. Raises ClientError."""
     ca = constrained_ca(names)
-    with _transaction(cluster) as transaction:
-        transaction.store(_BROWSER_CA_KEY, json.dumps(asdict(ca)).encode())
+    with transaction_of(cluster) as transaction:
+        store_browser_ca(transaction, ca)
     return ca
+
+
+def store_browser_ca(transaction: Transaction, ca: CertificateAuthority) -> None:
+    transaction.store(_BROWSER_CA_KEY, json.dumps(asdict(ca)).encode())
+
+
+def store_shared_certificate(
+    transaction: Transaction, ca: CertificateAuthority, hosts: Sequence[str]
+) -> None:
+    """Issue the certificate of all nodes: for these hosts, and each name and address that the CA lists."""
+    names = set(hosts)
+    for each in permitted_names(ca):
+        if isinstance(each, str):
+            names.add(each)
+        elif each.num_addresses == 1:
+            names.add(str(each.network_address))
+    ends = datetime.now(UTC) + timedelta(days=_SHARED_CERTIFICATE_DAYS)
+    certificate, key = issue_certificate(ca, SERVER_NAME, ends, for_server=True, hosts=sorted(names))
+    shared = SharedCertificate(certificate, key, ca.certificate, tuple(sorted(names)), ends.isoformat())
+    transaction.store(_SHARED_CERTIFICATE_KEY, json.dumps(asdict(shared)).encode())
 
 
 def constrained_ca(names: Sequence[str]) -> CertificateAuthority:
@@ -241,6 +309,16 @@ def permitted_names(ca: CertificateAuthority) -> list[str | IPv4Network | IPv6Ne
     extensions = x509.load_pem_x509_certificate(ca.certificate.encode()).extensions
     subtrees = extensions.get_extension_for_class(x509.NameConstraints).value.permitted_subtrees or ()
     return [each.value for each in subtrees if each.value != SERVER_NAME]
+
+
+def can_sign_for(ca: CertificateAuthority, host: str) -> bool:
+    """Whether a CA for browsers gives each node a certificate for this name or address."""
+    permitted = permitted_names(ca)
+    try:
+        address = ip_address(host)
+    except ValueError:
+        return host in permitted
+    return any(address in each for each in permitted if not isinstance(each, str))
 
 
 def browser_hosts(ca: CertificateAuthority, host_names: Sequence[str], address: str) -> list[str]:

@@ -17,11 +17,11 @@ from pathlib import Path
 from typing import Final
 
 from ctdbpy.errors import ClientError
+from ctdbpy.services.system.api_server import PAGE_SOCKET as PAGE_SOCKET  # Promised under this name.
 
 #: A link has to be used within this time.
 LINK_LIFETIME_S: Final = 600.0
-#: The web UI's socket and the directory of token files, both beside the daemon's socket.
-PAGE_SOCKET: Final = "page.socket"
+#: The directory of token files, beside the daemon's socket.
 _DIRECTORY: Final = "page.links"
 
 

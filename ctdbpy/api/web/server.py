@@ -21,6 +21,7 @@ import asyncio
 import hashlib
 import json
 import logging
+import secrets
 import socket
 import time
 from collections.abc import Awaitable, Callable, Mapping
@@ -85,16 +86,16 @@ _HEADERS: Final = {
 #: Where the current request comes from. It is noted at once, because the browser may disconnect.
 _ADDRESS: Final[ContextVar[str]] = ContextVar("address")
 
-#: Validates a token. Returns its user and a function that checks for revocation, or None if invalid.
-TokenValidator = Callable[[str], Awaitable[tuple[WebUser, Callable[[], bool]] | None]]
+#: Validates a token. Returns its user, or None if it is invalid.
+TokenValidator = Callable[[str], Awaitable[WebUser | None]]
 
 
 def link_validator(run_dir: Path) -> TokenValidator:
     """Accepts the links of `ctdbctl page`. run_dir: the directory of the daemon's socket."""
 
-    async def check(token: str) -> tuple[WebUser, Callable[[], bool]] | None:
+    async def check(token: str) -> WebUser | None:
         found = redeem_link(run_dir, token)
-        return None if found is None else (WebUser(found[0], Role[found[1].upper()]), lambda: True)
+        return None if found is None else WebUser(found[0], Role[found[1].upper()])
 
     return check
 
@@ -110,18 +111,18 @@ class WebServer:
         commands: CommandRunner,
         check: TokenValidator,
         *,
-        name: str | None = None,
         authenticator: Authenticator | None = None,
     ) -> None:
         self._authenticator = authenticator
         self._commands = commands
         self._validate_token = check
         self._sessions = Sessions()
+        if authenticator is not None:
+            self._sessions = Sessions(authenticator.session_secret, authenticator.is_valid)
+        #: Only this process knows its tasks, so a browser has to notice when another one answers.
+        self._server_id = secrets.token_hex(8)
         self._live = LiveFeed(commands)
         self._actions = ActionRunner(commands, self._live.publish_tasks)
-        # Cookies are not scoped by port. Nodes that are tunneled to different ports of localhost therefore
-        # need different cookie names.
-        self._cookie = f"ctdbpy-{hashlib.sha256((name or socket.gethostname()).encode()).hexdigest()[:8]}"
         self._files = dict(_files())
         self._runner = web.AppRunner(self._application(), access_log=None, auto_decompress=False)
         self._feed_task: asyncio.Task[None] | None = None
@@ -180,11 +181,11 @@ class WebServer:
             return _error(409, str(error))
         if found is None:
             return _error(401, "this link or token is not valid, or no longer; 'ctdbctl page' prints another")
-        session = self._sessions.create(found[0], time.monotonic(), found[1])
+        session = self._sessions.create(found, time.time())
         audit.info("%s: logged in to the web UI", _caller(session.user))
         response = web.json_response({"key": session.key})
         response.set_cookie(
-            self._cookie,
+            _cookie_name(request),
             session.cookie,
             max_age=int(SESSION_LIFETIME_S),
             httponly=True,
@@ -193,7 +194,7 @@ class WebServer:
         )
         return response
 
-    async def _find_user(self, token: str) -> tuple[WebUser, Callable[[], bool]] | None:
+    async def _find_user(self, token: str) -> WebUser | None:
         """Like a `TokenValidator`. Raises ClientError if the grants cannot be read."""
         found, authenticator = await self._validate_token(token), self._authenticator
         if found is not None or authenticator is None:
@@ -203,7 +204,7 @@ class WebServer:
             caller = await authenticator.authenticate(grant_id, "token", _ADDRESS.get())
         except Unauthenticated:
             return None
-        return WebUser(caller.name, caller.role, has_grant=True), lambda: authenticator.is_valid(grant_id)
+        return WebUser(caller.name, caller.role, grant_id)
 
     @web.middleware
     async def _identify(self, request: web.Request, handler: Handler) -> web.StreamResponse:
@@ -219,13 +220,13 @@ class WebServer:
             CALLER.set(_caller(user))
             if peer:
                 peer.trust()
-            if user.has_grant and self._authenticator is not None:
+            if user.grant_id and self._authenticator is not None:
                 await self._authenticator.refresh()
         return await handler(request)
 
     def _require_current_grant(self, user: WebUser) -> None:
         """Raise HTTPConflict if the user's grant may have been revoked without this node's knowledge."""
-        if user.has_grant and self._authenticator is not None:
+        if user.grant_id and self._authenticator is not None:
             caller = CALLER.get()
             assert caller is not None
             try:
@@ -242,13 +243,13 @@ class WebServer:
     async def _log_out(self, request: web.Request) -> web.Response:
         self._sessions.end(self._session(request))
         response = web.json_response({})
-        response.del_cookie(self._cookie)
+        response.del_cookie(_cookie_name(request))
         return response
 
     def _session(self, request: web.Request) -> WebSession:
         """The session of a request. Raises HTTPUnauthorized."""
-        cookie, key = request.cookies.get(self._cookie, ""), request.headers.get(KEY_HEADER, "")
-        session = self._sessions.find(cookie, key, time.monotonic())
+        cookie, key = request.cookies.get(_cookie_name(request), ""), request.headers.get(KEY_HEADER, "")
+        session = self._sessions.find(cookie, key, time.time())
         if session is None:
             why = "Your session has ended." if key else ""
             raise web.HTTPUnauthorized(text=json.dumps({"error": why}), content_type="application/json")
@@ -270,11 +271,12 @@ class WebServer:
                     {
                         "session": {"name": user.name, "role": user.role.name.lower()},
                         "actions": describe_actions(user.role),
+                        "server": self._server_id,
                     },
                 )
             )
             async for payload in self._live.subscribe():
-                if self._sessions.find(session.cookie, session.key, time.monotonic()) is None:
+                if self._sessions.find(session.cookie, session.key, time.time()) is None:
                     break
                 async with asyncio.timeout(WRITE_TIMEOUT_S):
                     await response.write(payload)
@@ -338,8 +340,12 @@ class WebServer:
         user = self._session(request).user
         self._require_current_grant(user)
         by = user.name if _ADDRESS.get() == ROOT.address else f"{user.name} at {_ADDRESS.get()}"
+        body = await _json(request)
+        # The request may be a retry of one that the last node has carried out before a failover.
+        if body.get("server", self._server_id) != self._server_id:
+            return _error(409, "another server answers now; check whether this was done before you retry")
         try:
-            task = self._actions.start(await _json(request), user.role, by)
+            task = self._actions.start(body, user.role, by)
         except NotAllowed as error:
             return _error(403, str(error))
         except InvalidAction as error:
@@ -349,6 +355,12 @@ class WebServer:
 
 def _caller(user: WebUser) -> Caller:
     return Caller(user.name, user.role, _ADDRESS.get(), "the web UI")
+
+
+def _cookie_name(request: web.Request) -> str:
+    """Cookies are not scoped by port, but tunnels to different nodes differ only in their port."""
+    origin = request.headers.get("Host", "").encode(errors="replace")
+    return f"ctdbpy-{hashlib.sha256(origin).hexdigest()[:8]}"
 
 
 def _files() -> Mapping[str, tuple[str, bytes, str]]:

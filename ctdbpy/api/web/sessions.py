@@ -4,11 +4,16 @@
 A session has two secrets, and each request needs both. Scripts cannot read the cookie. The web UI keeps the
 key, and sends it in a header that other pages cannot set. Browsers send a cookie to every port of a host, so
 on the loopback a program of another user may see it. It does not see the key.
+
+The cookie says who has logged in, and until when. The key is the cookie's signature. So no server stores a
+session, and the session of a grant goes on when another node takes over the public address.
 """
 
 from __future__ import annotations
 
+import base64
 import hmac
+import json
 import secrets
 from collections.abc import Callable
 from dataclasses import dataclass, field
@@ -18,57 +23,86 @@ from ctdbpy.admin.commands.definition import Role
 
 #: A session ends after this time, however much it is used.
 SESSION_LIFETIME_S: Final = 12 * 3600.0
-#: Above this limit, a login evicts the oldest session.
-SESSIONS_MAX: Final = 200
+#: Above this limit, the oldest logout is forgotten.
+LOGOUTS_MAX: Final = 10_000
 
 
 @dataclass(frozen=True, slots=True)
 class WebUser:
-    """The name and role of a logged-in user. has_grant: false after a login with one of root's links."""
+    """The name and role of a logged-in user. grant_id: "" after a login with one of root's links."""
 
     name: str
     role: Role
-    has_grant: bool = False
+    grant_id: str = ""
 
 
 @dataclass(frozen=True, slots=True)
 class WebSession:
-    """One browser that has logged in. is_valid: whether its token is still accepted."""
+    """One browser that has logged in."""
 
     user: WebUser
-    expires_s: float
     cookie: str = field(repr=False)
     key: str = field(repr=False)
-    is_valid: Callable[[], bool] = lambda: True
 
 
 class Sessions:
-    """All sessions of this process. They end with it."""
+    """Makes and checks sessions. Times are those of the wall clock, which the nodes share.
 
-    def __init__(self) -> None:
-        #: By cookie, the oldest first.
-        self._sessions: dict[str, WebSession] = {}
+    Args:
+        cluster_secret: Returns the secret of all nodes, if this one has it. It signs the sessions of grants.
+            Those of links end with this process.
+        is_granted: Whether the grant with this id is still valid.
+    """
 
-    def create(self, user: WebUser, now_s: float, is_valid: Callable[[], bool] = lambda: True) -> WebSession:
+    def __init__(
+        self,
+        cluster_secret: Callable[[], bytes | None] = lambda: None,
+        is_granted: Callable[[str], bool] = lambda _grant_id: False,
+    ) -> None:
+        self._cluster_secret = cluster_secret
+        self._is_granted = is_granted
+        self._own_secret = secrets.token_bytes(32)
+        #: The keys of sessions that have logged out here, the oldest first.
+        self._ended: dict[str, None] = {}
+
+    def create(self, user: WebUser, now_s: float) -> WebSession:
         """Begin a session for a browser that has shown a valid token."""
-        session = WebSession(
-            user, now_s + SESSION_LIFETIME_S, secrets.token_urlsafe(32), secrets.token_urlsafe(32), is_valid
-        )
-        self._sessions[session.cookie] = session
-        while len(self._sessions) > SESSIONS_MAX:
-            del self._sessions[next(iter(self._sessions))]
-        return session
+        # Nodes of different releases read this: add fields, and never rename one.
+        fields = {
+            "name": user.name,
+            "role": user.role.name,
+            "grant": user.grant_id,
+            "expires_s": now_s + SESSION_LIFETIME_S,
+            "nonce": secrets.token_urlsafe(32),
+        }
+        cookie = base64.urlsafe_b64encode(json.dumps(fields).encode()).decode().rstrip("=")
+        secret = self._cluster_secret() if user.grant_id else None
+        return WebSession(user, cookie, _sign(secret or self._own_secret, cookie))
 
     def find(self, cookie: str, key: str, now_s: float) -> WebSession | None:
         """The session with both secrets, if it has not ended."""
-        session = self._sessions.get(cookie)
-        if session is None or not hmac.compare_digest(session.key.encode(), key.encode(errors="replace")):
+        if key in self._ended:
             return None
-        if now_s >= session.expires_s or not session.is_valid():
-            del self._sessions[cookie]
+        is_own = _is_signature(key, self._own_secret, cookie)
+        if not is_own and not _is_signature(key, self._cluster_secret(), cookie):
             return None
-        return session
+        fields = json.loads(base64.urlsafe_b64decode(f"{cookie}=="))
+        user = WebUser(fields["name"], Role[fields["role"]], fields["grant"])
+        is_valid = self._is_granted(user.grant_id) if user.grant_id else is_own
+        return WebSession(user, cookie, key) if is_valid and now_s < fields["expires_s"] else None
 
     def end(self, session: WebSession) -> None:
-        """Log out."""
-        self._sessions.pop(session.cookie, None)
+        """Log out. Other nodes do not learn of it, but the browser forgets both secrets."""
+        self._ended[session.key] = None
+        if len(self._ended) > LOGOUTS_MAX:
+            del self._ended[next(iter(self._ended))]
+
+
+def _sign(secret: bytes, cookie: str) -> str:
+    return hmac.new(secret, cookie.encode(errors="replace"), "sha256").hexdigest()
+
+
+def _is_signature(key: str, secret: bytes | None, cookie: str) -> bool:
+    if not secret:
+        return False
+    return hmac.compare_digest(_sign(secret, cookie).encode(), key.encode(errors="replace"))

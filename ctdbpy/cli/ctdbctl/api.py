@@ -55,7 +55,7 @@ def grant(session: Session, name: str, role: str, days: int, token: bool, output
         session.confirm(f"'{file}' will be overwritten, and it holds no credentials for the API")
     with session.cluster() as cluster:
         new_grant, credentials = grants.grant(cluster, name, Role[role.upper()], days, with_token=token)
-    _audit(f"granted role {role} to '{name}' until {new_grant.ends_at}")
+    audit(f"granted role {role} to '{name}' until {new_grant.ends_at}")
     comment = f"API of a ctdbpy cluster: {name}, role {role}, until {new_grant.ends_at}"
     try:
         # Create the file with mode 0600, so that other users can never read it.
@@ -108,7 +108,7 @@ def revoke(session: Session, name: str) -> None:
     session.confirm(f"{name} can no longer use the API")
     with session.cluster() as cluster:
         count = grants.revoke(cluster, name)
-    _audit(f"revoked the grants of '{name}'")
+    audit(f"revoked the grants of '{name}'")
     session.done(f"{name} can no longer use the API ({count} grant{'s' if count > 1 else ''} ended)")
 
 
@@ -131,7 +131,7 @@ def browser_ca(session: Session, names: tuple[str, ...], renew: bool) -> None:
             if renew or not names:
                 names += tuple(grants.cluster_names(cluster))
             ca = grants.create_browser_ca(cluster, names)
-            _audit(f"created a CA for browsers, for {', '.join(names)}")
+            audit(f"created a CA for browsers, for {', '.join(names)}")
     valid_for = [str(each) for each in grants.permitted_names(ca)]
     if not session.as_json:
         print_note(f"this CA can sign only for {', '.join(valid_for)}")
@@ -147,7 +147,7 @@ def _is_unrelated_file(file: Path) -> bool:
     return os.path.isfile(file)
 
 
-def _audit(text: str) -> None:
+def audit(text: str) -> None:
     """Append a line to this node's audit log, whether or not ctdbpy-api runs."""
     paths = Paths.from_environment(os.environ)
     path = paths.var / "api-audit.log" if paths.test_mode else grants.AUDIT_LOG

@@ -39,7 +39,7 @@ _COMMANDS: Final = {
     "close": ("clients", "Close an open file by force."),
     "events": ("why", "Show what happened to nodes, and who changed the NAS."),
     "top": ("top.command", "Show live cluster activity."),
-    "page": ("page", "Print a login link for the web UI."),
+    "page": ("page", "Log in to the web UI, or open it to the network."),
     "node": ("node.group", "Nodes: states, draining, roles, counters, running commands."),
     "ip": ("ip.group", "Public addresses, their interfaces and connections."),
     "share": ("share", "SMB shares."),

@@ -75,16 +75,26 @@ def listeners_by_port(ports: Iterable[int], net: Path = _PROC_NET) -> dict[int, 
 
 def is_listener(pid: int, net: Path = _PROC_NET) -> bool:
     """Whether a process listens on a TCP port. False if it has exited."""
-    listening = set()
+    return bool(listening_endpoints(pid, net))
+
+
+def listening_endpoints(pid: int, net: Path = _PROC_NET) -> list[tuple[str, int]]:
+    """The addresses and TCP ports on which a process listens. Empty if it has exited."""
+    listening: dict[str, str] = {}
     for name in ("tcp", "tcp6"):
         # sl local_address rem_address st tx_queue:rx_queue tr:tm->when retrnsmt uid timeout inode
         rows = (line.split() for line in _read(net / name).splitlines())
-        listening |= {f"socket:[{row[9]}]" for row in rows if len(row) > 9 and row[3] == _TCP_LISTEN}
+        listening |= {f"socket:[{row[9]}]": row[1] for row in rows if len(row) > 9 and row[3] == _TCP_LISTEN}
     try:
         files = os.listdir(f"/proc/{pid}/fd")
     except OSError:
-        return False
-    return any(_readlink(f"/proc/{pid}/fd/{file}") in listening for file in files)
+        return []
+    found = []
+    for file in files:
+        if local := listening.get(_readlink(f"/proc/{pid}/fd/{file}")):
+            address, _, port = local.partition(":")
+            found.append((_decode_address(address), int(port, 16)))
+    return found
 
 
 def _readlink(link: str) -> str:

@@ -3,7 +3,10 @@
 
 from __future__ import annotations
 
+import json
 import os
+from collections.abc import Mapping
+from dataclasses import asdict, dataclass
 from typing import Final
 
 from ctdbpy.client import local_copies
@@ -15,6 +18,32 @@ from ctdbpy.wire.records import SEQNUM_KEY
 
 DATABASE: Final = "ctdbpy_api.tdb"
 GRANT_PREFIX: Final = b"grant/"
+PORT_KEY: Final = b"port"
+
+
+@dataclass(frozen=True, slots=True)
+class PortSetting:
+    """What `ctdbctl page --open` has stored.
+
+    port: All nodes serve the web UI and the API on it; 0 if it is closed.
+    logins: The keys of the grants that end when it is closed.
+    """
+
+    port: int = 0
+    logins: tuple[str, ...] = ()
+
+    def encode(self) -> bytes:
+        return json.dumps(asdict(self)).encode()
+
+
+def parse_port_setting(records: Mapping[bytes, bytes]) -> PortSetting:
+    """The setting among the database's records. A missing or damaged record opens nothing."""
+    try:
+        fields = json.loads(records[PORT_KEY])
+        port, logins = fields["port"], tuple(map(str, fields["logins"]))
+    except (KeyError, TypeError, ValueError):
+        return PortSetting()
+    return PortSetting(port if type(port) is int and 0 < port < 65536 else 0, logins)
 
 
 def read_local_copy(connection: Connection) -> dict[bytes, bytes]:
@@ -24,10 +53,10 @@ def read_local_copy(connection: Connection) -> dict[bytes, bytes]:
 
 @action("api.grants", script="00.ctdb", needs_trust=False)
 def export_grants(_event: ScriptEvent) -> dict[str, str]:
-    """The grants and the sequence number, with keys and values in hexadecimal. They contain no secret."""
+    """The grants, the port's setting and the sequence number, in hexadecimal. They contain no secret."""
     with Connection(Paths.from_environment(os.environ).socket) as connection:
         return {
             key.hex(): value.hex()
             for key, value in read_local_copy(connection).items()
-            if key == SEQNUM_KEY or key.startswith(GRANT_PREFIX)
+            if key in (SEQNUM_KEY, PORT_KEY) or key.startswith(GRANT_PREFIX)
         }

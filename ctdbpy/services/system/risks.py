@@ -23,6 +23,7 @@ from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.jobs import Job
 from ctdbpy.services.runtime.script_database import Record
 from ctdbpy.services.smb import configuration_cache
+from ctdbpy.services.system import api_server
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.records import db_id_of
 
@@ -36,6 +37,7 @@ def run(event: ScriptEvent) -> None:
     """Handle `monitor`."""
     jobs.follow(event, JOB)
     jobs.check_agent(event)  # Each health check of 00.ctdb comes here.
+    api_server.follow(event)
 
 
 def inputs(event: ScriptEvent) -> int:

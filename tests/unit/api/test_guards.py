@@ -246,14 +246,8 @@ def test_the_logs_have_all_arguments_and_refusals_but_no_trace_of_a_password(api
 
 
 @pytest.mark.long
-def test_chromium_accepts_the_ca_for_browsers(api, browser_ca, tmp_path, monkeypatch):
-    store = tmp_path / ".pki/nssdb"
-    store.mkdir(parents=True)
-    certutil = ["certutil", "-d", f"sql:{store}"]
-    subprocess.run([*certutil, "-N", "--empty-password"], check=True)
-    subprocess.run([*certutil, "-A", "-a", "-n", "nas", "-t", "C,,"], input=browser_ca.encode(), check=True)
-    monkeypatch.setenv("HOME", str(tmp_path))
-    with Browser() as browser:
+def test_chromium_accepts_the_ca_for_browsers(api, browser_ca):
+    with Browser(trusts=browser_ca) as browser:
         for host in ("127.0.0.1", "localhost"):
             assert "errorText" not in browser.call("Page.navigate", url=f"https://{host}:{api.port}/")
 

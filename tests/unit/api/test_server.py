@@ -78,7 +78,7 @@ def api(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Api]:
 
 
 @contextmanager
-def running_api(folder: Path, *options: str) -> Iterator[Api]:
+def running_api(folder: Path, *options: str, listens_at_once: bool = True) -> Iterator[Api]:
     net, port = own_network()
     daemon = Daemon(folder / "n0", [f"{net}.1"], 0, port).start()
     with socket.socket() as probe:
@@ -88,7 +88,8 @@ def running_api(folder: Path, *options: str) -> Iterator[Api]:
         server = subprocess.Popen(
             [
                 *(sys.executable, "-P", "-m", "ctdbpy.api.server", "--audit-log", folder / "audit"),
-                *("--listen", f"127.0.0.1:{port}", *options),
+                *(("--listen", f"127.0.0.1:{port}") if listens_at_once else ()),
+                *options,
             ],
             env={**os.environ, "CTDB_TEST_MODE": "1", "CTDB_BASE": str(daemon.base)},
             stderr=errors,
@@ -96,6 +97,8 @@ def running_api(folder: Path, *options: str) -> Iterator[Api]:
 
     def listens() -> bool:
         assert server.poll() is None, (folder / "stderr").read_text()
+        if not listens_at_once:
+            return (daemon.base / "run/api.socket").exists()
         return "listening on" in (folder / "stderr").read_text()
 
     try:

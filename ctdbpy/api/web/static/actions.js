@@ -25,6 +25,22 @@ export function updateState(values) {
   for (const task of state.tasks) if (task.state !== "running") awaited.get(task.id)?.(task);
 }
 
+// The id of the server process that the page follows.
+let server = null;
+
+const RESULT_UNKNOWN = "Another server answers now, which does not know the result. Check it before you retry.";
+
+// After a failover or a restart, the new server knows nothing of the last one's tasks.
+export function setServer(id) {
+  if (id === server) return;
+  server = id;
+  const lost = state.tasks.filter((task) => task.state === "running")
+    .map((task) => ({ ...task, state: "unknown", progress: RESULT_UNKNOWN, at: new Date(now()).toISOString() }));
+  failed = [...lost, ...failed];
+  state = { ...state, tasks: [] };
+  for (const done of awaited.values()) done({ state: "unknown", progress: RESULT_UNKNOWN });
+}
+
 const nodeOf = (number) => state.status.nodes.find((node) => node.node === number);
 
 export function menu(number) {
@@ -155,7 +171,7 @@ export async function openForm(name, { subject, values = {}, fields = [], hint, 
       if (staysOpen) result.replaceChildren(h("progress", { "aria-label": "running" }));
       else byId("ask").close();
       const task = await submit(name, { ...values, ...entries });
-      result.textContent = task.state === "failed" ? withNodeNames(task.progress) : "";
+      result.textContent = task.state === "done" ? "" : withNodeNames(task.progress);
       result.scrollIntoView({ block: "nearest" });
       if (task.state === "done" && button.isConnected) byId("ask").close();
       if (task.state === "done") onDone?.();
@@ -224,7 +240,7 @@ let failed = [];
 // Starts an action, and returns its task when it has ended.
 async function submit(action, values) {
   const id = [...crypto.getRandomValues(new Uint8Array(16))].map((byte) => byte.toString(16).padStart(2, "0")).join("");
-  const body = { id, action, ...values };
+  const body = { id, action, ...values, server };
   const ended = new Promise((done) => awaited.set(id, done));
   try {
     await send(body);
@@ -240,7 +256,7 @@ async function submit(action, values) {
   }
 }
 
-// If the connection breaks, the request may have arrived. A retry with the same id is safe.
+// If the connection breaks, the request may have arrived. A retry with the same id is safe: another server refuses it.
 async function send(body) {
   for (let tries = 1; ; tries++) {
     try {
@@ -256,7 +272,7 @@ const dismissed = new Set();
 export const dismiss = (id) => dismissed.add(id);
 
 export function showTasks() {
-  const limits = { running: Infinity, done: DONE_MS, failed: FAILED_MS };
+  const limits = { running: Infinity, done: DONE_MS, failed: FAILED_MS, unknown: FAILED_MS };
   const shown = [...failed, ...state.tasks].filter((task) => !dismissed.has(task.id) && now() - Date.parse(task.at) < limits[task.state]).slice(0, SHOWN_MAX);
   show(byId("tasks"), shown.length
     ? h("ul", { class: "tasks" }, shown.map((task) =>

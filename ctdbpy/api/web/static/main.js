@@ -62,6 +62,7 @@ function showOverview() {
 const HANDLERS = {
   hello(data) {
     Object.assign(session, data.session, { actions: data.actions });
+    actions.setServer(data.server);
   },
   status(data) {
     status = data;

@@ -161,6 +161,7 @@ def test_an_order_is_carried_out_once_and_shown(daemon: Daemon) -> None:
 WRONG = [
     ({}, 400, "a request needs an id"),
     ({**ORDER, "action": "explode"}, 400, "there is no action 'explode'"),
+    ({**ORDER, "server": "the one before a failover"}, 409, "another server answers now"),
     ({**ORDER, "node": "0"}, 400, "'disable' needs 'node'"),
     ({**ORDER, "node": True}, 400, "'disable' needs 'node'"),
     ({**ORDER, "action": "drain", "force": "yes"}, 400, "'drain' needs 'force'"),

@@ -4,54 +4,71 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Collection
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
 from ctdbpy.admin.access.login_links import LINK_LIFETIME_S, make_link, redeem_link
 from ctdbpy.admin.commands.definition import Role
-from ctdbpy.api.web.sessions import SESSION_LIFETIME_S, SESSIONS_MAX, Sessions, WebUser
+from ctdbpy.api.web.sessions import SESSION_LIFETIME_S, Sessions, WebUser
 from ctdbpy.errors import ClientError
 
-GRANT = WebUser("root", Role.OPERATE)
+LINK = WebUser("root", Role.OPERATE)
+GRANT = WebUser("änna", Role.VIEW, "mark")
 
 
-def test_a_request_needs_cookie_and_key() -> None:
-    sessions = Sessions()
-    one, other = sessions.create(GRANT, 0), sessions.create(GRANT, 0)
-    assert sessions.find(one.cookie, one.key, 1) is one
+def node(secret: bytes | None = b"cluster", grants: Collection[str] = ("mark",)) -> Sessions:
+    return Sessions(lambda: secret, grants.__contains__)
+
+
+@pytest.mark.parametrize("user", [LINK, GRANT])
+def test_a_request_needs_cookie_and_key(user: WebUser) -> None:
+    sessions = node()
+    one, other = sessions.create(user, 0), sessions.create(user, 0)
+    assert sessions.find(one.cookie, one.key, 1) == one
     for cookie, key in (
         (one.cookie, other.key),
         (one.cookie, ""),
         ("", one.key),
+        ("", ""),
         ("ü", "ü"),
         (one.key, one.cookie),
+        (sessions.create(replace(user, role=Role.ADMINISTER), 0).cookie, one.key),
     ):
         assert sessions.find(cookie, key, 1) is None
 
 
 def test_a_session_ends_by_time_by_logout_and_with_its_grant() -> None:
-    sessions = Sessions()
-    old = sessions.create(GRANT, 0)
-    assert sessions.find(old.cookie, old.key, SESSION_LIFETIME_S - 1) is old
+    grants = {"mark"}
+    sessions = node(grants=grants)
+    old = sessions.create(LINK, 0)
+    assert sessions.find(old.cookie, old.key, SESSION_LIFETIME_S - 1) == old
     assert sessions.find(old.cookie, old.key, SESSION_LIFETIME_S) is None
     left = sessions.create(GRANT, 0)
     sessions.end(left)
     assert sessions.find(left.cookie, left.key, 0) is None
-    stands = [True]
-    revoked = sessions.create(GRANT, 0, lambda: stands[0])
-    assert sessions.find(revoked.cookie, revoked.key, 0) is revoked
-    stands[0] = False
+    revoked = sessions.create(GRANT, 0)
+    assert sessions.find(revoked.cookie, revoked.key, 0) == revoked
+    grants.clear()
     assert sessions.find(revoked.cookie, revoked.key, 0) is None
 
 
-def test_the_oldest_session_ends_if_there_are_too_many() -> None:
-    sessions = Sessions()
-    first, second = sessions.create(GRANT, 0), sessions.create(GRANT, 0)
-    for _ in range(SESSIONS_MAX - 1):
-        sessions.create(GRANT, 0)
-    assert sessions.find(first.cookie, first.key, 0) is None
-    assert sessions.find(second.cookie, second.key, 0) is second
+def test_only_the_session_of_a_grant_goes_on_at_another_node_of_the_same_cluster() -> None:
+    granted, linked = node().create(GRANT, 0), node().create(LINK, 0)
+    assert node().find(granted.cookie, granted.key, 1) == granted
+    assert node().find(granted.cookie, granted.key, SESSION_LIFETIME_S) is None
+    assert node().find(linked.cookie, linked.key, 1) is None
+    for other in (node(b"another cluster"), node(None), node(grants=())):
+        assert other.find(granted.cookie, granted.key, 1) is None
+
+
+def test_a_node_without_the_clusters_secret_keeps_its_sessions_to_itself() -> None:
+    sessions = node(None)
+    session = sessions.create(GRANT, 0)
+    assert sessions.find(session.cookie, session.key, 1) == session
+    assert node(None).find(session.cookie, session.key, 1) is None
 
 
 def test_a_link_works_once_and_for_ten_minutes(tmp_path: Path) -> None:

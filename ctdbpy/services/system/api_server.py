@@ -1,0 +1,127 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Keeps `ctdbpy-api` running on this node while `ctdbctl page --open` is in force.
+
+The server reads that setting itself, and opens and closes its port. So this module only starts it. It does
+not enable the unit: nothing stays behind on a node after a close, or after the way back to an older release.
+"""
+
+from __future__ import annotations
+
+import socket
+import sys
+from collections.abc import Iterable, Sequence
+from typing import Any, Final
+
+from ctdbpy.client.connection import Connection
+from ctdbpy.client.nodes import Cluster, active
+from ctdbpy.conditions import codes
+from ctdbpy.errors import ClientError, ServiceError
+from ctdbpy.host.unix_socket import peer_credentials
+from ctdbpy.services.runtime import addresses, commands, configured, jobs, service_control
+from ctdbpy.services.runtime.actions import action
+from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.services.runtime.jobs import Job, Outcome
+from ctdbpy.services.system.api_database import DATABASE, parse_port_setting, read_local_copy
+from ctdbpy.waiting import attempts
+from ctdbpy.wire.constants import RecoveryMode, RunState
+from ctdbpy.wire.controls import Control
+from ctdbpy.wire.records import db_id_of
+
+UNIT: Final = "ctdbpy-api"
+#: The web UI's socket, beside the daemon's.
+PAGE_SOCKET: Final = "page.socket"
+#: On a busy host, the server needs this long to load gRPC.
+START_TIMEOUT_S: Final = 60.0
+_POLL_INTERVAL_S: Final = 0.5
+_DAEMON_TIMEOUT_S: Final = 5.0
+_ALL_ADDRESSES: Final = ("0.0.0.0", "::")
+
+
+def _inputs(event: ScriptEvent) -> object:
+    with _connect(event) as connection:
+        return connection.try_ask(Control.GET_DB_SEQNUM, db_id_of(DATABASE)), _server_pid(event)
+
+
+JOB: Final = Job("api-server", timeout_s=3 * START_TIMEOUT_S, inputs=_inputs, retry_s=10, retry_max_s=120)
+
+
+def follow(event: ScriptEvent) -> None:
+    """Offer the job at a health check. A cluster that has never used the API pays nothing for it."""
+    if any((event.state / "persistent-databases").glob(f"{DATABASE}.*")):
+        jobs.follow(event, JOB)
+
+
+def ensure_listening(event: ScriptEvent) -> Outcome:
+    """The job: if the port is to be open, start the server, and report if it does not listen."""
+    port = _wanted_port(event)
+    if port is None:
+        return Outcome(None, needs_retry=True)
+    if not port:
+        return Outcome()
+    try:
+        if _server_pid(event) is None:
+            _start(event)
+    except ServiceError as error:
+        return Outcome([codes.WEB_UI_NOT_SERVED(port=port, error=error)], needs_retry=True)
+    # Poll, because the kernel does not report when another process begins to listen.
+    for _ in attempts(_POLL_INTERVAL_S, START_TIMEOUT_S):
+        if port in open_ports(_endpoints(event)):
+            return Outcome()
+    # The setting may have changed during the wait.
+    conditions = [codes.WEB_UI_NOT_SERVED(port=port, error="")] if _wanted_port(event) == port else None
+    return Outcome(conditions, needs_retry=True)
+
+
+@action("api_server.endpoints", script="00.ctdb", needs_trust=False)
+def endpoints(event: ScriptEvent, *, runs_job: bool = False) -> list[tuple[str, int]]:
+    """The addresses and TCP ports on which this node's server listens. runs_job: also trigger the job."""
+    if runs_job:
+        jobs.trigger(event, JOB)
+    return _endpoints(event)
+
+
+def open_ports(listening: Iterable[Sequence[Any]]) -> set[int]:
+    """The ports of those `endpoints` that are for all addresses of a host."""
+    return {port for address, port in listening if address in _ALL_ADDRESSES}
+
+
+def _wanted_port(event: ScriptEvent) -> int | None:
+    """0 if it is closed. None if this node does not serve, because its copy may then have missed a close."""
+    try:
+        with _connect(event) as connection:
+            is_serving = (
+                connection.ask(Control.GET_RUNSTATE) == RunState.RUNNING
+                and connection.control(Control.GET_RECMODE).status == RecoveryMode.NORMAL
+                and connection.pnn in active(Cluster(connection).nodes())
+            )
+            return parse_port_setting(read_local_copy(connection)).port if is_serving else None
+    except ClientError:
+        return None
+
+
+def _start(event: ScriptEvent) -> None:
+    if service_control.is_systemd(event):
+        commands.run(["systemctl", "start", UNIT], timeout_s=START_TIMEOUT_S)
+    else:
+        # A second server would exit by itself.
+        commands.spawn_detached([sys.executable, "-P", "-m", "ctdbpy.api.server"])
+
+
+def _endpoints(event: ScriptEvent) -> list[tuple[str, int]]:
+    pid = _server_pid(event)
+    return addresses.listening_endpoints(pid) if pid else []
+
+
+def _server_pid(event: ScriptEvent) -> int | None:
+    """The process behind the web UI's socket, whichever way it was started."""
+    with socket.socket(socket.AF_UNIX) as probe:
+        probe.settimeout(_DAEMON_TIMEOUT_S)
+        try:
+            probe.connect(str(configured.daemon_socket(event).with_name(PAGE_SOCKET)))
+        except (FileNotFoundError, ConnectionRefusedError):
+            return None
+        return peer_credentials(probe).pid
+
+
+def _connect(event: ScriptEvent) -> Connection:
+    return Connection(configured.daemon_socket(event), timeout_s=_DAEMON_TIMEOUT_S)
