@@ -11,7 +11,6 @@ import runpy
 import sys
 from pathlib import Path
 
-from Cython.Build import cythonize
 from setuptools import Extension, setup
 from setuptools.command.build_ext import build_ext
 
@@ -50,6 +49,9 @@ def extensions() -> list[Extension]:
 
 def compiled() -> list[Extension]:
     """The extensions, with C++ generated under build/. Empty if there is no Cython module."""
+    # Imported here, because the Debian source package uses the rest of this file without Cython.
+    from Cython.Build import cythonize
+
     found = extensions()
     if not found:
         return []

@@ -16,6 +16,7 @@ LIMIT_S = 280.0
 
 
 @pytest.mark.long
+@pytest.mark.programs("dh")
 def test_the_package_is_built_at_a_relative_path(tmp_path: Path) -> None:
     argv = ["packaging/build", sys.executable, os.path.relpath(tmp_path, tree.ROOT)]
     built = subprocess.run(argv, cwd=tree.ROOT, capture_output=True, text=True, timeout=LIMIT_S, check=False)

@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import os
 import re
-import shutil
 import subprocess
 import sys
 import tomllib
@@ -15,12 +14,7 @@ import pytest
 
 from tests.tidy import tree
 
-pytestmark = [
-    pytest.mark.release,
-    pytest.mark.skipif(
-        not all(map(shutil.which, ("dpkg-deb", "dpkg-shlibdeps", "strip"))), reason="needs dpkg-dev"
-    ),
-]
+pytestmark = [pytest.mark.release, pytest.mark.programs("dh")]
 
 
 @pytest.fixture(scope="module")
@@ -50,6 +44,17 @@ def test_it_replaces_the_other_daemons_package(package: Path) -> None:
     alias = package / "usr/lib/systemd/system/ctdb.service"
     assert os.readlink(alias) == "ctdbpyd.service"
     assert "Alias=" not in alias.read_text(), "a second 'systemctl enable ctdb' would fail"
+
+
+def test_debhelper_adds_nothing_that_could_start_or_stop_a_node(package: Path) -> None:
+    scripts = {"preinst", "postinst", "prerm", "postrm"}
+    assert set(os.listdir(package / "DEBIAN")) == {*scripts, "control", "conffiles", "md5sums"}
+    for name in scripts:
+        assert (package / "DEBIAN" / name).read_text() == tree.text(Path("packaging/debian", name))
+
+
+def test_only_root_can_enter_the_directory_of_the_databases(package: Path) -> None:
+    assert (package / "var/lib/ctdb").stat().st_mode & 0o777 == 0o700
 
 
 def test_it_depends_on_the_libraries_that_the_project_needs(package: Path) -> None:
