@@ -36,6 +36,11 @@ def shell_scripts() -> list[str]:
     ]
 
 
+def workflows() -> list[str]:
+    """GitHub's workflows. actionlint finds them by itself only in a clone."""
+    return [str(path) for path in tree.files() if path.parts[:2] == (".github", "workflows")]
+
+
 def run() -> list[str]:
     """Run all checks, so that one run shows all there is to fix. Returns the names of those that failed."""
     ruff = [PYTHON, "-m", "ruff"]
@@ -48,10 +53,15 @@ def run() -> list[str]:
             "see above; docs/internals/architecture.md says which package may import which",
         ),
         "shellcheck": (["shellcheck", *shell_scripts()], "see above"),
+        "actionlint": (["actionlint", *workflows()], "see above"),
     }
     if not shutil.which("shellcheck") and not privileges.are_required():
         say("check: shellcheck skipped, because it is not installed")
         del steps["shellcheck"]
+    # Debian has no package of it, so not even a build server has to have it.
+    if not shutil.which("actionlint"):
+        say("check: actionlint skipped, because it is not installed; CONTRIBUTING.md says how to get it")
+        del steps["actionlint"]
     failed = []
     with ThreadPoolExecutor() as pool:
         results = pool.map(_execute, [command for command, _ in steps.values()])
