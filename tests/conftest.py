@@ -9,8 +9,7 @@ import logging
 import os
 import shutil
 import signal
-import zlib
-from collections import Counter
+from collections import Counter, defaultdict
 from pathlib import Path
 from types import FrameType
 
@@ -19,8 +18,7 @@ import pytest
 from hypothesis.internal.conjecture import providers
 from hypothesis.internal.constants_ast import Constants
 
-from tests import leftovers, privileges
-from tests.run import PARTS
+from tests import leftovers, parts, privileges
 
 # Their helper modules assert, too.
 pytest.register_assert_rewrite("tests.cluster", "tests.interop")
@@ -86,7 +84,9 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption(
         "--long", action="store_true", help="also slow tests, all seeds, random examples, live ctdbd"
     )
-    parser.addoption("--part", type=int, choices=range(PARTS), help="only this part of what --long adds")
+    parser.addoption(
+        "--part", type=int, choices=range(parts.PARTS), help="only this part of what --long adds"
+    )
     parser.addoption(
         "--slow-first", action="store_true", help="start with files of long timeouts, or many tests"
     )
@@ -94,19 +94,29 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Leave out the tests of higher tiers than the one that is asked for, and skip the impossible ones."""
-    wanted = max((tier for name, tier in _TIERS.items() if config.getoption(name)), default=0)
-
-    def is_chosen(item: pytest.Item) -> bool:
-        if (part := config.getoption("--part")) is None:
-            return _tier(item) <= wanted
-        # By file, because its tests may share a lab. A new file moves no other.
-        return _tier(item) == _TIERS["long"] and zlib.crc32(item.path.name.encode()) % PARTS == part
-
-    config.hook.pytest_deselected(items=[item for item in items if not is_chosen(item)])
-    items[:] = filter(is_chosen, items)
+    if (part := config.getoption("--part")) is None:
+        wanted = max((tier for name, tier in _TIERS.items() if config.getoption(name)), default=0)
+        chosen = {item for item in items if _tier(item) <= wanted}
+    else:
+        chosen = _find_part(items, part)
+    config.hook.pytest_deselected(items=[item for item in items if item not in chosen])
+    items[:] = [item for item in items if item in chosen]
     if config.getoption("--slow-first"):
         _sort_slow_first(items)
     _skip_impossible(items)
+
+
+def _find_part(items: list[pytest.Item], part: int) -> set[pytest.Item]:
+    by_file = defaultdict(list)
+    for item in items:
+        if _tier(item) == _TIERS["long"]:
+            by_file[item.nodeid.partition("::")[0]].append(item)
+    lengths = parts.read_table()
+    found = set()
+    for file, cases in by_file.items():
+        assigned = parts.assign(file, len(cases), lengths)
+        found.update(case for case, own in zip(cases, assigned, strict=True) if own == part)
+    return found
 
 
 def _skip_impossible(items: list[pytest.Item]) -> None:

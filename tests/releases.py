@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Earlier releases, built from this clone's history. As a program, this builds them all."""
+"""Earlier releases, built from this clone's history."""
 
 from __future__ import annotations
 
@@ -8,7 +8,6 @@ import os
 import shutil
 import subprocess
 import sys
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -25,6 +24,7 @@ RELEASE_0_3 = "6d0d283d"
 #: Its nodes have no agent.
 RELEASE_0_4 = "808864d5"
 LAST_RELEASE = RELEASE_0_4
+ALL = (FIRST_RELEASE, RELEASE_WITHOUT_TERMS, RELEASE_WITHOUT_DESIRED_STATE, RELEASE_0_3, RELEASE_0_4)
 #: The promises are tested against these.
 PROMISED = (RELEASE_0_3, LAST_RELEASE)
 
@@ -58,12 +58,3 @@ def _build(commit: str, kept: Path) -> None:
         build = [sys.executable, "setup.py", "build_ext", "--inplace"]
         subprocess.run(build, cwd=draft, stdout=log, stderr=log, check=True)
     draft.rename(kept)
-
-
-if __name__ == "__main__":
-    releases = (FIRST_RELEASE, RELEASE_WITHOUT_TERMS, RELEASE_WITHOUT_DESIRED_STATE, RELEASE_0_3, RELEASE_0_4)
-    try:
-        with ThreadPoolExecutor(len(os.sched_getaffinity(0))) as pool:
-            list(pool.map(build_release, releases))
-    except pytest.fail.Exception as error:
-        sys.exit(f"cannot build an earlier release: {error}")

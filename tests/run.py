@@ -18,14 +18,13 @@ from pathlib import Path
 
 from tests import checks, leftovers, privileges
 from tests.checks import PYTHON, ROOT, complain, say
+from tests.parts import PARTS
 
 SECTIONS = ("tidy", "unit", "simulation", "cluster", "interop", "fuzz")
 _LAB_SECTIONS = ("tests/cluster", "tests/interop")
 _LARGE = "release(large=True)"
 _ALONE = "release(alone=True)"
 _SLOW_FIRST = ("--slow-first", "--no-loadscope-reorder")
-#: A whole run of --release adds one of so many parts of --long, each day the next.
-PARTS = 20
 #: pytest's exit code if no test was chosen.
 _NO_TESTS = 5
 #: Each child is told to end when this program is killed outright.
@@ -116,25 +115,26 @@ def plan(request: Request, cores: int) -> list[Stage]:
     paths = request.paths or [f"tests/{section}" for section in SECTIONS]
     labs = [path for path in paths if path.startswith(_LAB_SECTIONS)]
     others = [path for path in paths if path not in labs]
-    sambas = "tests.cluster.sambas" if request.is_whole else ""
     stages = [Stage("unit", 2 * cores, others, (*request.tier.options, *_SLOW_FIRST), needs_lab=False)]
     if request.tier in (GATE, CI):
         stages.append(Stage("labs", 2 * cores + 1, labs, _SLOW_FIRST))
         if request.tier is CI:
+            sambas = "tests.cluster.sambas" if request.is_whole else ""
             stages.append(
                 Stage("ci", 2 * cores, labs, (*CI.options, "-m", "ci", *_SLOW_FIRST), builder=sambas)
             )
     elif request.tier is RELEASE:
         small = f"not ({_LARGE} or {_ALONE})"
-        stages.append(Stage("labs", 2 * cores, labs, (*RELEASE.options, "-m", small), builder=sambas))
+        stages.append(Stage("labs", 2 * cores, labs, (*RELEASE.options, "-m", small)))
         stages.append(Stage("large", cores, labs, (*RELEASE.options, "-m", _LARGE)))
         stages.append(Stage("alone", 0, labs, (*RELEASE.options, "-m", _ALONE)))
         if request.is_whole:
+            # Each day takes the next part of --long.
             part = date.today().toordinal() % PARTS
             stages.append(Stage(f"part-{part}", (cores + 1) // 2, paths, (*LONG.options, f"--part={part}")))
     else:
         # Some labs have several emulated guests. With less than two cores, even ctdbd fails to start there.
-        stages.append(Stage("labs", (cores + 1) // 2, labs, LONG.options, builder=sambas))
+        stages.append(Stage("labs", (cores + 1) // 2, labs, LONG.options))
     return [stage for stage in stages if stage.paths]
 
 
@@ -254,8 +254,8 @@ def _set_up(request: Request) -> None:
         options = ["--lean"] if request.paths == ["tests/tidy"] else []
     subprocess.run([*_TIED, ROOT / "dev", "setup", *options], check=True)
     if request.is_whole and request.tier in (RELEASE, LONG):
-        # Beside the labs, a compiler would use up their timeouts.
-        subprocess.run([*_TIED, PYTHON, "-m", "tests.releases"], check=True)
+        say("test: building the earlier releases, the stacks and the kernels; 25 minutes on a new machine")
+        subprocess.run([*_TIED, PYTHON, "-m", "tests.builds"], check=True)
     if request.wants_coverage:
         shutil.rmtree(ROOT / ".dev/coverage", ignore_errors=True)
 
