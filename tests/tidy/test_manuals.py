@@ -7,10 +7,13 @@ import re
 import shutil
 import subprocess
 import tomllib
+from dataclasses import fields
 from pathlib import Path
 
 import pytest
 
+from ctdbpy.admin.nas import file
+from ctdbpy.services.nas import entries
 from tests.tidy import tree
 
 MAN = Path("docs/man")
@@ -79,3 +82,11 @@ def test_man_shows_every_page_without_a_complaint(page: Path) -> None:
     )
     assert shown.stderr == b""
     assert b"NAME" in shown.stdout
+
+
+def test_the_reference_of_nas_yaml_names_every_key() -> None:
+    keys = {*file._TOP, *(key for extras in file._EXTRAS.values() for key in extras)}
+    for kind in (file.Domain, entries.Lun, *file._LISTS.values()):
+        keys |= {each.name.replace("_", " ") for each in fields(kind) if each.name not in entries.DERIVED}
+    text = "".join(tree.text(Path(f"docs/reference/{page}.md")) for page in ("nas-yaml", "iscsi"))
+    assert not {key for key in keys if f"`{key}`" not in text}
