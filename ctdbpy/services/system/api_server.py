@@ -42,7 +42,10 @@ def _inputs(event: ScriptEvent) -> object:
         return connection.try_ask(Control.GET_DB_SEQNUM, db_id_of(DATABASE)), _server_pid(event)
 
 
-JOB: Final = Job("api-server", timeout_s=3 * START_TIMEOUT_S, inputs=_inputs, retry_s=10, retry_max_s=120)
+#: It needs an interval, because a server that starts and dies between two health checks changes no input.
+JOB: Final = Job(
+    "api-server", timeout_s=3 * START_TIMEOUT_S, interval_s=60, inputs=_inputs, retry_s=10, retry_max_s=120
+)
 
 
 def follow(event: ScriptEvent) -> None:
@@ -83,6 +86,14 @@ def endpoints(event: ScriptEvent, *, runs_job: bool = False) -> list[tuple[str, 
 def open_ports(listening: Iterable[Sequence[Any]]) -> set[int]:
     """The ports of those `endpoints` that are for all addresses of a host."""
     return {port for address, port in listening if address in _ALL_ADDRESSES}
+
+
+def own_ports(event: ScriptEvent) -> set[int]:
+    """The TCP ports on which this node's server listens. Empty if it hangs."""
+    try:
+        return {port for _address, port in _endpoints(event)}
+    except OSError:
+        return set()
 
 
 def _wanted_port(event: ScriptEvent) -> int | None:
