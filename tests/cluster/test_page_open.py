@@ -149,6 +149,7 @@ def test_the_page_shows_a_nas_at_work() -> None:
             bed.lab.shell("n0", f"echo {PASSWORD} | ctdbctl user add {user} --password-file -")
         bed.ctl("share add projects /cluster/projects --write anna --write ben")
         bed.ctl("share add accounts /cluster/accounts --write carla")
+        bed.ctl("share add homes /cluster/homes --homes")
         bed.wait_balanced()
         opened, _ = page(bed, "n0", "--open")
         for number, (user, share) in enumerate(users.items()):
@@ -157,7 +158,7 @@ def test_the_page_shows_a_nas_at_work() -> None:
         browser = stack.enter_context(logged_in(bed, opened, bed.ctl("api browser-ca")))
         see(browser, "#client-list", *users)
         see(browser, "#share-list", *users.values(), "/cluster/export")
-        see(browser, "#overview", "the busiest is")
+        see(browser, "#overview", "3 clients; the busiest is")
         see(browser, "#node-list", *bed.addresses)
         if PICTURES:
             others = "#users, #files, #incidents, #changes, #facts, #domain, #alerts, #internals"

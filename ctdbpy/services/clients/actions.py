@@ -21,6 +21,7 @@ from ctdbpy.services.runtime import addresses, configured
 from ctdbpy.services.runtime.actions import action
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.smb import configuration_cache
+from ctdbpy.services.system import api_server
 from ctdbpy.wire.records import db_id_of
 
 #: Rates are measured over this time.
@@ -109,10 +110,13 @@ class CloseResult(TypedDict):
 
 @action("clients.connections", script="00.ctdb", needs_trust=False)
 def list_connections(event: ScriptEvent) -> list[ClientRow]:
-    """Connections from other hosts to this node's file services, or to any port of a public address."""
+    """Connections from other hosts to this node's file services, or to any port of a public address.
+
+    The web UI's are left out: a browser that shows this list would fill it.
+    """
     public, local = set(addresses.public(event)), addresses.local()
     with closing(Netlink(connections.FAMILY)) as netlink:
-        ports = connections.listening_ports(netlink)
+        ports = connections.listening_ports(netlink) - api_server.own_ports(event)
 
     def read() -> list[connections.TcpSocket]:
         return [
