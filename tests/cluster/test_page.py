@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """The web UI in Chromium, in front of real daemons and Samba.
 
-With CTDBPY_PICTURES=DIRECTORY, the tests save screenshots. Those in docs/images are among them.
+With CTDBPY_PICTURES=DIRECTORY, the tests save screenshots.
 """
 
 from __future__ import annotations
