@@ -83,8 +83,9 @@ with open(tree + "/pyproject.toml", "rb") as file:
 main, found = getattr(importlib.import_module(module), name), []
 for line in lines:
     out = io.TextIOWrapper(io.BytesIO(), write_through=True)
+    sys.argv = shlex.split(f"ctdbctl --json --timeout 60 {line}")
     with contextlib.redirect_stdout(out):
-        code = main(shlex.split(f"--json --timeout 60 {line}"))
+        code = main()
     found.append((code, out.buffer.getvalue().decode(errors="replace")))
 print("\\n" + json.dumps(found))
 """
