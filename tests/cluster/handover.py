@@ -10,8 +10,8 @@ def logged(bed, *texts):
     return {line for line in lines if "nfs-handover: " in line and any(text in line for text in texts)}
 
 
-def lock_node(bed):
-    return "n" + bed.cluster.tool("n0", "pfetch", "ctdb_nfs.tdb", "lock-node").stdout.split()[0]
+def lock_node(bed, asked="n0"):
+    return "n" + bed.cluster.tool(asked, "pfetch", "ctdb_nfs.tdb", "lock-node").stdout.split()[0]
 
 
 def other_than(bed, host):

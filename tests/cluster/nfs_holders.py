@@ -3,14 +3,21 @@
 
 from __future__ import annotations
 
+import itertools
+import re
 import threading
 import time
+from contextlib import ExitStack, closing
+from typing import Self
 
 from ctdbpy.errors import LabError
-from ctdbpy.lab import wait_until
-from tests.cluster.nfs_stage import LIMIT_S, NfsClient, NfsCluster
+from ctdbpy.lab import Lab, wait_until
+from ctdbpy.lab.bed import EXPORT, Bed
+from tests.cluster.handover import lock_node
+from tests.cluster.nfs_stage import LIMIT_S, NfsClient, hears_udp
 
 RANGE = (100, 50)
+_serial = itertools.count()
 
 
 class Repeated:
@@ -42,28 +49,68 @@ class Repeated:
         self._thread.join(2 * LIMIT_S)
 
 
-class Held:
-    """A file with a range that the client `holder` has locked, not through the lock node's own address."""
+def start_client(lab: Lab, host: str, machine: str) -> NfsClient:
+    """Start a client that locks by UDP if the server's release allows that."""
+    client = NfsClient(lab, host, machine)
+    if not hears_udp():
+        client.ask("over", "tcp")
+    return client
 
-    def __init__(self, nfs: NfsCluster) -> None:
-        self._nfs = nfs
-        lock_node = nfs.lock_node()
-        others = [host for host in nfs.lab.nodes if host != lock_node]
-        self.lock_node, (self.b, self.c) = lock_node, others
-        self.address_b, self.address_c = nfs.address_of(self.b), nfs.address_of(self.c)
-        self.holder = nfs.client("c0", "holder")
-        self.thief = nfs.client("c1", "thief")
-        self.worker = nfs.client("c2", "c2")  # a name that servers can resolve
-        root = self._mount()
-        self.file: str = self.holder.ask("create", self.address_b, root, "held")
-        self.obtain(*RANGE)
+
+def recorded_clients(bed: Bed, asked: str) -> set[str]:
+    """The clients that are recorded as lock holders."""
+    said = bed.cluster.tool(asked, "catdb", "ctdb_nfs.tdb").stdout
+    pairs = re.findall(r'^key\(\d+\) = "client@([^"]+)"\n.*\n.*\n.*\ndata\((\d+)\)', said, re.MULTILINE)
+    return {client for client, size in pairs if int(size)}
+
+
+def story(bed: Bed) -> str:
+    """The latest lines of all nodes' logs, shown if a test fails."""
+    logs = [re.sub(r".*cannot connect to node.*\n", "", log_of(bed, host)) for host in bed.lab.nodes]
+    lines = [line for log in logs for line in log.splitlines()[-40:]]
+    return "\n".join(sorted(lines))
+
+
+def log_of(bed: Bed, host: str) -> str:
+    return bed.cluster.log(host).read_text(encoding="utf-8", errors="replace")
+
+
+class Held:
+    """A file with a range that the client `holder` has locked, not through the lock node's own address.
+
+    The bed needs three nodes, three clients and `add_open_export`. As a context manager, the lock is held
+    inside the block.
+    """
+
+    def __init__(self, bed: Bed) -> None:
+        self._bed = bed
+        self.lock_node = lock_node(bed)
+        self.b, self.c = (host for host in bed.lab.nodes if host != self.lock_node)
+        addresses = bed.holders()
+        (self.address_b,), (self.address_c,) = addresses[self.b], addresses[self.c]
+
+    def __enter__(self) -> Self:
+        lab = self._bed.lab
+        with ExitStack() as clients:
+            self.holder = clients.enter_context(closing(start_client(lab, "c0", "holder")))
+            self.thief = clients.enter_context(closing(start_client(lab, "c1", "thief")))
+            # Servers can resolve this name.
+            self.worker = clients.enter_context(closing(start_client(lab, "c2", "c2")))
+            self.file: str = self.holder.ask("create", self.address_b, self._mount(), f"held{next(_serial)}")
+            self.obtain(*RANGE)
+            self._clients = clients.pop_all()
+        return self
+
+    def __exit__(self, *_error: object) -> None:
+        self._clients.close()
+        print(story(self._bed))
 
     def _mount(self) -> str:
         """Mount. The daemon reports an address a moment before clients can reach it, so this tries again."""
         seen: list[object] = []
 
         def is_mounted() -> bool:
-            seen.append(self.holder.ask("mount", self.address_b, "/share"))
+            seen.append(self.holder.ask("mount", self.address_b, EXPORT))
             return isinstance(seen[-1], str)
 
         try:
@@ -83,7 +130,7 @@ class Held:
         try:
             wait_until("the lock is granted", is_granted, timeout_s=2 * LIMIT_S, pause_s=0.2)
         except LabError:
-            raise AssertionError(f"{seen[-5:]}\n{self._nfs.story()}") from None
+            raise AssertionError(f"{seen[-5:]}\n{story(self._bed)}") from None
 
     def told(self) -> int:
         """Wait for a notice from the address that the holder mounted, under its name.
@@ -92,7 +139,7 @@ class Held:
         """
         while True:
             notices = self.holder.ask("notices")
-            assert notices, self._nfs.story()
+            assert notices, story(self._bed)
             for name, state, source in notices:
                 assert name == source
                 if name == self.address_b:

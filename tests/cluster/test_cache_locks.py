@@ -4,14 +4,15 @@
 from __future__ import annotations
 
 import signal
-import time
 from collections.abc import Iterator
 
 import pytest
 
 from ctdbpy.lab import HostProcess, Lab, wait_until
+from ctdbpy.lab.bed import EXPORT, Bed
 from tests.cluster.cache_stage import LIMIT_S, SERVER, SHARE, Stage
-from tests.cluster.nfs_stage import GRACE_S, NfsCluster
+from tests.cluster.handover import lock_node, logged, other_than
+from tests.cluster.nfs_stage import add_open_export
 
 OTHER = "c1"
 #: Holds the bytes 0 to 9 and 20 to 29. SIGUSR1 makes it write.
@@ -114,14 +115,20 @@ def test_a_program_whose_lock_is_lost_cannot_write(stage: Stage) -> None:
 @pytest.mark.release
 @pytest.mark.timeout(600)
 def test_a_lock_is_reclaimed_when_the_lock_node_dies() -> None:
-    with Lab(nodes=3, clients=2) as lab:
-        cluster, stage = NfsCluster(lab), Stage(lab)
-        cluster.start()
-        for host in lab.clients:
-            stage.mount(host=host, source=f"{cluster.address_of(cluster.lock_node())}:/share")
+    with Bed(3, [], clients=2) as bed:
+        add_open_export(bed)
+        stage, lost = Stage(bed.lab), lock_node(bed)
+        (address,) = bed.holders()[lost]
+        for host in bed.lab.clients:
+            stage.mount(host=host, source=f"{address}:{EXPORT}")
+        bed.wait_no_grace()
         _hold(stage, "kept")
-        lab.power_off(cluster.lock_node())
-        end_s = time.monotonic() + 2 * GRACE_S
-        while time.monotonic() < end_s:
+
+        def is_held_after_the_grace_period() -> bool:
+            is_over = logged(bed, "have reclaimed") and bed.is_in_grace(other_than(bed, lost)) is False
             assert stage.run(TRY, "kept", host=OTHER, timeout_s=2 * LIMIT_S) == HELD
+            return bool(is_over)
+
+        bed.lab.power_off(lost)
+        wait_until("the grace period is over", is_held_after_the_grace_period, timeout_s=4 * LIMIT_S)
         assert stage.status()["lost_locks"] == 0

@@ -3,42 +3,31 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from contextlib import closing
-
 import pytest
 
-from ctdbpy.lab import Lab, wait_until
-from ctdbpy.lab.stack.storage import GLUSTER_COHERENT
+from ctdbpy.lab import wait_until
+from ctdbpy.lab.bed import Bed
+from ctdbpy.lab.stack import StackSpec
+from tests.cluster.handover import lock_node
 from tests.cluster.nfs_holders import Held, Repeated
-from tests.cluster.nfs_stage import GRACE_S, LIMIT_S, NfsCluster
+from tests.cluster.nfs_stage import LIMIT_S, add_open_export
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]
-
-#: Much shorter than GlusterFS keeps the locks of a lost client.
-SHORT_GRACE = (f"Grace_Period = {GRACE_S};", "Grace_Period = 10;")
+pytestmark = [pytest.mark.long, pytest.mark.timeout(1800)]
 
 
 @pytest.fixture
-def nfs() -> Iterator[NfsCluster]:
-    with Lab(nodes=3, clients=4) as lab, closing(NfsCluster(lab)) as nfs:
-        yield nfs
-        print(nfs.story())
+def bed():
+    """The shipped grace period is much shorter than GlusterFS keeps the locks of a lost client."""
+    spec = StackSpec(3, "4.17", "gluster-servers")
+    with Bed(spec, [], clients=3, init_options=["--storage-driver", "none"]) as bed:
+        add_open_export(bed)
+        yield bed
 
 
-def start_gluster(lab: Lab) -> str:
-    """Start the volume "files" on a host that is no node, with default timeouts. Returns its address."""
-    server = lab.address("c3")
-    settings = " ".join(f"{name} {value}" for name, value in GLUSTER_COHERENT.items())
-    lab.shell(
-        "c3",
-        f"""mkdir -p /var/log/glusterfs /run/gluster /tmp/brick
-        mount -t tmpfs tmpfs /var/lib/glusterd; glusterd
-        gluster --mode=script volume create files {server}:/tmp/brick/files force
-        gluster --mode=script volume set files {settings}
-        gluster --mode=script volume start files""",
-    )
-    return server
+@pytest.fixture
+def held(bed):
+    with Held(bed) as held:
+        yield held
 
 
 def reclaim(held: Held) -> object:
@@ -51,15 +40,12 @@ def reclaim(held: Held) -> object:
     return held.holder.ask(*held.claim())
 
 
-def test_a_lock_outlives_a_lock_node_whose_locks_glusterfs_keeps(nfs: NfsCluster) -> None:
-    fsal = f'Name = GLUSTER; Hostname = "{start_gluster(nfs.lab)}"; Volume = "files";'
-    nfs.start(SHORT_GRACE, ("Path = /cluster/share;", "Path = /;"), ("Name = VFS;", fsal))
-    held = Held(nfs)
+def test_a_lock_outlives_a_lock_node_whose_locks_glusterfs_keeps(bed: Bed, held: Held) -> None:
     thief = Repeated(held.thief, *held.steal())
     try:
         thief.wait_for("denied")
         held.holder.ask("forget_notices")
-        nfs.lab.power_off(held.lock_node)
+        bed.lab.power_off(held.lock_node)
         thief.wait_for("grace")
         begin = len(thief.seen)
         assert reclaim(held) == "granted"
@@ -68,7 +54,7 @@ def test_a_lock_outlives_a_lock_node_whose_locks_glusterfs_keeps(nfs: NfsCluster
 
         # A lock node that lives releases its sentinel lock itself.
         held.holder.ask("forget_notices")
-        nfs.cluster.tool(nfs.lock_node(held.b), "stop")
+        bed.cluster.tool(lock_node(bed, held.b), "stop")
         assert reclaim(held) == "granted"
     finally:
         thief.stop()
