@@ -18,7 +18,7 @@ from pathlib import Path
 from random import Random
 from typing import Final
 
-from ctdbpy.lab import Lab
+from ctdbpy.lab.bed import Bed
 from tests.cluster.cache_checker import MAX_AGE_S, ROUND_TRIP_S, Checker, Note
 from tests.cluster.cache_stage import LIMIT_S, PLACE, ClusterStage
 from tests.cluster.cache_worker import NAMES, SITES, content
@@ -29,14 +29,15 @@ _WORKER: Final = (sys.executable, "-m", "tests.cluster.cache_worker")
 
 
 class Run:
-    def __init__(self, lab: Lab, seed: int, pause_s: float) -> None:
+    def __init__(self, bed: Bed, seed: int, pause_s: float) -> None:
+        lab = bed.lab
         self.lab, self.random, self.pause_s = lab, Random(seed), pause_s
         self.faults: list[Note] = []
         for host in lab.clients:
             lab.power_off(host)
             lab.limit_disk(host, 100)
             lab.power_on(host)
-        self.stage = ClusterStage(lab)
+        self.stage = ClusterStage(bed)
         for name in ("both", "logs"):
             (self.stage.share / name).mkdir()
         for site in SITES:
@@ -125,10 +126,8 @@ class Run:
         with self.fault("power", site):
             head = self.stage.head()
             self.lab.power_off(head)
-            time.sleep(10)
-            self.lab.power_on(head)
+            assert self.stage.head() != head
             self.stage.boot(head)
-            self.stage.cluster.wait_healthy()
 
 
 def main(argv: list[str] | None = None) -> int:
@@ -138,8 +137,8 @@ def main(argv: list[str] | None = None) -> int:
     parser.add_argument("--pause-s", type=float, default=14, help="between two faults, on average")
     parser.add_argument("--notes", type=Path, help="keep all actions and faults in this file")
     given = parser.parse_args(argv)
-    with Lab(nodes=3, clients=2) as lab:
-        checker = Run(lab, given.seed, given.pause_s).endure(60 * given.minutes)
+    with Bed(3, [], clients=2) as bed:
+        checker = Run(bed, given.seed, given.pause_s).endure(60 * given.minutes)
         if given.notes:
             notes = sorted([*checker.notes, *checker.faults], key=lambda each: each["began_s"])
             given.notes.write_text("\n".join(map(json.dumps, notes)))

@@ -15,7 +15,7 @@ from typing import Any, Final
 from ctdbpy.cache.control import socket_path
 from ctdbpy.errors import LabError
 from ctdbpy.lab import HostProcess, Lab, wait_until
-from ctdbpy.lab.services import Cluster
+from ctdbpy.lab.bed import CLIENT_NETWORK, Bed
 from tests.cluster.guest import KERNEL, Guest
 from tests.cluster.nfs_stage import ROOT, for_this_release
 
@@ -266,30 +266,29 @@ class KernelStage(Stage):
 
 
 class ClusterStage(Stage):
-    """A cluster with one public address. Each node runs a server, a watcher and the API."""
+    """Offices that mount a test bed at its first address. Each node runs a watcher and the API."""
 
     #: The options of a mount that is told of changes.
     TOLD: Final = ("--api", ADDRESS, "--credentials", "/etc/office.pem")
 
-    def __init__(self, lab: Lab) -> None:
-        super().__init__(lab)
+    def __init__(self, bed: Bed) -> None:
+        super().__init__(bed.lab)
+        self.bed = bed
         self.source = f"{ADDRESS}:{SHARE}"
         self.watchers: dict[str, HostProcess] = {}
-        self.cluster = Cluster(lab, "ctdbpy", public_addresses=[f"{ADDRESS}/24"], patient=True)
-        self.cluster.configure()
-        for host in lab.nodes:
-            self.boot(host)
-        self.cluster.wait_healthy()
-        lab.run(SERVER, ["ctdbctl", "api", "grant", "office", "-o", "/tmp/pem"], timeout_s=LIMIT_S)
-        for host in lab.clients:
-            lab.path(host, "/etc/office.pem").write_text(lab.path(SERVER, "/tmp/pem").read_text())
-        self.head()
+        bed.ctl(f"export add {SHARE} {CLIENT_NETWORK} --no-root-squash")
+        for host in bed.lab.nodes:
+            self._report_changes(host)
+        bed.ctl("api grant office -o /tmp/pem")
+        for host in bed.lab.clients:
+            bed.lab.path(host, "/etc/office.pem").write_text(bed.lab.path(SERVER, "/tmp/pem").read_text())
+        bed.wait_balanced()
 
     def boot(self, host: str) -> None:
-        self.start_server(host)
-        self.cluster.start(host)
-        self.watch(host)
-        self._spawn(host, "ctdbpy.api.server", "--listen", "0.0.0.0")
+        """Power a node on, and wait until it serves."""
+        self.bed.boot(host)
+        self._report_changes(host)
+        self.bed.wait_balanced()
 
     def watch(self, host: str) -> None:
         self.watchers[host] = self._spawn(host, "ctdbpy.api.changes.watcher", SHARE)
@@ -299,19 +298,25 @@ class ClusterStage(Stage):
         found: list[str] = []
 
         def is_served() -> bool:
-            show = ["ip", "-o", "address", "show", "to", ADDRESS]
-            running = [host for host in self.lab.nodes if self.lab.power(host) == "on"]
-            found[:] = [host for host in running if self.lab.run(host, show, timeout_s=LIMIT_S).stdout]
+            found[:] = [host for host, own in self.bed.holders().items() if ADDRESS in own]
             return len(found) == 1
 
         wait_until("one node has the address", is_served, timeout_s=LIMIT_S, pause_s=0.2)
         return found[0]
 
     def move_address(self) -> None:
-        old = self.head()
-        self.cluster.tool(old, "disable")
-        wait_until("the address has moved", lambda: self.head() != old, timeout_s=LIMIT_S, pause_s=0.2)
-        self.cluster.tool(old, "enable")
+        """Exchange the address with that of the next node, so that no takeover run moves it back."""
+        old, nodes = self.head(), self.lab.nodes
+        new = nodes[(nodes.index(old) + 1) % len(nodes)]
+        (other,) = self.bed.holders()[new]
+        self.bed.ctl(f"ip move {ADDRESS} {new[1:]}")
+        self.bed.ctl(f"ip move {other} {old[1:]}")
+        assert self.head() == new
+
+    def _report_changes(self, host: str) -> None:
+        """Start what the units ctdbpy-watch@ and ctdbpy-api would."""
+        self.watch(host)
+        self._spawn(host, "ctdbpy.api.server", "--listen", "0.0.0.0")
 
     def _spawn(self, host: str, module: str, *arguments: str) -> HostProcess:
         log = self.lab.path(host, f"/var/log/{module}.log")

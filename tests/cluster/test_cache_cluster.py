@@ -7,7 +7,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from ctdbpy.lab import Lab, wait_until
+from ctdbpy.lab import wait_until
+from ctdbpy.lab.bed import Bed
 from tests.cluster import cache_endurance
 from tests.cluster.cache_stage import LIMIT_S, OFFICE, PLACE, ClusterStage
 
@@ -29,8 +30,8 @@ with open("moves/log", "w") as log:
 
 @pytest.fixture
 def stage() -> Iterator[ClusterStage]:
-    with Lab(nodes=3, clients=1) as lab:
-        stage = ClusterStage(lab)
+    with Bed(3, []) as bed:
+        stage = ClusterStage(bed)
         (stage.share / "moves").mkdir()
         # Nothing grows old during a test: only news can bring a change.
         stage.mount(*stage.TOLD, "--max-age", "3000")
@@ -74,10 +75,10 @@ def test_each_kind_of_change_is_seen_and_so_is_one_that_no_watcher_saw(stage: Cl
 @pytest.mark.release
 def test_grpc_stays_out_of_the_fork_of_libfuse() -> None:
     """gRPC's fork handlers abort the child now and then. They print a line whenever they run."""
-    with Lab(nodes=1, clients=1) as lab:
-        stage = ClusterStage(lab)
+    with Bed(1, []) as bed:
+        stage = ClusterStage(bed)
         # libfuse 3.14 runs mount(8) only if this is a regular file.
-        mtab = lab.path(OFFICE, "/etc/mtab")
+        mtab = bed.lab.path(OFFICE, "/etc/mtab")
         mtab.unlink(missing_ok=True)
         mtab.touch()
         said = stage.tool("mount", stage.source, "/mnt", "--cache", "/var/lib/ctdb/cache", *stage.TOLD)
