@@ -7,18 +7,19 @@ power loss hits both the holder's server and the lock node, and the rival is alw
 
 from __future__ import annotations
 
+import json
 import shutil
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager, suppress
 
+from ctdbpy.config.yaml.text_edits import load_as_strings
 from ctdbpy.errors import LabError
 from ctdbpy.lab import Lab, wait_until
+from ctdbpy.lab.bed import Bed
 from ctdbpy.lab.lab import DAEMON_LOG
-from ctdbpy.lab.services import Cluster
-from ctdbpy.lab.stack import images
-from ctdbpy.lab.stack.storage import FILE_SYSTEMS, CephFs
+from ctdbpy.lab.stack import StackSpec, images
+from ctdbpy.lab.stack.storage import CephFs
 from ctdbpy.lab.uml.guest import NodeGuest
-from ctdbpy.services.nfs.servers.ganesha_risks import WITHOUT_NFSACL
 
 HOLDER_ADDRESS, RIVAL_ADDRESS = "10.78.0.200", "10.78.0.202"
 ADDRESSES = {"n0": HOLDER_ADDRESS, "n1": HOLDER_ADDRESS, "n2": RIVAL_ADDRESS}
@@ -28,10 +29,6 @@ SCRIPTS = ("60.nfs", "61.nlm-forward")
 
 #: Debian has each release of NFS-Ganesha beside this release of Samba.
 GANESHAS = {4: "4.17", 6: "4.22", 15: "4.25"}
-_FSALS = {
-    "cephfs": ("nfs-ganesha-ceph", "Name = CEPH;"),
-    "gluster": ("nfs-ganesha-gluster", 'Name = GLUSTER; Hostname = "localhost"; Volume = "nas";'),
-}
 #: The settings of docs/reference/nfs.md.
 _GANESHA_CONF = """
 NFS_CORE_PARAM {{
@@ -41,7 +38,7 @@ NFSv4 {{ Server_Scope = "lab"; Grace_Period = 10; RecoveryRoot = /var/local/gane
 EXPORT {{
     Export_Id = 1; Filesystem_Id = 77.1; Path = /; Pseudo = /cluster;
     Access_Type = RW; Squash = No_Root_Squash; SecType = sys; Protocols = 3, 4;
-    FSAL {{ {fsal} }}
+    FSAL {{ Name = GLUSTER; Hostname = "localhost"; Volume = "nas"; }}
 }}
 """
 KERNEL_FILES = {
@@ -113,40 +110,15 @@ class Nas:
 
 
 class GaneshaNas(Nas):
-    """NFS-Ganesha with the file system's own FSAL. The nodes have the file system mounted, too."""
+    """The nodes of a test bed."""
 
-    def __init__(self, lab, release, fs, tunables):
-        self.lab, self.shell = lab, lab.shell
-        self.storage = FILE_SYSTEMS[fs](lab)
-        driver = self.storage.driver
-        self.cluster = Cluster(
-            lab, "ctdbpy", events=True, tunables=tunables, storage_driver=driver, priority=True
-        )
-        self.storage.create()
-        in_parallel(self.storage.mount, lab.nodes)
-        self.cluster.configure()
-        newer = "Allow_Set_Io_Flusher_Fail = true; Enable_UDP = false;" if release >= 6 else ""
-        if release >= 15:
-            newer += f" {WITHOUT_NFSACL};"
-        for host, address in ADDRESSES.items():
-            etc = lab.path(host, "/etc")
-            (etc / "ganesha/ganesha.conf").write_text(_GANESHA_CONF.format(newer=newer, fsal=_FSALS[fs][1]))
-            (etc / "ctdb/public_addresses").write_text(f"{address}/24 pub0\n")
-            (etc / "ctdb/script.options").write_text("CTDB_NFS_SERVER=ganesha\n")
-            enable_scripts(etc, SCRIPTS)
-        in_parallel(self._start, lab.nodes)
-        self.gather()
+    def __init__(self, bed):
+        self.lab, self.shell, self._bed = bed.lab, bed.lab.shell, bed
 
     def boot(self, host):
-        self.lab.power_on(host)
-        self.storage.mount(host)
-        self._start(host)
+        self._bed.boot(host)
         self.wait_healthy()
-        self.storage.wait_healthy()
-
-    def _start(self, host):
-        self.shell(host, "mkdir -p /run/dbus /run/rpcbind; dbus-daemon --system --fork")
-        self.cluster.start(host)
+        self._bed.storage.wait_healthy()
 
 
 class KernelNas(Nas):
@@ -212,11 +184,30 @@ def enable_scripts(etc, names):
 
 
 @contextmanager
-def ganesha_nas(release, fs, tunables=None):
-    kind = FILE_SYSTEMS[fs]
-    image = images.prepare(GANESHAS[release], "ctdbpy", [*kind.packages, *PACKAGES, _FSALS[fs][0]])
-    with Lab(nodes=3, clients=1, servers=kind.servers, image=str(image), cluster=kind.cluster) as lab:
-        yield GaneshaNas(lab, release, fs, tunables)
+def ganesha_on_glusterfs(release, tunables):
+    """A test bed with an export by hand, because `export add` offers no NFSv4 on GlusterFS."""
+    with Bed(StackSpec(3, GANESHAS[release], "gluster"), [], tunables=tunables) as bed:
+        _restrict_addresses(bed)
+        newer = "Allow_Set_Io_Flusher_Fail = true; Enable_UDP = false;" if release >= 6 else ""
+        for host in bed.lab.nodes:
+            bed.lab.path(host, "/etc/ganesha/ganesha.conf").write_text(_GANESHA_CONF.format(newer=newer))
+            for script in SCRIPTS:
+                bed.ctl(f"script enable {script}", host)
+        nas = GaneshaNas(bed)
+        nas.gather()
+        yield nas
+
+
+def _restrict_addresses(bed):
+    """Leave the bed only the holder's and the rival's address, each for its nodes."""
+    document = load_as_strings(bed.lab.path("n0", "/etc/ctdbpy/cluster.yaml").read_text())
+    document["addresses"] = [
+        {"address": f"{HOLDER_ADDRESS}/24", "interfaces": ["pub0"], "nodes": ["n0", "n1"]},
+        {"address": f"{RIVAL_ADDRESS}/24", "interfaces": ["pub0"], "nodes": ["n2"]},
+    ]
+    lines = [f"{key}: {json.dumps(value)}\n" for key, value in document.items()]
+    bed.lab.path("n0", "/run/cluster.yaml").write_text("".join(lines))
+    bed.ctl("config apply /run/cluster.yaml --yes")
 
 
 @contextmanager

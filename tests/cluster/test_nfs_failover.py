@@ -10,13 +10,17 @@ from contextlib import closing, contextmanager
 
 import pytest
 
+from ctdbpy.lab.bed import EXPORT, Bed
+from ctdbpy.lab.lab import DAEMON_LOG
+from ctdbpy.lab.stack import StackSpec
 from tests.cluster.linux_lockers import BOTH, LinuxLockers, StolenLock
 from tests.cluster.nfs_failover import (
+    GANESHAS,
     HOLDER_ADDRESS,
     RIVAL_ADDRESS,
     TIMEOUT_S,
     assert_locked,
-    ganesha_nas,
+    ganesha_on_glusterfs,
     kernel_nas,
 )
 from tests.cluster.qualification import look
@@ -24,6 +28,7 @@ from tests.cluster.qualification import look
 pytestmark = [pytest.mark.long, pytest.mark.timeout(7200)]
 
 ROUNDS = 10
+#: These shorten each failover, and save CPU time.
 TUNABLES = {"PauseTolerance": 2, "MonitorInterval": 60}
 
 
@@ -60,7 +65,7 @@ def lose_power(nas, check):
 
 
 def test_no_lock_is_lost_or_stolen_with_ganesha_on_glusterfs():
-    with ganesha_nas(4, "gluster", TUNABLES) as nas, held_locks(nas, BOTH, ["3"]) as check:
+    with ganesha_on_glusterfs(4, TUNABLES) as nas, held_locks(nas, BOTH, ["3"]) as check:
         lose_power(nas, check)
 
 
@@ -68,11 +73,8 @@ def test_no_lock_is_lost_or_stolen_with_ganesha_on_glusterfs():
     ("release", "fs"), [pytest.param(15, "cephfs", marks=pytest.mark.release(large=True)), (4, "gluster")]
 )
 def test_qualify_sees_the_locks_of_a_lost_node_become_free(release, fs):
-    with ganesha_nas(release, fs, TUNABLES) as nas:
-        nas.wait_healthy()
-        (result,) = look(
-            nas.lab, "/cluster", only=("locks.silent",), cut_off=2, nfs_export="/cluster"
-        ).results
+    with Bed(StackSpec(3, GANESHAS[release], fs), ["nfs"], tunables=TUNABLES) as bed:
+        (result,) = look(bed.lab, EXPORT, only=("locks.silent",), cut_off=2, nfs_export=EXPORT).results
         print(result.text)
         # No client's state moves, so there is no grace period. The lock lasts until the node is released.
         assert result.figures["NFS lock free after s"] > TUNABLES["PauseTolerance"]
@@ -82,8 +84,8 @@ def test_qualify_sees_the_locks_of_a_lost_node_become_free(release, fs):
 @pytest.mark.xfail(raises=StolenLock, strict=True, reason="faults of the FSAL GLUSTER; see the known issues")
 @pytest.mark.parametrize("release", [4, 6])
 def test_on_glusterfs_an_nfsv4_lock_counts_on_other_nodes(release):
-    with ganesha_nas(release, "gluster", TUNABLES) as nas:
-        assert "FSAL GLUSTER" in nas.cluster.log("n0").read_text()
+    with ganesha_on_glusterfs(release, TUNABLES) as nas:
+        assert "FSAL GLUSTER" in nas.shell("n0", f"cat {DAEMON_LOG}")
         with held_locks(nas, ["4.2"]) as check:
             check()
 

@@ -13,7 +13,6 @@ from ctdbpy.lab.bed import Bed
 from ctdbpy.lab.services import PASSWORD, USER
 from ctdbpy.lab.stack import Stack, StackSpec, booted
 from ctdbpy.lab.stack.storage import CephFs
-from tests.cluster import nfs_failover
 
 LIMIT_S = 180
 _EVICT = "ceph tell mds.a client evict client_metadata.hostname={}"
@@ -184,8 +183,8 @@ def test_a_glusterfs_client_that_has_deadlocked_is_replaced():
 @long
 def test_nfs_ganesha_gets_a_new_session_of_its_own():
     sessions = 'ceph tell mds.a session ls | grep -c \'"hostname": "n2"\''
-    with nfs_failover.ganesha_nas(15, "cephfs", {"PauseTolerance": 10}) as nas_:
-        lab = nas_.lab
+    with Bed(StackSpec(3, "4.25", "cephfs"), ["nfs"]) as bed:
+        lab = bed.lab
         before = lab.shell("ceph", sessions), lab.shell("n2", "pgrep -x ganesha.nfsd")
         lab.freeze("n2")
         lab.wait_for("ceph", f"! {sessions}", timeout_s=LIMIT_S)
@@ -193,7 +192,7 @@ def test_nfs_ganesha_gets_a_new_session_of_its_own():
         lab.wait_for("ceph", f"test $({sessions}) = {before[0].strip()}", timeout_s=LIMIT_S)
         lab.wait_for("n2", "ctdb nodestatus all", timeout_s=LIMIT_S)
         assert lab.shell("n2", "pgrep -x ganesha.nfsd") != before[1]
-        nas_.wait_for("n2", f"ip address | grep -F {nfs_failover.RIVAL_ADDRESS}/")
+        bed.wait_balanced()
 
 
 @long
