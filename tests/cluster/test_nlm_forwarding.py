@@ -24,6 +24,7 @@ ADDRESSES = {
 ROUTER = {4: "net.ipv4.ip_forward=1", 6: "net.ipv6.conf.all.forwarding=1"}
 
 both_versions = pytest.mark.parametrize("version", [4, 6])
+ipv6_in_long = pytest.mark.parametrize("version", [4, pytest.param(6, marks=pytest.mark.long)])
 
 
 class Stage:
@@ -144,14 +145,14 @@ def test_a_call_of_the_lock_node_comes_from_the_address_that_the_client_asked(
 
 
 @pytest.mark.release
-@both_versions
+@ipv6_in_long
 def test_the_lock_node_serves_its_own_clients(stage: Stage, asker: Asker) -> None:
     stage.lock_node("1")
     assert asker.ask("udp") == asker.ask("tcp") == f"n1 {stage.client}"
 
 
 @pytest.mark.release
-@both_versions
+@ipv6_in_long
 def test_a_new_public_address_leaves_the_connections_to_others_alone(stage: Stage, asker: Asker) -> None:
     new = stage.public.replace("200", "201")
     stage.lab.shell("n1", f"ip address add {new} dev pub0 nodad")
@@ -191,7 +192,7 @@ def test_a_connection_to_a_node_that_is_gone_is_reset(stage: Stage, asker: Asker
 
 
 @pytest.mark.release
-@both_versions
+@ipv6_in_long
 def test_a_client_connects_again_from_its_port_wherever_its_address_moves(
     stage: Stage, asker: Asker, version: int
 ) -> None:
@@ -248,7 +249,13 @@ def test_only_lock_traffic_is_routed(stage: Stage, asker: Asker) -> None:
 @pytest.mark.release
 @pytest.mark.parametrize(
     ("version", "setting"),
-    [*ROUTER.items(), (4, "net.ipv4.conf.pub0.forwarding=1 net.ipv4.conf.priv0.forwarding=1")],
+    [
+        (4, ROUTER[4]),
+        pytest.param(6, ROUTER[6], marks=pytest.mark.long),
+        pytest.param(
+            4, "net.ipv4.conf.pub0.forwarding=1 net.ipv4.conf.priv0.forwarding=1", marks=pytest.mark.long
+        ),
+    ],
 )
 def test_a_router_goes_on_routing(stage: Stage, setting: str) -> None:
     stage.lab.shell("n1", f"sysctl {setting}")
@@ -260,7 +267,7 @@ def test_a_router_goes_on_routing(stage: Stage, setting: str) -> None:
 
 
 @pytest.mark.release
-@both_versions
+@ipv6_in_long
 def test_a_node_can_become_a_router_later(stage: Stage, asker: Asker, version: int) -> None:
     stage.lab.shell("n1", f"sysctl {ROUTER[version]}")
     stage.part("n1", "0", "ensure")
@@ -272,7 +279,7 @@ def test_a_node_can_become_a_router_later(stage: Stage, asker: Asker, version: i
 
 
 @pytest.mark.release
-@both_versions
+@ipv6_in_long
 def test_answers_follow_the_routing_table_of_their_public_address(stage: Stage, version: int) -> None:
     ip = f"ip -{version}"
     stage.lab.shell(
@@ -303,10 +310,11 @@ def test_a_router_does_not_let_clients_reach_the_nodes(stage: Stage) -> None:
     ("script", "is_router"),
     [
         ("printf '#net.ipv4.ip_forward=1\\nnet.ipv4.ip_forward = 0' >/etc/sysctl.conf", False),
-        ("echo 'net.ipv4.ip_forward = 1' >/etc/sysctl.conf", True),
-        (
+        pytest.param("echo 'net.ipv4.ip_forward = 1' >/etc/sysctl.conf", True, marks=pytest.mark.long),
+        pytest.param(
             "nft 'table ip vms { chain out { type nat hook postrouting priority 100; masquerade; }; }'",
             True,
+            marks=pytest.mark.long,
         ),
     ],
     ids=["host", "sysctl", "nat"],
@@ -333,7 +341,7 @@ def test_a_forwarder_keeps_and_learns_routes_from_router_advertisements(stage: S
 
 
 @pytest.mark.release
-@both_versions
+@ipv6_in_long
 def test_nothing_stays_behind_once_the_server_has_stopped(stage: Stage) -> None:
     def settings(host: str) -> str:
         routing = "ip -br address; ip rule; ip -6 rule; ip route show table all"
@@ -375,7 +383,7 @@ def test_systemd_networkd_leaves_the_routes_alone(stage: Stage, asker: Asker) ->
 
 
 @pytest.mark.release
-@both_versions
+@ipv6_in_long
 def test_a_network_that_does_not_pass_lock_traffic_is_reported(
     stage: Stage, asker: Asker, version: int
 ) -> None:
