@@ -96,6 +96,7 @@ class Bed:
       machine's packages, this source tree, and a shared directory.
     - services: those of `SERVICES` to add at the start, if the file system can serve them. The packages of
       all of them are installed.
+    - node_names: for `cluster init`. By default a node has the name of its host.
     - init_options: more words for `cluster init`. tunables: added to its file. A test says why it needs any.
     - fencing: the lab's power switch is each node's fence device, unless it is Pacemaker's.
     - can_stall: a shared directory is mounted through FUSE, which NFS-Ganesha cannot export.
@@ -119,6 +120,7 @@ class Bed:
         clients: int = 1,
         stays_up: bool = False,
         share: str = "share",
+        node_names: Sequence[str] = (),
         init_options: Sequence[str] = (),
         tunables: Mapping[str, int] | None = None,
         fencing: bool = False,
@@ -157,6 +159,7 @@ class Bed:
         self.user = f"{domain.WORKGROUP}\\{USER}" if spec.domain else USER
         self.addresses = [f"10.78.0.{200 + number}" for number in range(spec.nodes)]
         self.nfs_versions = kind.nfs_versions
+        self._node_names = node_names or self.lab.nodes
         self._init_options = init_options
         self._tunables = tunables or {}
         self._fencing = fencing
@@ -251,6 +254,22 @@ class Bed:
         """Run `ctdbctl` with these words, and return its output. Without `check`, also its errors."""
         done = self.lab.run(host, ["ctdbctl", *shlex.split(line)], timeout_s=_TIMEOUT_S, check=check)
         return done.stdout if check else done.stdout + done.stderr
+
+    def refusal(self, line: str, host: str = "n0") -> str:
+        """Run `ctdbctl` with words that it has to refuse in one line, and return that line."""
+        done = self.lab.run(host, ["ctdbctl", *shlex.split(line)], timeout_s=_TIMEOUT_S, check=False)
+        if done.returncode != 1 or done.stderr.count("\n") != 1:
+            raise LabError(
+                f"cannot get a refusal of '{line}': exit code {done.returncode}; "
+                f"output:\n{done.stdout}{done.stderr}"
+            )
+        return done.stderr
+
+    def add_users(self, *names: str) -> None:
+        """Add local users by `user add`. Their password is `services.PASSWORD`."""
+        for name in names:
+            argv = ["ctdbctl", "user", "add", name, "--password-file", "-"]
+            self.lab.run("n0", argv, input=f"{PASSWORD}\n", timeout_s=_TIMEOUT_S)
 
     def boot(self, host: str) -> None:
         """Power a node on, unless the cluster has. It mounts, and starts its daemon, after this returns."""
@@ -347,6 +366,13 @@ class Bed:
         wait_until("each node has one address", self.balance, timeout_s=timeout_s, pause_s=0.3)
         self.lab.wait_for("n0", "ctdb nodestatus all", timeout_s=timeout_s)
 
+    def wait_serving(self, timeout_s: float = _TIMEOUT_S) -> None:
+        """As `wait_balanced`, and then until `user` can open `share` at each address."""
+        self.wait_balanced(timeout_s)
+        for address in self.addresses:
+            login = ["smbclient", f"//{address}/{self.share}", "-U", f"{self.user}%{PASSWORD}", "-c", "ls"]
+            self.lab.wait_for("n0", shlex.join(login), timeout_s=timeout_s)
+
     def wait_no_grace(self, timeout_s: float = _TIMEOUT_S) -> None:
         """Wait until the NFS server of each node that has an address grants new locks."""
         wait_until(
@@ -409,7 +435,8 @@ class Bed:
     def _init_cluster(self) -> None:
         """Install the files of `cluster init`. Without systemd it would start daemons without a unit."""
         lab = self.lab
-        words = [f"--node={host}={lab.address(host, 'private')}" for host in lab.nodes]
+        nodes = zip(self._node_names, lab.nodes, strict=True)
+        words = [f"--node={name}={lab.address(host, 'private')}" for name, host in nodes]
         words += [f"--address={address}/24" for address in self.addresses]
         if self.spec.arbiter:
             words.append(f"--arbiter={lab.address(arbiter.HOST, 'private')}")
