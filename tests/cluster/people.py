@@ -83,10 +83,10 @@ def risks(bed, host="n0"):
     return {each["code"] for each in found}
 
 
-def wait_for_status(bed, text):
+def wait_for_status(bed, text, level=""):
     def is_shown():
         bed.on_all_nodes(lambda host: bed.ctl("script run monitor", host, check=False))
         print(status := bed.ctl("status --check", check=False))
-        return status.startswith("OK") if text == "OK" else text in status
+        return status.startswith("OK") if text == "OK" else status.startswith(level) and text in status
 
     wait_until(f"the status has {text}", is_shown, timeout_s=90, pause_s=1)

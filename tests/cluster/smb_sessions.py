@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import json
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -39,6 +40,25 @@ def serves(bed, name="common", addresses=()):
                 client.call(smb.close(write(client, name)))
         return True
     return False
+
+
+def smbclient(bed, host, share, user):
+    """The command that logs in at a node's fixed address."""
+    return ["smbclient", "-s", "/dev/null", f"//{bed.lab.address(host)}/{share}", "-U", f"{user}%{PASSWORD}"]
+
+
+def run(bed, host, *argv):
+    return bed.lab.run(host, argv, timeout_s=3 * CLIENT_TIMEOUT_S, check=False)
+
+
+def put(bed, host, share, user):
+    """Returns "written", or what smbclient has said."""
+    done = run(bed, "c0", *smbclient(bed, host, share, user), "-c", "put /etc/passwd file")
+    return done.stdout + done.stderr if done.returncode else "written"
+
+
+def listed_shares(bed):
+    return {each["share"]: each for each in json.loads(bed.ctl("--json share list", "n1"))["shares"]}
 
 
 def status(bed):

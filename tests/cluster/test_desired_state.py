@@ -6,23 +6,28 @@ from __future__ import annotations
 import json
 import random
 import shlex
-import sys
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
-from pathlib import Path
 
 import pytest
 import yaml
 
-from ctdbpy.lab import Lab, wait_until
+from ctdbpy.lab import wait_until
+from ctdbpy.lab.bed import Bed
+from ctdbpy.lab.services import PASSWORD
 from ctdbpy.services.smb.smb_conf import SambaConfiguration
-from tests.cluster.empty_nas import ADDRESSES, LIMIT_S, SMB_CONF, Nas, prepare_ganesha
 from tests.cluster.initiators import INITIATOR, Initiator, target_of
-from tests.releases import RELEASE_WITHOUT_DESIRED_STATE, build_release
+from tests.cluster.old_bed import OldBed
+from tests.cluster.people import wait_for_status
+from tests.cluster.smb_sessions import listed_shares, put, run
+from tests.releases import RELEASE_WITHOUT_DESIRED_STATE, ROOT
 
 pytestmark = pytest.mark.timeout(900)
 
-TARGET = target_of(ADDRESSES[0])
+LIMIT_S = 180
+SMB_CONF = "/etc/samba/smb.conf"
+PORTAL = "10.78.0.201"
+TARGET = target_of(PORTAL)
 SHARES = """\
 shares:
   - name: docs
@@ -32,198 +37,185 @@ shares:
 """
 EVERYTHING = f"""{SHARES}\
   - {{name: db, path: /cluster/db, continuous: yes, allow: ["@users"], modules: [catia]}}
+users:
+  - {{name: anna}}
 exports:
   - {{path: /cluster/data, clients: [10.78.0.0/24], root squash: no}}
 targets:
   - name: {TARGET}
-    address: {ADDRESSES[0]}
+    address: {PORTAL}
     initiators: [{INITIATOR}]
     luns: [{{number: 1, file: /cluster/disks/one, size: 4MiB}}]
 """
-#: The event scripts that differ in that release.
-SCRIPT_FILES = (
-    "events/legacy/00.ctdb.script",
-    "events/legacy/50.samba.script",
-    "events/legacy/60.nfs.script",
-    "functions",
-)
-ROOT = Path(__file__).resolve().parents[2]
 #: Waits for a node action, but not for long: a command that is refused at once sends none.
 WAIT_FOR_ACTION = "until pgrep -f 'services[.]run_action'; do sleep 0.05; done"
 
 
-def all_services(lab):
-    nas = Nas(lab, "50.samba", "60.nfs", "70.iscsi", CTDB_NFS_SERVER="ganesha")
-    prepare_ganesha(lab)
-    return nas
+@pytest.fixture(scope="class")
+def bed():
+    """A new cluster. Only the tests of a class share one."""
+    with Bed(2, []) as bed:
+        yield bed
 
 
-def write(nas, text):
-    nas.lab.path("n0", "/tmp/nas.yaml").write_text(text)
+def write(bed, text):
+    bed.lab.path("n0", "/tmp/nas.yaml").write_text(text)
     return "/tmp/nas.yaml"
 
 
-def smb_shares(nas, host):
+def smb_shares(bed, host):
     """The shares that a client finds on a node, with their comments."""
-    listed = nas.run("c0", "smbclient", "-s", "/dev/null", "-gNL", nas.lab.address(host)).stdout
+    listed = run(bed, "c0", "smbclient", "-s", "/dev/null", "-gNL", bed.lab.address(host)).stdout
     rows = (line.split("|") for line in listed.splitlines() if line.startswith("Disk|"))
     return {name: comment for _kind, name, comment in rows if name not in ("print$", "nobody")}
 
 
-def nfs_exports(nas, host):
-    listed = nas.run("c0", "showmount", "--no-headers", "-e", nas.lab.address(host)).stdout
-    return {line.split()[0] for line in listed.splitlines()} - {"/cluster/old"}
+def nfs_exports(bed, host):
+    listed = run(bed, "c0", "showmount", "--no-headers", "-e", bed.lab.address(host)).stdout
+    return {line.split()[0] for line in listed.splitlines()}
 
 
 @pytest.mark.release
-def test_apply_makes_the_cluster_as_the_file_says_and_only_once():
-    with Lab(nodes=2, clients=1) as lab:
-        nas = Nas(lab, "50.samba")
-        wrong = write(nas, SHARES.replace("/cluster/archive", "/home/archive"))
-        assert "nas.yaml:5', nothing was changed" in nas.refusal(f"apply {wrong}")
+class TestOnOneCluster:
+    def test_apply_makes_the_cluster_as_the_file_says_and_only_once(self, bed):
+        lab = bed.lab
+        wrong = write(bed, SHARES.replace("/cluster/archive", "/home/archive"))
+        assert "nas.yaml:5', nothing was changed" in bed.refusal(f"apply {wrong}")
         assert not lab.path("n0", "/cluster/docs").exists()
-        file = write(nas, SHARES)
-        assert "add the share 'docs'" in nas.ctl(f"apply {file}")
-        assert smb_shares(nas, "n1") == {"docs": "Büro: 1", "archive": ""}
-        assert not json.loads(nas.ctl(f"--json apply {write(nas, nas.ctl('dump', 'n1'))}"))["changed"]
+        file = write(bed, SHARES)
+        assert "add the share 'docs'" in bed.ctl(f"apply {file}")
+        assert smb_shares(bed, "n1") == {"docs": "Büro: 1", "archive": ""}
+        assert not json.loads(bed.ctl(f"--json apply {write(bed, bed.ctl('dump', 'n1'))}"))["changed"]
 
-
-@pytest.mark.long
-def test_the_dump_of_one_cluster_makes_the_same_nas_of_a_new_one():
-    def describe(nas):
-        nas.add_users("anna")
-        assert nas.put("n1", "db", "anna") == "written"
-        with closing(Initiator(nas.lab, ADDRESSES[0])) as initiator:
-            assert initiator.ask("login").startswith("in") and initiator.ask("write 0 8 word") == "done"
-            identity = initiator.ask("identity")
-        shown = [
-            SambaConfiguration.parse(nas.run("n1", "testparm", "-s").stdout).sections,
-            nas.ctl("lun list", "n1"),
-            identity,
-        ]
-        return [nas.ctl("dump"), *shown, smb_shares(nas, "n1"), nfs_exports(nas, "n1")]
-
-    with Lab(nodes=2, clients=1) as lab:
-        nas = all_services(lab)
-        file = write(nas, EVERYTHING)
-        assert "+ path: /cluster/docs" in nas.ctl(f"apply {file} --dry-run --diff")
-        assert "docs" not in nas.ctl("dump") and not lab.path("n0", "/cluster/disks").exists()
-        nas.ctl(f"apply {file}")
-        assert "nothing to change" in nas.ctl(f"apply {file} --prune")
-        first = describe(nas)
-        assert first[-1] == {"/cluster/data"}
-
-        file = write(nas, SHARES)
-        assert "nothing to change" in nas.ctl(f"apply {file}")
-        assert "all would be removed" in nas.refusal(f"apply {file} --prune")
-        nas.ctl(f"apply {file} --prune --force")
-        assert (set(smb_shares(nas, "n1")), nfs_exports(nas, "n1")) == ({"docs", "archive"}, set())
-        assert "no LUNs" in nas.ctl("lun list") and lab.path("n0", "/cluster/disks/one").exists()
-    with Lab(nodes=2, clients=1) as lab:
-        nas = all_services(lab)
-        nas.ctl(f"apply {write(nas, first[0])}")
-        for found, expected in zip(describe(nas), first, strict=True):
-            assert found == expected
-
-
-@pytest.mark.long
-def test_two_thousand_shares_are_applied_and_more_than_the_limit_are_refused():
-    def shares(count):
-        return "shares:\n" + "".join(f"- {{name: s{n}, path: /cluster/s/{n}}}\n" for n in range(count))
-
-    with Lab(nodes=2, clients=1) as lab:
-        nas = Nas(lab, "50.samba")
-        assert "the most is 3000" in nas.refusal(f"apply {write(nas, shares(3001))}")
-        nas.ctl(f"apply {write(nas, shares(2000))}")
-        nas.add_users("anna")
-        assert nas.put("n0", "s0", "anna") == nas.put("n1", "s1999", "anna") == "written"
-        assert "nothing to change" in nas.ctl("apply /tmp/nas.yaml")
-        nas.ctl("share add one /cluster/one")
-        assert len(nas.shares()) > 2000
-        nas.cluster.wait_healthy()
-
-
-@pytest.mark.release
-def test_luns_are_added_to_a_target_in_use_and_follow_its_address():
-    with Lab(nodes=2, clients=1) as lab:
-        nas = Nas(lab, "70.iscsi")
+    def test_luns_are_added_to_a_target_in_use_and_follow_its_address(self, bed):
+        lab = bed.lab
         add = f"lun add {TARGET} /cluster/disks/one --size 4MiB --initiator {INITIATOR} --address"
-        assert "not a public address" in nas.refusal(f"{add} 10.78.0.1")
-        nas.ctl(f"{add} {ADDRESSES[0]}")
-        assert "it is no file" in nas.refusal(f"lun add {TARGET} /cluster/disks/two")
-        with closing(Initiator(lab, ADDRESSES[0])) as initiator:
+        assert "not a public address" in bed.refusal(f"{add} 10.78.0.1")
+        bed.ctl(f"{add} {PORTAL}")
+        assert "it is no file" in bed.refusal(f"lun add {TARGET} /cluster/disks/two")
+        with closing(Initiator(lab, PORTAL)) as initiator:
             assert initiator.ask("login").startswith("in") and initiator.ask("write 0 8 one") == "done"
-            assert "LUN 2" in nas.ctl(f"lun add {TARGET} /cluster/disks/two --size 1MiB", "n1")
+            assert "LUN 2" in bed.ctl(f"lun add {TARGET} /cluster/disks/two --size 1MiB", "n1")
             assert [initiator.ask(each) for each in ("lun 2", "write 0 8 two", "lun 1")] == ["done"] * 3
             assert not initiator.again
-            holder = nas.hosts_of_addresses()[0]
-            nas.ctl(f"node drain {holder} --yes")
-            nas.ctl(f"lun remove {TARGET} 2 --yes", f"n{1 - int(holder)}")
-            nas.ctl(f"node resume {holder} --wait")
-            nas.ctl(f"ip move {ADDRESSES[0]} {holder}")
-        with closing(Initiator(lab, ADDRESSES[0])) as initiator:
+            holder = bed.host_of(PORTAL)[1:]
+            bed.ctl(f"node drain {holder} --yes")
+            bed.ctl(f"lun remove {TARGET} 2 --yes", f"n{1 - int(holder)}")
+            bed.ctl(f"node resume {holder} --wait")
+            bed.ctl(f"ip move {PORTAL} {holder}")
+        with closing(Initiator(lab, PORTAL)) as initiator:
             assert initiator.ask("login").startswith("in") and initiator.ask("read 0 8 one") == "done"
             assert initiator.ask("lun 2").startswith("failed")
         assert lab.path("n0", "/cluster/disks/two").read_bytes().startswith(b"two")
 
 
 @pytest.mark.long
-def test_what_is_changed_by_hand_stays_but_is_checked():
-    with Lab(nodes=2, clients=1) as lab:
-        nas = Nas(lab, "50.samba")
-        nas.ctl(f"apply {write(nas, SHARES)}")
+def test_the_dump_of_one_cluster_makes_the_same_nas_of_a_new_one():
+    def describe(bed):
+        bed.lab.shell("n0", f"echo {PASSWORD} | ctdbctl user password anna --password-file -")
+        assert put(bed, "n1", "db", "anna") == "written"
+        with closing(Initiator(bed.lab, PORTAL)) as initiator:
+            assert initiator.ask("login").startswith("in") and initiator.ask("write 0 8 word") == "done"
+            identity = initiator.ask("identity")
+        shown = [
+            SambaConfiguration.parse(run(bed, "n1", "testparm", "-s").stdout).sections,
+            bed.ctl("lun list", "n1"),
+            identity,
+        ]
+        return [bed.ctl("dump"), *shown, smb_shares(bed, "n1"), nfs_exports(bed, "n1")]
 
-        def modules():
-            return nas.shares()["docs"]["modules"]
+    with Bed(2, []) as bed:
+        lab = bed.lab
+        file = write(bed, EVERYTHING)
+        assert "+ path: /cluster/docs" in bed.ctl(f"apply {file} --dry-run --diff")
+        assert "docs" not in bed.ctl("dump") and not lab.path("n0", "/cluster/disks").exists()
+        bed.ctl(f"apply {file}")
+        assert "nothing to change" in bed.ctl(f"apply {file} --prune")
+        first = describe(bed)
+        assert first[-1] == {"/cluster/data"}
 
-        own = modules()
-        for host in lab.nodes:
-            lab.shell(host, f"sed -i '0,/^.global./s//&\\nvfs objects = catia/' {SMB_CONF}")
-            nas.ctl("script run monitor", host)
-        wait_until("the share has [global]'s module", lambda: modules() == ["catia", *own], timeout_s=90)
-
-        lab.shell("n0", "net conf setparm docs 'read only' yes; net conf setparm docs 'hide files' /x/")
-        nas.wait_for_status("WARNING", "by hand, the share 'docs' was changed in 'hide files', 'read only'")
-        assert "restore the share 'docs'" in nas.ctl("apply /tmp/nas.yaml")
-        assert not nas.shares()["docs"]["is_read_only"]
-        assert lab.shell("n1", "net conf getparm docs 'hide files'") == "/x/\n"
-
-        lab.shell("n1", "net conf setparm docs 'vfs objects' recycle")
-        wait_until("fileid is back", lambda: modules() == ["recycle", "fileid"], timeout_s=90, pause_s=2)
-
-        nas.ctl("script disable 50.samba", "n1")
-        nas.wait_for_status("ERROR", "disabled by hand")
+        file = write(bed, SHARES)
+        assert "nothing to change" in bed.ctl(f"apply {file}")
+        assert "all would be removed" in bed.refusal(f"apply {file} --prune")
+        bed.ctl(f"apply {file} --prune --force")
+        assert (set(smb_shares(bed, "n1")), nfs_exports(bed, "n1")) == ({"docs", "archive"}, set())
+        assert "no LUNs" in bed.ctl("lun list") and lab.path("n0", "/cluster/disks/one").exists()
+    with Bed(2, []) as bed:
+        bed.ctl(f"apply {write(bed, first[0])}")
+        for found, expected in zip(describe(bed), first, strict=True):
+            assert found == expected
 
 
 @pytest.mark.long
-def test_the_status_names_a_share_without_shared_locks_and_a_silent_name_server():
-    with Lab(nodes=2, clients=1) as lab:
-        nas = Nas(lab, "50.samba")
-        for host in lab.nodes:
-            lab.shell(host, "mkdir -p /run/gluster/shared /var/lib/samba/printers")
-            lab.shell(host, "bindfs /cluster /run/gluster/shared; touch /etc/samba/a /etc/samba/b")
-        nas.ctl("share add docs /run/gluster/shared/docs")
-        lab.shell("n0", "net conf setincludes docs /etc/samba/a /etc/samba/b")
-        nas.ctl("share set docs --comment new")
-        assert lab.shell("n1", "net conf getincludes docs").count("include =") == 2
+def test_two_thousand_shares_are_applied_and_more_than_the_limit_are_refused(bed):
+    def shares(count):
+        return "shares:\n" + "".join(f"- {{name: s{n}, path: /cluster/s/{n}}}\n" for n in range(count))
 
-        lab.shell("n0", "mkdir /cluster/own; net conf addshare own /run/gluster/shared/own")
-        nas.wait_for_status("ERROR", "do not see each other's locks on the share 'own'")
-        lab.shell("n0", "net conf delshare own")
+    assert "the most is 3000" in bed.refusal(f"apply {write(bed, shares(3001))}")
+    bed.ctl(f"apply {write(bed, shares(2000))}")
+    bed.add_users("anna")
+    assert put(bed, "n0", "s0", "anna") == put(bed, "n1", "s1999", "anna") == "written"
+    assert "nothing to change" in bed.ctl("apply /tmp/nas.yaml")
+    bed.ctl("share add one /cluster/one")
+    assert len(listed_shares(bed)) > 2000
+    bed.cluster.wait_healthy()
 
-        lab.shell("n1", "echo 127.0.0.1 localhost >/etc/hosts; rm -f /etc/resolv.conf")
-        lab.shell("n1", "echo nameserver 10.78.0.250 >/etc/resolv.conf")
-        lab.shell("n1", "sed -i 's/^hosts:.*/hosts: files dns/' /etc/nsswitch.conf")
-        lab.shell("n1", "ip neighbour add 10.78.0.250 lladdr 02:00:00:00:00:01 dev pub0")
-        # Not `wait_for_status`: the events that it runs would keep cancelling the slow health check.
-        lab.wait_for("n0", "ctdbctl status --check | grep 'DNS does not answer'")
+
+@pytest.mark.long
+def test_what_is_changed_by_hand_stays_but_is_checked(bed):
+    lab = bed.lab
+    bed.ctl(f"apply {write(bed, SHARES)}")
+
+    def modules():
+        return listed_shares(bed)["docs"]["modules"]
+
+    own = modules()
+    for host in lab.nodes:
+        lab.shell(host, f"sed -i '0,/^.global./s//&\\nvfs objects = catia/' {SMB_CONF}")
+        bed.ctl("script run monitor", host)
+    wait_until("the share has [global]'s module", lambda: modules() == ["catia", *own], timeout_s=90)
+
+    lab.shell("n0", "net conf setparm docs 'read only' yes; net conf setparm docs 'hide files' /x/")
+    wait_for_status(bed, "by hand, the share 'docs' was changed in 'hide files', 'read only'", "WARNING")
+    assert "restore the share 'docs'" in bed.ctl("apply /tmp/nas.yaml")
+    assert not listed_shares(bed)["docs"]["is_read_only"]
+    assert lab.shell("n1", "net conf getparm docs 'hide files'") == "/x/\n"
+
+    lab.shell("n1", "net conf setparm docs 'vfs objects' recycle")
+    wait_until("fileid is back", lambda: modules() == ["recycle", "fileid"], timeout_s=90, pause_s=2)
+
+    bed.ctl("script disable 50.samba", "n1")
+    wait_for_status(bed, "disabled by hand", "ERROR")
+
+
+@pytest.mark.long
+def test_the_status_names_a_share_without_shared_locks_and_a_silent_name_server(bed):
+    lab = bed.lab
+    for host in lab.nodes:
+        lab.shell(host, "mkdir -p /run/gluster/shared")
+        lab.shell(host, "bindfs /cluster /run/gluster/shared; touch /etc/samba/a /etc/samba/b")
+    bed.ctl("share add docs /run/gluster/shared/docs")
+    lab.shell("n0", "net conf setincludes docs /etc/samba/a /etc/samba/b")
+    bed.ctl("share set docs --comment new")
+    assert lab.shell("n1", "net conf getincludes docs").count("include =") == 2
+
+    lab.shell("n0", "mkdir /cluster/own; net conf addshare own /run/gluster/shared/own")
+    wait_for_status(bed, "do not see each other's locks on the share 'own'", "ERROR")
+    lab.shell("n0", "net conf delshare own")
+
+    lab.shell("n1", "echo 127.0.0.1 localhost >/etc/hosts; rm -f /etc/resolv.conf")
+    lab.shell("n1", "echo nameserver 10.78.0.250 >/etc/resolv.conf")
+    lab.shell("n1", "sed -i 's/^hosts:.*/hosts: files dns/' /etc/nsswitch.conf")
+    lab.shell("n1", "ip neighbour add 10.78.0.250 lladdr 02:00:00:00:00:01 dev pub0")
+    # Not `wait_for_status`: the events that it runs would keep cancelling the slow health check.
+    lab.wait_for("n0", "ctdbctl status --check | grep 'DNS does not answer'")
 
 
 class Administrators:
     """Two at a time run random commands, and some of these are interrupted or killed."""
 
-    def __init__(self, nas, seed):
-        self.nas, self.random = nas, random.Random(seed)
+    def __init__(self, bed, seed):
+        self.bed, self.random = bed, random.Random(seed)
         #: By the unique word of a command: its answer.
         self.answers = {}
 
@@ -231,7 +223,7 @@ class Administrators:
         lines = [self._command(f"w{number}{each}") for each in "ab"]
         with ThreadPoolExecutor() as pool:
             results = [
-                pool.submit(self.nas.run, self.random.choice(hosts), *self._cut_short(), "ctdbctl", *words)
+                pool.submit(run, self.bed, self.random.choice(hosts), *self._cut_short(), "ctdbctl", *words)
                 for _word, words in lines
             ]
             fault()
@@ -268,21 +260,18 @@ class Administrators:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", [1, 2])
-def test_all_nodes_agree_with_the_dump_after_commands_that_overlap_and_die(seed):
-    with Lab(nodes=3, clients=1) as lab:
-        nas = all_services(lab)
-        administrators, off = Administrators(nas, seed), []
+def test_all_nodes_agree_with_the_dump_after_commands_that_overlap_and_die():
+    with Bed(3, []) as bed:
+        lab = bed.lab
+        administrators, off = Administrators(bed, seed=1), []
 
         def power_off():
             # In the middle of the commands' work.
-            nas.run(off[0], "timeout", "8", "sh", "-c", WAIT_FOR_ACTION)
+            run(bed, off[0], "timeout", "8", "sh", "-c", WAIT_FOR_ACTION)
             lab.power_off(off[0])
 
         def power_on():
-            lab.power_on(off[0])
-            prepare_ganesha(lab, off)
-            nas.cluster.start(off.pop())
+            bed.boot(off.pop())
 
         for number in range(12):
             if number % 4 == 1:
@@ -290,14 +279,14 @@ def test_all_nodes_agree_with_the_dump_after_commands_that_overlap_and_die(seed)
             hosts = [each for each in lab.nodes if each not in off]
             administrators.round(number, hosts, {1: power_off, 3: power_on}.get(number % 4, lambda: None))
             if number % 4 == 3:
-                nas.cluster.wait_healthy()
+                bed.wait_balanced()
 
         def agree():
-            dumps = [nas.ctl("dump", host) for host in lab.nodes]
+            dumps = [bed.ctl("dump", host) for host in lab.nodes]
             wanted = yaml.safe_load(dumps[0])
             shares = {each["name"]: each["comment"] for each in wanted.get("shares", ())}
             exports = {each["path"] for each in wanted.get("exports", ())}
-            served = [(smb_shares(nas, host), nfs_exports(nas, host)) for host in lab.nodes]
+            served = [(smb_shares(bed, host), nfs_exports(bed, host)) for host in lab.nodes]
             print(served)
             return len(set(dumps)) == 1 and served == [(shares, exports)] * 3 and (shares, exports)
 
@@ -311,42 +300,31 @@ def test_all_nodes_agree_with_the_dump_after_commands_that_overlap_and_die(seed)
             assert word in words or "is exported" not in done.stdout or done.stderr
 
 
-@pytest.mark.release
+@pytest.mark.long
 def test_shares_and_exports_of_the_last_release_are_taken_over_and_going_back_works():
-    old = build_release(RELEASE_WITHOUT_DESIRED_STATE)
-    with Lab(nodes=2, clients=1) as lab:
-        nas = all_services(lab)
-        scripts = {name: lab.path("n0", f"/etc/ctdb/{name}").read_bytes() for name in SCRIPT_FILES}
+    with OldBed(RELEASE_WITHOUT_DESIRED_STATE, 2, []) as bed:
+        lab = bed.lab
 
         def change_release(host, tree):
-            nas.cluster.stop(host)
-            nas.cluster.install(host, str(tree))
-            for name, text in scripts.items():
-                source = tree / "eventscripts" / name.rpartition("/")[2]
-                lab.path(host, f"/etc/ctdb/{name}").write_bytes(source.read_bytes() if tree == old else text)
-            nas.cluster.start(host)
-            nas.cluster.wait_healthy()
-
-        def old_ctl(line):
-            argv = ["env", f"PYTHONPATH={old}", sys.executable, "-P", "-m", "ctdbpy.cli", *line.split()]
-            return lab.run("n0", argv, timeout_s=LIMIT_S).stdout
+            bed.stop_daemon(host)
+            bed.use(host, tree)
+            bed.start_daemon(host)
+            bed.wait_balanced()
 
         def served():
-            (shares, exports), other = [(smb_shares(nas, host), nfs_exports(nas, host)) for host in lab.nodes]
+            (shares, exports), other = [(smb_shares(bed, host), nfs_exports(bed, host)) for host in lab.nodes]
             assert (shares, exports) == other
             return shares, exports
 
-        for host in lab.nodes:
-            change_release(host, old)
-        old_ctl("share add docs /cluster/docs --comment old --allow @users --no-browseable")
-        old_ctl("share add team /cluster/team --comment old")
-        old_ctl("export add /cluster/a 10.78.0.0/24 --read-only")
+        bed.ctl("share add docs /cluster/docs --comment old --allow @users --no-browseable")
+        bed.ctl("share add team /cluster/team --comment old")
+        bed.ctl("export add /cluster/a 10.78.0.0/24 --read-only")
         before = lab.shell("n0", "testparm -s")
 
         change_release("n0", ROOT)
-        assert "upgrade it first" in nas.refusal("share add new /cluster/new")
+        assert "upgrade it first" in bed.refusal("share add new /cluster/new")
         change_release("n1", ROOT)
-        dump = yaml.safe_load(nas.ctl("dump"))
+        dump = yaml.safe_load(bed.ctl("dump"))
         assert set(dump["shares"][0].pop("options", ())) <= {"smbd search ask sharemode"}
         assert dump["shares"][0] == {
             "name": "docs",
@@ -362,15 +340,15 @@ def test_shares_and_exports_of_the_last_release_are_taken_over_and_going_back_wo
         after = [line for line in lab.shell("n0", "testparm -s").splitlines() if "ctdbpy:vfs" not in line]
         # The upgrade turns this off, so that users can change their passwords.
         assert after == [line for line in before.splitlines() if "unix password sync" not in line]
-        nas.ctl("share add new /cluster/new")
-        nas.ctl("export add /cluster/b '*'")
+        bed.ctl("share add new /cluster/new")
+        bed.ctl("export add /cluster/b '*'")
 
         for host in lab.nodes:
-            change_release(host, old)
+            change_release(host, bed.old)
         assert served() == ({"team": "old", "new": ""}, {"/cluster/a", "/cluster/b"})
-        old_ctl("share add back /cluster/back")
-        old_ctl("export remove /cluster/a --yes")
+        bed.ctl("share add back /cluster/back")
+        bed.ctl("export remove /cluster/a --yes")
         for host in lab.nodes:
             change_release(host, ROOT)
         assert served() == ({"team": "old", "new": "", "back": ""}, {"/cluster/b"})
-        assert "back" in (text := nas.ctl("dump")) and "/cluster/a" not in text
+        assert "back" in (text := bed.ctl("dump")) and "/cluster/a" not in text

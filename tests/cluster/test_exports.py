@@ -10,13 +10,20 @@ from contextlib import ExitStack, closing
 import pytest
 
 from ctdbpy.lab import Lab, wait_until
+from ctdbpy.lab.bed import Bed
+from ctdbpy.lab.clients.nfs import MOUNTS, Caller, NfsHost
 from ctdbpy.lab.lab import DAEMON_LOG
 from ctdbpy.lab.stack import images
 from ctdbpy.lab.uml.guest import NodeGuest
-from tests.cluster.empty_nas import LIMIT_S, Nas, prepare_ganesha
+from tests.cluster.ganesha_by_hand import configure_ganesha
 from tests.cluster.nfs_failover import KERNEL_FILES, PACKAGES
-from tests.cluster.nfs_stage import NfsClient
+from tests.cluster.smb_sessions import run
 
+LIMIT_S = 180
+BY_HAND = """NFS_CORE_PARAM { Protocols = 3, 4; MNT_Port = 597; NLM_Port = 599; Rquota_Port = 598; }
+NFSv4 { Graceless = true; }
+EXPORT_DEFAULTS { Attr_Expiration_Time = 0; }
+export { export_id = 1000; Path = /cluster/old; Pseudo = /old; Access_Type = RW; FSAL { Name = VFS; } }"""
 KERNEL_START = f"""set -e
 rm -f /etc/ctdb/events/legacy/0[1-5].* /etc/ctdb/events/legacy/9*
 mkdir -p /cluster /run/rpcbind; mount -t tmpfs none /cluster; mkdir -m 777 /cluster/old
@@ -30,115 +37,114 @@ until grep -qs 'flags UNHEALTHY -> OK' {DAEMON_LOG}; do sleep 2; done
 @pytest.mark.release
 @pytest.mark.timeout(600)
 def test_exports_change_on_all_nodes_and_one_that_was_off_catches_up() -> None:
-    with Lab(nodes=2, clients=1) as lab, ExitStack() as stack:
-        stack.callback(lambda: print(nas.run("n1", "tail", "-n30", "/var/log/ganesha/ganesha.log").stdout))
-        nas, names = Nas(lab, "60.nfs", CTDB_NFS_SERVER="ganesha"), itertools.count()
-        prepare_ganesha(lab)
+    with Bed(2, []) as bed, ExitStack() as stack:
+        stack.callback(lambda: print(run(bed, "n1", "tail", "-n30", "/var/log/ganesha/ganesha.log").stdout))
+        lab, names = bed.lab, itertools.count()
+        lab.shell("n0", "mkdir -m 777 /cluster/old")
+        configure_ganesha(bed, BY_HAND)
 
         def can_write(host: str, path: str, version: int = 3, uid: int = 4000) -> bool:
             url = f"nfs://{lab.address(host)}{path}/{next(names)}?version={version}&uid={uid}&gid={uid}"
-            done = nas.run("c0", "nfs-cp", "/etc/passwd", url)
+            done = run(bed, "c0", "nfs-cp", "/etc/passwd", url)
             print(url, done.stderr)
             return done.returncode == 0
 
-        said = nas.ctl(
+        said = bed.ctl(
             "--json export add /cluster/a 10.78.0.0/24 fd00::/64 fd01::1 '*.lab.test' localhost --owner 4000"
         )
         assert "61.nlm-forward, which was not enabled: on node 0, the NFS server is not a newly" in said
         assert all(can_write(host, "/cluster/a", version) for host in lab.nodes for version in (3, 4))
         assert not can_write("n1", "/cluster/a", uid=0)
-        assert "by hand" in nas.refusal("export remove /cluster/old --yes")
-        assert "overlaps" in nas.refusal("export add /cluster/a/b '*'")
+        assert "by hand" in bed.refusal("export remove /cluster/old --yes")
+        assert "overlaps" in bed.refusal("export add /cluster/a/b '*'")
         # NFS-Ganesha reads this host name as a boolean.
-        assert "keeps its settings" in nas.refusal("export set /cluster/a yes")
-        assert "cannot export" in nas.refusal("export add /cluster/c yes")
+        assert "keeps its settings" in bed.refusal("export set /cluster/a yes")
+        assert "cannot export" in bed.refusal("export add /cluster/c yes")
         assert can_write("n1", "/cluster/a")
 
-        nas.ctl("export set /cluster/a/ --no-root-squash", "n1")
-        client = NfsClient(lab, "c0", "client")
-        handles = {client.ask("mount", lab.address(host), "/cluster/a") for host in lab.nodes}
-        client.close()
+        bed.ctl("export set /cluster/a/ --no-root-squash", "n1")
+        with NfsHost(lab) as client:
+            owner = Caller(4000, 4000)
+            mounts = [MOUNTS[3](client, lab.address(host), "/cluster/a", caller=owner) for host in lab.nodes]
+            handles = {each.open("0", create=False).handle for each in mounts}
         assert len(handles) == 1 and can_write("n0", "/cluster/a", uid=0)
-        nas.ctl("export set /cluster/a 10.78.0.250")
+        bed.ctl("export set /cluster/a 10.78.0.250")
         assert not can_write("n1", "/cluster/a")
-        nas.ctl("node stop 1 --yes")
-        nas.ctl("export set /cluster/a '*'")
-        nas.ctl("node resume 1")
+        bed.ctl("node stop 1 --yes")
+        bed.ctl("export set /cluster/a '*'")
+        bed.ctl("node resume 1")
         wait_until(
             "node 1 has caught up", lambda: can_write("n1", "/cluster/a"), timeout_s=LIMIT_S, pause_s=1
         )
 
-        nas.cluster.stop("n1")
-        nas.cluster.wait_healthy(["n0"])
-        nas.ctl("export remove /cluster/a --yes")
-        assert "node 1 is out of service" in nas.ctl("export add '/cluster/b ü' '*' --group 4000")
+        bed.stop_daemon("n1")
+        bed.cluster.wait_healthy(["n0"])
+        bed.ctl("export remove /cluster/a --yes")
+        assert "node 1 (n1) is out of service" in bed.ctl("export add '/cluster/b ü' '*' --group 4000")
         # It returns as a newly installed host.
-        lab.shell("n1", "chmod -x /etc/ctdb/events/legacy/60.nfs.script; rm -r /var/lib/ctdb/scripts/lasting")
-        nas.cluster.start("n1")
-        nas.cluster.wait_healthy()
+        lab.shell("n1", "rm /etc/ctdb/events/legacy/60.nfs.script; rm -r /var/lib/ctdb/scripts/lasting")
+        bed.start_daemon("n1")
+        bed.cluster.wait_healthy()
         for host in lab.nodes:
             assert can_write(host, "/cluster/b ü") and can_write(host, "/cluster/old")
             assert not can_write(host, "/cluster/a")
         assert lab.path("n0", "/cluster/a/0").exists()
-        nas.ctl("export set '/cluster/b ü' --read-only")
+        bed.ctl("export set '/cluster/b ü' --read-only")
         assert not can_write("n1", "/cluster/b ü")
-        listed = json.loads(nas.ctl("--json export list", "n1"))["exports"]
+        listed = json.loads(bed.ctl("--json export list", "n1"))["exports"]
         assert [
             (each["export_id"], each["is_managed"], each["clients"], each["problem"]) for each in listed
         ] == [(1003, True, ["*"], ""), (1000, False, ["*"], "")]
 
         # The server has to start with an included file that has no export.
-        nas.ctl("export remove '/cluster/b ü' --yes")
-        nas.cluster.stop("n1")
-        nas.cluster.start("n1")
-        nas.cluster.wait_healthy()
-        assert can_write("n1", "/cluster/old") and "hand" in nas.ctl("export list")
+        bed.ctl("export remove '/cluster/b ü' --yes")
+        bed.stop_daemon("n1")
+        bed.start_daemon("n1")
+        bed.cluster.wait_healthy()
+        assert can_write("n1", "/cluster/old") and "hand" in bed.ctl("export list")
 
 
-@pytest.mark.release
+@pytest.mark.long
 @pytest.mark.timeout(600)
 def test_the_first_export_of_new_servers_gives_them_one_lock_manager() -> None:
-    with Lab(nodes=2, clients=1) as lab:
-        nas = Nas(lab, "60.nfs", "61.nlm-forward", cluster_file=True, CTDB_NFS_SERVER="ganesha")
-        prepare_ganesha(lab)
-        for host in lab.nodes:
-            lab.path(host, "/etc/ganesha/ganesha.conf").write_text("# As its package has installed it.\n")
+    with Bed(2, []) as bed:
+        lab = bed.lab
         lab.path("n0", "/etc/nas.yaml").write_text("exports: [{path: /cluster/a, clients: ['*']}]")
 
         lab.shell("n1", "mount --bind /dev/null /usr/sbin/conntrack")
-        assert "61.nlm-forward" not in nas.ctl("apply /etc/nas.yaml --dry-run")
+        assert "61.nlm-forward" not in bed.ctl("apply /etc/nas.yaml --dry-run")
         lab.shell("n1", "umount /usr/sbin/conntrack")
         routed = "{0} via {0}".format(lab.address("n1", "private"))
         lab.shell("n0", f"ip route add {routed}")
-        assert "61.nlm-forward" not in nas.ctl("apply /etc/nas.yaml --dry-run")
+        assert "61.nlm-forward" not in bed.ctl("apply /etc/nas.yaml --dry-run")
         lab.shell("n0", f"ip route del {routed}")
 
-        nas.cluster.stop("n1")
-        nas.cluster.wait_healthy(["n0"])
-        assert "61.nlm-forward is enabled" in nas.ctl("apply /etc/nas.yaml")
+        bed.stop_daemon("n1")
+        bed.cluster.wait_healthy(["n0"])
+        assert "61.nlm-forward is enabled" in bed.ctl("apply /etc/nas.yaml")
         lab.shell("n1", "mount --bind /dev/null /usr/sbin/conntrack")
-        nas.cluster.start("n1")
+        bed.start_daemon("n1")
         lab.wait_for("n0", "ctdbctl why | grep 'install conntrack'")
         lab.shell("n0", "ctdb nodestatus 1 | grep UNHEALTHY")
         lab.shell("n1", "umount /usr/sbin/conntrack")
-        nas.cluster.wait_healthy()
-        assert "nothing to change" in nas.ctl("apply /etc/nas.yaml --prune")
+        bed.cluster.wait_healthy()
+        assert "nothing to change" in bed.ctl("apply /etc/nas.yaml --prune")
 
         lab.path("n0", "/etc/none.yaml").write_text("exports: []")
-        assert "disable the service 61.nlm-forward" in nas.ctl("apply /etc/none.yaml --prune --force")
-        assert "61.nlm-forward is enabled" in nas.ctl("apply /etc/nas.yaml")
+        assert "disable the service 61.nlm-forward" in bed.ctl("apply /etc/none.yaml --prune --force")
+        assert "61.nlm-forward is enabled" in bed.ctl("apply /etc/nas.yaml")
         for host in lab.nodes:
             lab.wait_for(host, "nft list chain inet ctdb_nlm forward")
 
         # Without it, each server gets its lock traffic. The script can then be enabled by hand.
         for host in lab.nodes:
-            nas.ctl("script disable 61.nlm-forward", host)
+            bed.ctl("script disable 61.nlm-forward", host)
             lab.wait_for(host, "nft list tables >/tmp/tables && ! grep ctdb_nlm /tmp/tables")
         for host in lab.nodes:
-            nas.ctl("script enable 61.nlm-forward", host)
+            bed.ctl("script enable 61.nlm-forward", host)
         for host in lab.nodes:
             lab.wait_for(host, "nft list chain inet ctdb_nlm forward")
-        nas.cluster.wait_healthy()
+        bed.cluster.wait_healthy()
 
         assert "get no locks" not in lab.shell("n0", "ctdbctl status || true")
         switch = "type filter hook prerouting priority -500; iif priv0 ip saddr != 10.77.0.0/24 drop;"
@@ -146,7 +152,7 @@ def test_the_first_export_of_new_servers_gives_them_one_lock_manager() -> None:
             lab.shell(host, f"nft 'table ip switch {{ chain port {{ {switch} }}; }}'")
         lab.wait_for("n0", "ctdbctl status | grep 'get no locks by IPv4'")
 
-        nas.cluster.stop("n1")
+        bed.stop_daemon("n1")
         lab.shell("n1", "! (nft list tables; ip rule) | grep -e ctdb_nlm -e 459900")
 
 

@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import compileall
 import re
 import shlex
 import sys
@@ -16,7 +15,7 @@ from itertools import product
 import pytest
 
 from ctdbpy.lab import wait_until
-from ctdbpy.lab.bed import CLIENT_NETWORK, Bed
+from ctdbpy.lab.bed import CLIENT_NETWORK
 from ctdbpy.lab.clients import smb
 from ctdbpy.lab.clients.iscsi import IscsiWriter
 from ctdbpy.lab.clients.nfs import MOUNTS, NfsHost
@@ -26,8 +25,9 @@ from tests.cluster import nightly
 from tests.cluster.export_rules import RULES, make_directory, who_can_do_what
 from tests.cluster.handover import check
 from tests.cluster.initiators import INITIATOR, Initiator, target_of
+from tests.cluster.old_bed import OldBed
 from tests.cluster.people import add_people, nfs_rights, rights, wait_for_status
-from tests.releases import LAST_RELEASE, RELEASE_0_3, ROOT, build_release
+from tests.releases import LAST_RELEASE, RELEASE_0_3, ROOT
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(2400)]
 
@@ -61,46 +61,6 @@ class Handler(BaseHTTPRequestHandler):
         self.end_headers()
 HTTPServer(("127.0.0.1", 8080), Handler).serve_forever()
 """
-
-
-class OldBed(Bed):
-    """Its nodes start with an earlier release."""
-
-    def __init__(self, release, *args, **options):
-        self.old = build_release(release)
-        compileall.compile_dir(self.old / "ctdbpy", quiet=2)
-        super().__init__(*args, **options)
-
-    def _install(self, host):
-        super()._install(host)
-        self.use(host, self.old)
-
-    def use(self, host, tree):
-        """Replace the files. Like dpkg, rsync renames, so a script that runs is not cut.
-
-        It waits for a health check that runs: one of release 0.4 fails if it imports modules of two releases.
-        """
-        package = ROOT / "ctdbpy"
-        self.lab.shell(
-            host,
-            f"""
-            while pgrep -f ' monito[r]'; do sleep 0.1; done
-            {f"umount -l {package}" if tree == ROOT else f"mount --bind {tree}/ctdbpy {package}"}
-            cd {tree}/eventscripts
-            rsync -Ip *.script /usr/share/ctdb/events/legacy
-            rsync -Ip functions statd-callout /usr/share/ctdb
-            """,
-        )
-
-    def change_release(self, host, tree=None):
-        """Do as the manual's steps for an upgrade by hand say. Without a tree, the files are there."""
-        self.ctl(f"node drain {host} --yes --clients-limit 3", host)
-        assert sorted(self.holders().values()) == [[], self.addresses]
-        if tree:
-            self.use(host, tree)
-        self.restart_daemon(host)
-        self.lab.wait_for(host, f"ctdbctl node resume {host}")
-        self.wait_balanced()
 
 
 def test_nobody_gains_or_loses_access_by_the_upgrade_or_by_going_back():

@@ -1,0 +1,49 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The test bed with an earlier release."""
+
+from __future__ import annotations
+
+import compileall
+
+from ctdbpy.lab.bed import Bed
+from tests.releases import ROOT, build_release
+
+
+class OldBed(Bed):
+    """Its nodes start with an earlier release."""
+
+    def __init__(self, release, *args, **options):
+        self.old = build_release(release)
+        compileall.compile_dir(self.old / "ctdbpy", quiet=2)
+        super().__init__(*args, **options)
+
+    def _install(self, host):
+        super()._install(host)
+        self.use(host, self.old)
+
+    def use(self, host, tree):
+        """Replace the files. Like dpkg, rsync renames, so a script that runs is not cut.
+
+        It waits for a health check that runs: one of release 0.4 fails if it imports modules of two releases.
+        """
+        package = ROOT / "ctdbpy"
+        self.lab.shell(
+            host,
+            f"""
+            while pgrep -f ' monito[r]'; do sleep 0.1; done
+            {f"umount -l {package}" if tree == ROOT else f"mount --bind {tree}/ctdbpy {package}"}
+            cd {tree}/eventscripts
+            rsync -Ip *.script /usr/share/ctdb/events/legacy
+            rsync -Ip functions statd-callout /usr/share/ctdb
+            """,
+        )
+
+    def change_release(self, host, tree=None):
+        """Do as the manual's steps for an upgrade by hand say. Without a tree, the files are there."""
+        self.ctl(f"node drain {host} --yes --clients-limit 3", host)
+        assert sorted(self.holders().values()) == [[], self.addresses]
+        if tree:
+            self.use(host, tree)
+        self.restart_daemon(host)
+        self.lab.wait_for(host, f"ctdbctl node resume {host}")
+        self.wait_balanced()
