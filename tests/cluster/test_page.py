@@ -404,6 +404,12 @@ class TestOnOneCluster:
 
 
 @pytest.mark.long
+def test_on_a_new_cluster_the_homes_of_debians_smb_conf_is_no_failing_share(browser: Browser) -> None:
+    see(browser, "#overview", "None yet")
+    see(browser, "#share-list", "Nothing is shared yet")
+
+
+@pytest.mark.long
 def test_a_lost_node_is_shown_with_the_reason(bed: Bed, browser: Browser) -> None:
     bed.lab.power_off("n2")
     text = browser.wait(f"{row('gamma')}.includes('disconnected') && {row('gamma')}", timeout_s=60)

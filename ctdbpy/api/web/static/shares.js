@@ -20,7 +20,8 @@ export function setList(kind, answer) {
 const allRows = () => [...lists.shares.rows, ...lists.exports.rows];
 // The [homes] of a distribution's smb.conf has no directory, no space and no buttons.
 const isStockHomes = (row) => row.share?.toLowerCase() === "homes" && !row.is_managed && !row.path;
-const shownRows = () => allRows().filter((row) => isCluster() || !isStockHomes(row));
+// Nobody has asked for it, so it does not count as failing on a cluster that runs no smbd.
+const shownRows = () => allRows().filter((row) => !isStockHomes(row) || (isCluster() && !row.problem));
 const isComplete = () => Object.values(lists).every((list) => list.at);
 const placeholder = () => (Object.values(lists).some((list) => list.error) ? "Unknown" : "…");
 const percentUsed = (row) => Math.floor(100 * (1 - row.free_bytes / row.size_bytes));
