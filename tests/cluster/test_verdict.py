@@ -3,7 +3,7 @@
 
 The benchmark's clients write in open sessions, and smbclient logs in with Kerberos at every address. A node
 that the fault does not hit is asked for its verdict twice a second. `-s` prints both sides.
-The cluster has no second path. Faults that need local users, storage servers or an arbiter do not fit it.
+Faults that need local users, storage servers or an arbiter do not fit this cluster.
 """
 
 from __future__ import annotations
@@ -18,13 +18,15 @@ import pytest
 from benchmarks.outages import faults, trial
 from benchmarks.outages.faults import Fault
 from ctdbpy.lab import wait_until
+from ctdbpy.lab.bed import Bed
 from ctdbpy.lab.services import PASSWORD, USER
-from ctdbpy.lab.stack import Stack, StackSpec
-from ctdbpy.lab.stack.domain import CONTROLLER, Domain
+from ctdbpy.lab.stack import StackSpec
+from ctdbpy.lab.stack.domain import ADMIN_PASSWORD, CONTROLLER
+from tests.cluster.sambas import NEWEST
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(1800)]
 
-SPEC = StackSpec(3, "4.22", domain=True)
+SPEC = StackSpec(3, NEWEST, domain=True)
 LIMIT_S = 150
 #: A client that gets no answer for this long cannot work.
 PATIENCE_S = 10
@@ -42,31 +44,35 @@ while True:
 
 
 def everywhere(script):
-    return lambda stack, _node: [stack.lab.shell(host, script) for host in stack.lab.nodes]
+    return lambda bed, _node: [bed.lab.shell(host, script) for host in bed.lab.nodes]
 
 
-def break_trust(stack, _node):
+mount_small = everywhere("mountpoint -q /run/small || mount --mkdir -t tmpfs -o size=32M small /run/small")
+
+
+def break_trust(bed, _node):
     # The domain controller also accepts the previous password.
     for password in ("Other-Pass-1", "Other-Pass-2"):
-        stack.lab.shell(CONTROLLER, f"samba-tool user setpassword 'NAS$' --newpassword={password}")
+        bed.lab.shell(CONTROLLER, f"samba-tool user setpassword 'NAS$' --newpassword={password}")
 
 
-def join_again(stack, node):
-    Domain(stack.lab).join(node, "nas", stack.addresses)
+def join_again(bed, node):
+    join = "ctdbctl domain join lab.test --name nas --password-file - --yes"
+    bed.lab.shell(node, f"echo {ADMIN_PASSWORD} | {join}")
 
 
-def resume(stack, node):
-    stack.lab.shell(node, "ctdbctl node resume")
+def resume(bed, node):
+    bed.ctl("node resume", node)
 
 
-def reboot(stack, node):
-    stack.lab.power_off(node)
-    stack.boot(node)
+def reboot(bed, node):
+    bed.lab.power_off(node)
+    bed.boot(node)
 
 
-def mend(stack, _node):
-    for host in stack.lab.nodes:
-        stack.lab.mend(host)
+def mend(bed, _node):
+    for host in bed.lab.nodes:
+        bed.lab.mend(host)
 
 
 FAULTS = (
@@ -96,8 +102,8 @@ LASTING = {
     "stall": ("ERROR", "waiting for the share directory '/cluster/share'"),
     "dc": ("ERROR", "no domain controller"),
     "disk": ("WARNING", "node {pnn}.*'/var/lib/ctdb.*Input/output error"),
-    "lossy": ("WARNING", "node {pnn} is banned.*its link fails"),
-    "switch": ("ERROR", "lost contact with the majority"),
+    "lossy": ("WARNING", "the second path is in use"),
+    "switch": ("WARNING", "the second path is in use"),
     "public-port": ("WARNING", "node {pnn}.*'pub0' has a link"),
     "full": ("ERROR", "'/run/small': its file system is full"),
     "read-only": ("ERROR", "'/run/small': its file system is read-only"),
@@ -111,8 +117,8 @@ BRIEF = {
     "pause-all": "paused",
 }
 REPAIRS = {
-    "power": Stack.boot,
-    "power-leader": Stack.boot,
+    "power": Bed.boot,
+    "power-leader": Bed.boot,
     "drain": resume,
     "disk": reboot,
     "switch": mend,
@@ -121,21 +127,23 @@ REPAIRS = {
 
 
 @pytest.fixture(scope="module")
-def stack():
-    with Stack(SPEC, "ctdbpy", tunables={"MonitorInterval": 10}) as stack:
-        # A second share, small enough to fill.
+def bed():
+    with Bed(SPEC, ["smb"], can_stall=True) as bed:
+        # A second share, small enough to fill. Each node has its own, so `share add` would refuse it.
+        mount_small(bed, "")
         section = r"[small]\npath = /run/small\nread only = no\n"
-        everywhere(f"printf '{section}' >>/etc/samba/smb.conf")(stack, "")
-        everywhere("echo CTDB_DOMAIN_CHECK_INTERVAL=15 >>/etc/ctdb/script.options")(stack, "")
-        yield stack
+        everywhere(f"printf '{section}' >>/etc/samba/smb.conf")(bed, "")
+        # By default, each fault of the domain would take a minute to show.
+        bed.ctl("config set CTDB_DOMAIN_CHECK_INTERVAL 15 --script 49.winbind --yes")
+        yield bed
 
 
 class Observer:
     """The verdicts of one node."""
 
-    def __init__(self, stack, host, log):
+    def __init__(self, bed, host, log):
         self._log = log
-        self._process = stack.lab.spawn(host, ["python3", "-c", WATCH], log)
+        self._process = bed.lab.spawn(host, ["python3", "-c", WATCH], log)
 
     def close(self):
         self._process.kill()
@@ -161,19 +169,19 @@ def headline(verdict):
     return (verdict["findings"] or [verdict])[0]["text"]
 
 
-def complaint(stack, clients):
+def complaint(bed, clients):
     """Why some client cannot work now, "" if all can."""
-    for address in stack.addresses:
+    for address in bed.addresses:
         login = ["-I", address, "-U", f"{USER}@LAB.TEST%{PASSWORD}", "--use-kerberos=required"]
         argv = ["smbclient", "//nas.lab.test/small", *login, "-c", f"put /etc/hostname {time.time_ns()}"]
-        done = stack.lab.run("c0", ["timeout", str(PATIENCE_S), *argv], timeout_s=LIMIT_S, check=False)
+        done = bed.lab.run("c0", ["timeout", str(PATIENCE_S), *argv], timeout_s=LIMIT_S, check=False)
         if done.returncode:
             return " ".join(re.findall(r"NT_STATUS_\w+", done.stdout + done.stderr)[-1:]) or "a login hangs"
     return "a write hangs" if clients.waiting_s > PATIENCE_S else ""
 
 
-def events(stack, host):
-    answer = json.loads(stack.lab.shell(host, "ctdbctl --json events"))
+def events(bed, host):
+    answer = json.loads(bed.ctl("--json events", host))
     return {(each["at"], each["text"]) for each in answer["events"]}
 
 
@@ -186,60 +194,58 @@ def events(stack, host):
     ],
     ids=lambda fault: fault.key.removesuffix(":0"),
 )
-def test_the_verdict_agrees_with_the_clients_and_names_the_cause(stack, fault, tmp_path):
-    mount = everywhere("mountpoint -q /run/small || mount --mkdir -t tmpfs -o size=32M small /run/small")
-    mount(stack, "")
-    stack.cluster.wait_healthy()
-    leader = stack.cluster.leader("n0")
-    asked, member = (host for host in stack.lab.nodes if host != leader)
+def test_the_verdict_agrees_with_the_clients_and_names_the_cause(bed, fault, tmp_path):
+    bed.wait_balanced()
+    leader = bed.cluster.leader("n0")
+    asked, member = (host for host in bed.lab.nodes if host != leader)
     node = leader if fault.hits == "leader" else member
-    files = {f"{fault.name}-{address}": address for address in stack.addresses}
+    files = {f"{fault.name}-{address}": address for address in bed.addresses}
     with (
-        closing(Observer(stack, asked, tmp_path / "verdicts")) as observer,
-        closing(trial.Clients(stack, files)) as clients,
+        closing(Observer(bed, asked, tmp_path / "verdicts")) as observer,
+        closing(trial.Clients(bed, files)) as clients,
     ):
 
         def all_is_well():
+            if fault.name in LASTING:
+                bed.end_failback_wait()  # The clients never rest.
             return (
-                observer.says("OK", "3 nodes serve")
-                and not complaint(stack, clients)
-                and clients.wait_calm(1)
+                observer.says("OK", "3 nodes serve") and not complaint(bed, clients) and clients.wait_calm(1)
             )
 
         observer.wait("the verdict is OK, and clients work", all_is_well)
-        earlier, first, began_s = events(stack, asked), len(observer.verdicts()), time.monotonic()
-        fault.begin(stack, node)
+        earlier, first, began_s = events(bed, asked), len(observer.verdicts()), time.monotonic()
+        fault.begin(bed, node)
         try:
             if fault.name in LASTING:
                 level, cause = LASTING[fault.name]
-                compare_lasting(stack, clients, observer, level, cause.format(pnn=node[1:]))
+                compare_lasting(bed, clients, observer, level, cause.format(pnn=node[1:]))
             else:
                 clients.work_for(fault.seconds if fault.end else SELF_REPAIR_S)
         finally:
             if repair := fault.end or fault.repair or REPAIRS.get(fault.name):
-                repair(stack, node)
-            mount(stack, "")
+                repair(bed, node)
+            mount_small(bed, "")
         if fault.name != "smbd":
             observer.wait("the verdict is OK again, and clients work", all_is_well)
         verdicts = observer.verdicts()[first:]
         records = [each for each in clients.finish() if each.ended_s > began_s]
     if fault.name not in LASTING:
-        compare_brief(records, verdicts, sorted(events(stack, asked) - earlier), BRIEF[fault.name])
-    for host in stack.lab.nodes:
-        assert not [text for _at, text in events(stack, host) if "disagree on the dmaster" in text]
+        compare_brief(records, verdicts, sorted(events(bed, asked) - earlier), BRIEF[fault.name])
+    for host in bed.lab.nodes:
+        assert not [text for _at, text in events(bed, host) if "disagree on the dmaster" in text]
 
 
-def compare_lasting(stack, clients, observer, level, cause):
+def compare_lasting(bed, clients, observer, level, cause):
     began_s = time.monotonic()
     observer.wait(f"the verdict is {level}: {cause}", lambda: observer.says(level, cause))
     print(f"\nafter {time.monotonic() - began_s:.0f} s: {level}: {headline(observer.verdicts()[-1])}")
     if level == "ERROR":
-        felt = complaint(stack, clients)
+        felt = complaint(bed, clients)
         print(f"clients: {felt}")
         assert felt, "the verdict is ERROR, but all clients work"
     else:
         assert clients.wait_calm(1)
-        observer.wait("clients work", lambda: not complaint(stack, clients))
+        observer.wait("clients work", lambda: not complaint(bed, clients))
     assert observer.says(level, cause), observer.verdicts()[-1]
 
 
