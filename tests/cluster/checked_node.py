@@ -1,57 +1,44 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""A node on which a test runs a service's health checks."""
+"""What tests of health checks do on a bed of one node."""
 
 from __future__ import annotations
 
-import subprocess
+import re
+import sys
 
-from ctdbpy.lab import Lab, wait_until
-from ctdbpy.lab.services import Cluster, Samba
+from tests.releases import ROOT
 
 LIMIT_S = 90
+#: The tests wait for several health checks in a row.
+FREQUENT_CHECKS = {"MonitorInterval": 2}
 
 
-class Node:
-    """The only node of a lab, with one event script."""
+def shell(bed, line):
+    return bed.lab.run("n0", ["sh", "-c", line], timeout_s=LIMIT_S, check=False)
 
-    def __init__(self, lab: Lab, script: str, interval_s: int = 2, **options: str) -> None:
-        self.lab, self.script = lab, script
-        self.cluster = Cluster(
-            lab,
-            "ctdbpy",
-            scripts=[script],
-            options=options,
-            tunables={"MonitorInterval": interval_s},
-            cluster_lock=False,
-            patient=True,
-        )
-        self.cluster.configure()
-        Samba(lab).configure()
 
-    def start(self) -> None:
-        self.cluster.start("n0")
-        self.cluster.wait_healthy()
+def run_script(bed, script, event="monitor"):
+    """Run an event script by hand. Returns its exit code and its output."""
+    environment = f"CTDBPY_PYTHON={sys.executable} PYTHONPATH={ROOT} CTDB_BASE=/etc/ctdb"
+    done = shell(bed, f"{environment} /etc/ctdb/events/legacy/{script}.script {event}")
+    return done.returncode, done.stdout + done.stderr
 
-    def run(self, line: str) -> subprocess.CompletedProcess[str]:
-        return self.lab.run("n0", ["sh", "-c", line], timeout_s=LIMIT_S, check=False)
 
-    def monitor(self) -> tuple[int, str]:
-        done = self.run(f"CTDB_BASE=/etc/ctdb /etc/ctdb/events/legacy/{self.script}.script monitor")
-        return done.returncode, done.stdout + done.stderr
+def add_script(bed, name, line):
+    script = bed.lab.path("n0", f"/etc/ctdb/events/legacy/{name}.script")
+    script.write_text(f"#!/bin/sh\n{line}\n")
+    script.chmod(0o755)
 
-    def wait_logged(self, text: str) -> None:
-        wait_until(f"logged: {text}", lambda: text in self.cluster.log("n0").read_text(), timeout_s=LIMIT_S)
 
-    def wait_listening(self, port: int, *, listens: bool) -> None:
-        def is_so() -> bool:
-            return bool(self.run(f"ss -Hltn sport = {port}").stdout) == listens
+def fail_before_samba(bed):
+    """From now on an earlier script fails, so no `monitor` event reaches 50.samba."""
+    add_script(bed, "49.own", '[ "$1" != monitor ]')
+    wait_logged(bed, "49.own failed")
 
-        wait_until(f"port {port} listens: {listens}", is_so, timeout_s=LIMIT_S, pause_s=0.2)
 
-    def lose_the_mount(self) -> None:
-        """Unmount /cluster. The local disk below has the share's directory, too."""
-        line = "mkdir /tmp/kept; mount --bind /cluster /tmp/kept; umount -l /cluster; mkdir /cluster/share"
-        self.lab.shell("n0", line)
+def wait_logged(bed, text):
+    bed.cluster.wait_logged("n0", re.escape(text), timeout_s=LIMIT_S)
 
-    def mount_again(self) -> None:
-        self.lab.shell("n0", "mount --bind /tmp/kept /cluster")
+
+def was_unhealthy(bed):
+    return "OK -> UNHEALTHY" in bed.cluster.log("n0").read_text()

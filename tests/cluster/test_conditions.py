@@ -10,18 +10,17 @@ from __future__ import annotations
 import json
 import sys
 from collections.abc import Iterator
-from contextlib import ExitStack
-from pathlib import Path
 
 import pytest
 
-import ctdbpy
 from ctdbpy.client.connection import DEFAULT_SOCKET
-from ctdbpy.lab import Lab, wait_until
-from ctdbpy.lab.services import PATIENT, Cluster, Samba
+from ctdbpy.lab import wait_until
+from ctdbpy.lab.bed import Bed
+from tests.cluster.api_server import login_link, open_page, spawn_api
+
+pytestmark = pytest.mark.timeout(600)
 
 NAMES = ("blocked", "flap", "timeout")
-ADDRESSES = ("10.78.0.201", "10.78.0.202", "10.78.0.203")
 NONSENSE = "xyzzy"
 SITECUSTOMIZE = f"""
 from ctdbpy.conditions.codes import CATALOGUE
@@ -38,49 +37,34 @@ PAGE_STATES = """JSON.stringify([
 LIMIT_S = 90
 
 
-class Nas:
-    """Three nodes with three shares, each on a small file system of its own."""
+def add_shares(bed: Bed) -> None:
+    """Each share gets a small file system on each node. `share add` would refuse those."""
+    for host in bed.lab.nodes:
+        for name in NAMES:
+            bed.lab.shell(host, f"mkdir /run/{name}; mount -t tmpfs -o size=4m none /run/{name}")
+            bed.lab.shell(host, f"mkdir /run/{name}/{name}")
+            with bed.lab.path(host, "/etc/samba/smb.conf").open("a") as file:
+                file.write(f"[{name}]\npath = /run/{name}/{name}\nread only = no\n")
+    bed.ctl("share setup")
 
-    def __init__(self, lab: Lab, *, is_nonsense: bool) -> None:
-        self.lab, self.is_nonsense, self.browser = lab, is_nonsense, None
-        path = f"/cluster/python:{Path(ctdbpy.__file__).parents[1]}"
-        self.python = ["env", f"PYTHONPATH={path}", sys.executable, "-P", "-m"]
-        lab.shell("n0", "mkdir /cluster/python")
-        script = SITECUSTOMIZE if is_nonsense else ""
-        lab.run("n0", ["tee", "/cluster/python/sitecustomize.py"], input=script, timeout_s=LIMIT_S)
-        environ = {"PYTHONPATH": path}
-        self.cluster = Cluster(
-            lab, "ctdbpy", scripts=["50.samba"], environ=environ, options=environ, secure=True
-        )
-        self.cluster.configure()
-        Samba(lab).configure()
-        document = {
-            "nodes": [
-                {"name": name, "address": lab.address(host, "private")}
-                for name, host in zip(NAMES, lab.nodes, strict=True)
-            ],
-            "addresses": [{"address": f"{each}/24", "interfaces": ["pub0"]} for each in ADDRESSES],
-            "settings": {
-                "logging": {"location": "file:/var/log/ctdb/log.ctdb"},
-                "legacy": {"realtime scheduling": "no"},
-            },
-            "tunables": dict(PATIENT, MonitorInterval=2),
-        }
-        for number, node in enumerate(document["nodes"]):
-            node["number"] = number
-        for host in lab.nodes:
-            for name in NAMES:
-                lab.shell(host, f"mkdir /run/{name}; mount -t tmpfs -o size=4m none /run/{name}")
-                lab.shell(host, f"mkdir /run/{name}/{name}")
-                with lab.path(host, "/etc/samba/smb.conf").open("a") as file:
-                    file.write(f"[{name}]\npath = /run/{name}/{name}\nread only = no\n")
-            file = lab.path(host, "/etc/ctdbpy/cluster.yaml")
-            file.parent.mkdir(exist_ok=True)
-            file.write_text(json.dumps(document))
-            self.cluster.start(host)
+
+def make_sentences_nonsense(bed: Bed) -> None:
+    for host in bed.lab.nodes:
+        file = bed.lab.path(host, f"/etc/python3.{sys.version_info.minor}/sitecustomize.py")
+        file.unlink()
+        file.write_text(SITECUSTOMIZE)
+    bed.on_all_nodes(bed.restart_daemon)
+    bed.wait_balanced()
+
+
+class Observer:
+    """Asks the first node's `ctdbctl`, and reads its page."""
+
+    def __init__(self, bed: Bed, browser, *, is_nonsense: bool) -> None:
+        self.bed, self.browser, self.is_nonsense = bed, browser, is_nonsense
 
     def ctl(self, *arguments: str):
-        return self.lab.run("n0", [*self.python, "ctdbpy.cli", *arguments], timeout_s=LIMIT_S, check=False)
+        return self.bed.lab.ctdbctl("n0", *arguments, timeout_s=LIMIT_S)
 
     def expect(self, exit_code: int, findings: list[tuple], nodes: str, shares: str) -> None:
         """Wait for these findings, each (level, cause, codes, repair's code, subject), then for the page."""
@@ -110,65 +94,53 @@ class Nas:
             print(shown := json.loads(self.browser.value(PAGE_STATES)))
             return shown == [nodes.split(), shares.split()]
 
-        if self.browser is not None:
-            wait_until(f"the page shows {nodes}; {shares}", is_shown, timeout_s=LIMIT_S, pause_s=0.5)
+        wait_until(f"the page shows {nodes}; {shares}", is_shown, timeout_s=LIMIT_S, pause_s=0.5)
 
 
-@pytest.fixture(
-    params=[
-        pytest.param((True, False), id="nonsense"),
-        pytest.param((True, True), id="nonsense-in-the-browser", marks=pytest.mark.long),
-        pytest.param((False, True), id="words-in-the-browser", marks=pytest.mark.long),
-    ]
-)
-def nas(request: pytest.FixtureRequest) -> Iterator[Nas]:
-    is_nonsense, has_browser = request.param
-    with Lab(nodes=3, clients=0) as lab, ExitStack() as stack:
-        nas = Nas(lab, is_nonsense=is_nonsense)
-        nas.cluster.wait_healthy()
-        if has_browser:
-            from tests.cluster.api_server import login_link, open_page
-
-            api = [*nas.python, "ctdbpy.api.server", "--listen", lab.address("n0")]
-            lab.spawn("n0", api, lab.path("n0", "/var/log/ctdb/api.log"))
-            wait_until(
-                "the page is served", lab.path("n0", "/run/ctdb/page.socket").exists, timeout_s=LIMIT_S
-            )
-            link = stack.enter_context(login_link(lab.path("n0", DEFAULT_SOCKET)))
-            nas.browser = stack.enter_context(open_page(link))
-        yield nas
+@pytest.fixture(params=["nonsense", pytest.param("words", marks=pytest.mark.long)])
+def observer(request: pytest.FixtureRequest) -> Iterator[Observer]:
+    is_nonsense = request.param == "nonsense"
+    # Each step waits for a health check.
+    with Bed(3, [], node_names=NAMES, tunables={"MonitorInterval": 2}) as bed:
+        if is_nonsense:
+            make_sentences_nonsense(bed)
+        add_shares(bed)
+        spawn_api(bed.lab, "n0")
+        bed.lab.wait_for("n0", "test -S /run/ctdb/page.socket")
+        with login_link(bed.lab.path("n0", DEFAULT_SOCKET)) as link, open_page(link) as browser:
+            yield Observer(bed, browser, is_nonsense=is_nonsense)
 
 
 @pytest.mark.release
-def test_levels_exit_codes_repairs_and_states_do_not_depend_on_words(nas: Nas) -> None:
-    lab = nas.lab
-    nas.expect(0, [], "OK OK OK", "OK OK OK")
+def test_levels_exit_codes_repairs_and_states_do_not_depend_on_words(observer: Observer) -> None:
+    lab = observer.bed.lab
+    observer.expect(0, [], "OK OK OK", "OK OK OK")
 
     lab.shell("n1", "rmdir /run/blocked/blocked; touch /run/blocked/other")
     missing = ("WARNING", "trouble", ["directory_unreachable"], None, "/run/blocked/blocked")
-    nas.expect(1, [missing], "OK WARNING OK", "WARNING OK OK")
+    observer.expect(1, [missing], "OK WARNING OK", "WARNING OK OK")
 
     lab.shell("n2", "! cat /dev/zero >/run/flap/big")
     full = ("ERROR", "storage", ["file_system_full"], "file_system_full", "/run/flap/flap")
-    nas.expect(2, [full, missing], "OK WARNING ERROR", "WARNING ERROR OK")
+    observer.expect(2, [full, missing], "OK WARNING ERROR", "WARNING ERROR OK")
 
     lab.shell("n1", "mkdir /run/blocked/blocked")
     lab.shell("n2", "rm /run/flap/big; mount -o remount,ro /run/timeout")
     codes_of_fault = ["node_unhealthy", "script_failed", "directory_read_only"]
     read_only = ("WARNING", "node_unhealthy", codes_of_fault, "directory_read_only", "/run/timeout/timeout")
-    nas.expect(1, [read_only], "OK OK ERROR", "OK OK WARNING")
+    observer.expect(1, [read_only], "OK OK ERROR", "OK OK WARNING")
     lab.shell("n2", "mount -o remount,rw /run/timeout")
 
-    assert nas.ctl("node", "drain", "flap", "--reason", "timeout", "--yes").returncode == 0
+    assert observer.ctl("node", "drain", "flap", "--reason", "timeout", "--yes").returncode == 0
     drained = ("OK", "maintenance", ["node_in_maintenance", "drained"], None, None)
-    nas.expect(1, [drained], "OK MAINTENANCE OK", "OK OK OK")
-    assert nas.ctl("status", "--allow-maintenance").returncode == 0
+    observer.expect(1, [drained], "OK MAINTENANCE OK", "OK OK OK")
+    assert observer.ctl("status", "--allow-maintenance").returncode == 0
 
-    nas.cluster.kill("n1")
-    nas.cluster.kill("n2")
+    lab.power_off("n1")
+    lab.power_off("n2")
 
     def cut_off() -> bool:
-        done = nas.ctl("status", "--check", "--json")
+        done = observer.ctl("status", "--check", "--json")
         verdict = json.loads(done.stdout)["verdict"]
         print(verdict)
         first = verdict["findings"][0]
@@ -176,7 +148,7 @@ def test_levels_exit_codes_repairs_and_states_do_not_depend_on_words(nas: Nas) -
         return found == (2, True, "node_cut_off", "no_quorum")
 
     wait_until("the last node knows that it is cut off", cut_off, timeout_s=LIMIT_S)
-    nas.expect_page("ERROR MAINTENANCE UNKNOWN", "ERROR ERROR ERROR")
+    observer.expect_page("ERROR MAINTENANCE UNKNOWN", "ERROR ERROR ERROR")
 
 
 @pytest.mark.release
@@ -196,17 +168,15 @@ while True:
     except ClientError:
         pass
 """
-    with Lab(nodes=3, clients=0) as lab:
-        cluster = Cluster(lab, "ctdbpy", public_addresses=[f"{each}/24" for each in ADDRESSES], patient=True)
-        cluster.configure()
-        for host in ("n0", "n1"):
-            cluster.start(host)
+    with Bed(3, []) as bed:
+        lab = bed.lab
+        bed.stop_daemon("n2")
         lab.wait_for("n0", "ctdbctl status --check | head -1 | grep '^WARNING: node 2 '")
         logs = {host: lab.path(host, "/var/log/verdicts") for host in ("n0", "n2")}
         for host, log in logs.items():
             lab.spawn(host, [sys.executable, "-c", watch], log)
         wait_until("node 0 watches", logs["n0"].read_text, timeout_s=LIMIT_S)
-        cluster.start("n2")
+        bed.start_daemon("n2")
         wait_until(
             "all is well",
             lambda: all(log.read_text().endswith("OK []\n") for log in logs.values()),
