@@ -12,33 +12,24 @@ from pathlib import Path
 
 import pytest
 
-from ctdbpy.lab import Lab, wait_until
-from ctdbpy.lab.services import Cluster, Samba
+from ctdbpy.lab import wait_until
+from ctdbpy.lab.bed import Bed
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]
 
 ROOT = Path(__file__).resolve().parents[2]
 LIMIT_S = 90
-ADDRESSES = [f"10.78.0.{200 + number}" for number in range(3)]
 
 
-class Site:
-    """Nodes with their exporters."""
+class Monitoring:
+    """Starts an exporter on each node, and evaluates the rules."""
 
-    def __init__(self, lab, directory, **options):
+    def __init__(self, lab, directory):
         self.lab, self.directory = lab, directory
-        addresses = [f"{each}/24" for each in ADDRESSES]
-        self.cluster = Cluster(
-            lab, "ctdbpy", public_addresses=addresses, cluster_lock=False, priority=True, **options
-        )
-        self.cluster.configure()
-        Samba(lab).configure()
         self.off = set()
         for host in lab.nodes:
-            self.cluster.start(host)
             argv = [sys.executable, "-P", "-m", "ctdbpy.api.exporter"]
             lab.spawn(host, argv, directory / f"{host}.log", env={"PYTHONPATH": str(ROOT)})
-        self.cluster.wait_healthy()
         for host in lab.nodes:
             lab.wait_for(host, "ss -Hltn sport = 9385 | grep .")
         self.at_first = self.scrape()
@@ -100,6 +91,7 @@ class Site:
         def matches():
             nonlocal said
             said = self.lab.run(host, ["ctdbctl", *command.split()], timeout_s=LIMIT_S, check=False).stdout
+            said = re.sub(r"(node \d) \(n\d\)", r"\1", said)  # The patterns leave the names out.
             return re.search(pattern, said, re.DOTALL) is not None
 
         try:
@@ -111,77 +103,86 @@ class Site:
 
 @pytest.mark.release
 def test_only_an_outage_is_critical_and_planned_maintenance_fires_nothing(tmp_path):
-    with Lab(nodes=3, clients=0) as lab:
-        site = Site(lab, tmp_path)
-        address = re.search(r"node 2 has (\S+)", site.wait("n0", "status", r"^OK.*(node \d has \S+\n){3}"))[1]
-        assert site.alerts() == set()
+    # The second path would hide the cut.
+    with Bed(3, [], init_options=["--no-second-path"]) as bed:
+        lab = bed.lab
+        monitoring = Monitoring(lab, tmp_path)
+        address = re.search(
+            r"node 2 has (\S+)", monitoring.wait("n0", "status", r"^OK.*(node \d has \S+\n){3}")
+        )[1]
+        assert monitoring.alerts() == set()
 
         lab.cut("n2", "private")
-        said = site.wait(
+        said = monitoring.wait(
             "n2", "status", "^ERROR: node 2 does not serve, and cannot tell whether nodes 0, 1 do"
         )
         assert "repair: check the cable and the switch port of priv0 on node 2" in said
-        site.wait("n0", "status", r"^WARNING: node 2 cannot be reached: [^\n]*\(for \d+ s\)")
-        site.wait("n0", f"why {address}", "node 2(, which)? is disconnected")
-        assert site.alerts() == {"NodeCutOff n2", "NodeNotWell 2"}
+        monitoring.wait("n0", "status", r"^WARNING: node 2 cannot be reached: [^\n]*\(for \d+ s\)")
+        monitoring.wait("n0", f"why {address}", "node 2(, which)? is disconnected")
+        assert monitoring.alerts() == {"NodeCutOff n2", "NodeNotWell 2"}
         lab.mend("n2")
-        site.wait("n0", "status", "^OK")
+        monitoring.wait("n0", "status", "^OK")
 
         # Only node 1 has this address.
         lab.shell("n1", "ctdb addip 10.78.0.210/24 pub0; ctdbctl node disable --yes")
-        site.wait("n0", "status --check", "^ERROR: 10.78.0.210 is served by no node: node 1 is disabled")
-        assert site.alerts() == {"AddressUnserved!", "NodeNotWell 1"}
+        monitoring.wait(
+            "n0", "status --check", "^ERROR: 10.78.0.210 is served by no node: node 1 is disabled"
+        )
+        assert monitoring.alerts() == {"AddressUnserved!", "NodeNotWell 1"}
         lab.shell("n1", "ctdb delip 10.78.0.210; ctdbctl node enable")
-        site.wait("n0", "status", "^OK")
+        monitoring.wait("n0", "status", "^OK")
 
         lab.shell("n0", "ctdbctl node drain 2 --yes --wait --reason 'new disk'")
         for host in ("n0", "n2"):
-            site.wait(host, "status", "^OK: 2 nodes serve.*node 2 is in planned maintenance by .*: new disk")
-        assert site.alerts() == set()
+            monitoring.wait(
+                host, "status", "^OK: 2 nodes serve.*node 2 is in planned maintenance by .*: new disk"
+            )
+        assert monitoring.alerts() == set()
         lab.shell("n2", "ctdbctl status --allow-maintenance; ! ctdbctl status --check")
-        assert not any(float(value) for name, value in site.scrape().items() if "ctdbpy_health" in name)
-        site.power_off("n2")
-        site.wait("n0", "status", "^OK: 2 nodes serve.*DISCONNECTED")
-        assert site.alerts() == set()
+        assert not any(float(value) for name, value in monitoring.scrape().items() if "ctdbpy_health" in name)
+        monitoring.power_off("n2")
+        monitoring.wait("n0", "status", "^OK: 2 nodes serve.*DISCONNECTED")
+        assert monitoring.alerts() == set()
 
-        site.power_off("n1")
-        site.wait("n0", "status", "^ERROR")
-        assert {each for each in site.alerts() if "!" in each} == {"NoService!"}
-        site.power_off("n0")
-        assert "NoService!" in site.alerts()
+        monitoring.power_off("n1")
+        monitoring.wait("n0", "status", "^ERROR")
+        assert {each for each in monitoring.alerts() if "!" in each} == {"NoService!"}
+        monitoring.power_off("n0")
+        assert "NoService!" in monitoring.alerts()
 
 
 def test_a_filling_disk_and_a_hung_script_reach_verdict_metrics_and_alerts(tmp_path):
-    with Lab(nodes=1, clients=0) as lab:
+    # Each step waits for a health check.
+    bed = Bed(1, ["smb"], tunables={"MonitorInterval": 4})
+    with bed.lab as lab:
         lab.power_off("n0")
         lab.limit_disk("n0", 100)
         lab.power_on("n0")
-        site = Site(
-            lab, tmp_path, scripts=["00.ctdb", "05.system", "50.samba"], tunables={"MonitorInterval": 4}
-        )
+        bed.start()
+        monitoring = Monitoring(lab, tmp_path)
 
         def free_bytes(kind):
             return [
                 float(value)
-                for name, value in site.scrape().items()
+                for name, value in monitoring.scrape().items()
                 if re.match(f'ctdbpy_free_bytes.*kind="{kind}"', name)
             ]
 
         wait_until("the share is measured", lambda: free_bytes("share"), timeout_s=2 * LIMIT_S, pause_s=2)
         lab.shell("n0", f"fallocate -l {int(free_bytes('databases')[0]) - (6 << 20)} /var/lib/ctdb/big")
-        site.wait(
+        monitoring.wait(
             "n0", "status --check", "^WARNING: .*'/var/lib/ctdb.* 90 % or more.*repair: free some space"
         )
-        assert site.alerts() == {"Trouble 0"}
+        assert monitoring.alerts() == {"Trouble 0"}
         lab.shell("n0", "! cat /dev/zero >>/var/lib/ctdb/big")
-        site.wait("n0", "status --check", "^ERROR: node 0: the databases in .* is full")
-        assert "ClientsCannotWork storage!" in site.alerts()
+        monitoring.wait("n0", "status --check", "^ERROR: node 0: the databases in .* is full")
+        assert "ClientsCannotWork storage!" in monitoring.alerts()
         lab.shell("n0", "rm /var/lib/ctdb/big")
-        site.wait("n0", "status --check", "^OK")
+        monitoring.wait("n0", "status --check", "^OK")
 
         script = lab.path("n0", "/etc/ctdb/events/legacy/60.own.script")
         script.write_text('#!/bin/sh\nwhile [ "$1" = monitor ] && [ -e "$0" ]; do sleep 1; done\n')
         script.chmod(0o755)
-        site.wait("n0", "status --check", "^WARNING: node 0: 60.own: its check hangs")
+        monitoring.wait("n0", "status --check", "^WARNING: node 0: 60.own: its check hangs")
         script.unlink()
-        site.wait("n0", "status --check", "^OK")
+        monitoring.wait("n0", "status --check", "^OK")

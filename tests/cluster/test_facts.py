@@ -3,19 +3,17 @@
 
 from __future__ import annotations
 
-import shutil
-
 import pytest
 
-from ctdbpy.lab import Lab
-from ctdbpy.lab.services import PASSWORD, Cluster, Samba
-from tests.releases import RELEASE_0_4, build_release
+from ctdbpy.lab.bed import Bed
+from ctdbpy.lab.services import PASSWORD
+from tests.cluster.old_bed import OldBed
+from tests.releases import RELEASE_0_4, ROOT
 
 SMB_CONF = "/etc/samba/smb.conf"
 INCLUDED = "/cluster/included.conf"
 ADDED_LINES = f"""
 [global]
-registry shares = yes
 include = {INCLUDED}
 [fuse]
 path = /run/fs/data
@@ -32,27 +30,17 @@ fileid:algorithm = fsname
     ],
 )
 def lab(request):
-    with Lab(nodes=2, clients=0) as lab:
-        scripts = ["00.ctdb", "50.samba"]
-        cluster = Cluster(lab, "ctdbpy", scripts=scripts, tunables={"MonitorInterval": 2}, patient=True)
-        cluster.configure()
-        Samba(lab).configure()
-        for host in lab.nodes:
-            mount(lab, host, "one")
-            lab.shell(host, f"echo '{ADDED_LINES}' >>{SMB_CONF}")
+    # Each step waits for a health check.
+    options = {"tunables": {"MonitorInterval": 2}}
+    with OldBed(request.param, 2, [], **options) if request.param else Bed(2, [], **options) as bed:
         if request.param:
-            install_release(cluster, "n1", build_release(request.param), scripts)
-        cluster.up()
-        yield lab
-
-
-def install_release(cluster, host, tree, scripts):
-    etc = cluster.lab.path(host, "/etc/ctdb")
-    cluster.install(host, str(tree))
-    shutil.copy(tree / "eventscripts/functions", etc)
-    for script in scripts:
-        shutil.copy(tree / f"eventscripts/{script}.script", etc / "events/legacy")
-    cluster.lab.shell(host, f"echo export PYTHONPATH={tree} >>/etc/ctdb/script.options")
+            bed.change_release("n0", ROOT)
+        for host in bed.lab.nodes:
+            mount(bed.lab, host, "one")
+            bed.lab.shell(host, f"echo '{ADDED_LINES}' >>{SMB_CONF}")
+        bed.ctl("share setup")
+        bed.wait_balanced()
+        yield bed.lab
 
 
 def mount(lab, host, source):
@@ -99,7 +87,10 @@ def test_both_nodes_name_a_share_of_the_registry_whose_device_numbers_differ(lab
 
 
 def test_a_user_with_other_groups_on_one_node_is_named(lab):
-    Samba(lab).add_user("anna", PASSWORD)
+    # The cluster would repair the groups of a managed user.
+    for host in lab.nodes:
+        lab.shell(host, "useradd -M -u 20001 anna")
+    lab.shell("n0", f"printf '%s\\n' {PASSWORD} {PASSWORD} | smbpasswd -sa anna")
     lab.shell("n1", "usermod -aG staff anna")
     wait_until_shown(lab, "'anna' has uid")
     lab.shell("n0", "usermod -aG staff anna")
