@@ -14,10 +14,11 @@ import pytest
 
 from ctdbpy.admin.remote.blocking import Client
 from ctdbpy.errors import ClientError
+from ctdbpy.lab.bed import Bed
 from ctdbpy.lab.clients import smb
 from ctdbpy.lab.clients.handles import HandleClient
 from ctdbpy.lab.services import PASSWORD, USER
-from ctdbpy.lab.stack import Stack, StackSpec
+from ctdbpy.lab.stack import StackSpec
 from ctdbpy.lab.stack.images import RELEASES
 from ctdbpy.lab.waiting import wait_until
 from tests.cluster.sambas import OLDEST
@@ -29,12 +30,12 @@ LISTENER = "import socket, sys; socket.create_server(('', int(sys.argv[1]))).acc
 ODD_NAMES = ["-rf", " node 1's   plan", "Ärger 日本 😀.txt", "a\u202eb%s$(x)", "x" * 250]
 
 
-class Nas:
-    """Two nodes and two clients. Commands run on n0."""
+class Connections:
+    """What one test has opened: SMB sessions, and the API of n0. Commands run there, too."""
 
-    def __init__(self, stack, cleanup):
-        self.stack, self.lab, self.cleanup = stack, stack.lab, cleanup
-        self.addresses = {host: held[0] for host, held in stack.holders().items()}
+    def __init__(self, bed, cleanup):
+        self.bed, self.lab, self.cleanup = bed, bed.lab, cleanup
+        self.addresses = {host: held[0] for host, held in bed.holders().items()}
         self.api = cleanup.enter_context(
             Client(f"unix:{self.lab.path('n0', '/run/ctdb/api.socket')}", timeout_s=60)
         )
@@ -61,22 +62,18 @@ class Nas:
     scope="module",
     params=[pytest.param(each, marks=() if each == OLDEST else pytest.mark.long) for each in RELEASES],
 )
-def stack(request):
-    spec = StackSpec(2, request.param)
-    options = {"vfs objects": "fileid streams_depot", "panic action": ""}
-    if spec.has_persistent_handles:
-        options["persistent handles"] = "yes"
-    with Stack(spec, "ctdbpy", clients=2, tunables={"PauseTolerance": 10}, smb_options=options) as stack:
-        log = stack.lab.path("n0", "/var/log/ctdb/api.log")
-        stack.lab.spawn("n0", ["ctdbpy-api", "--listen", stack.lab.address("n0")], log)
+def bed(request):
+    with Bed(StackSpec(2, request.param), ["smb"], clients=2) as bed:
+        log = bed.lab.path("n0", "/var/log/ctdb/api.log")
+        bed.lab.spawn("n0", ["ctdbpy-api", "--listen", bed.lab.address("n0")], log)
         wait_until("the API listens", lambda: "listening" in log.read_text(), timeout_s=60)
-        yield stack
+        yield bed
 
 
 @pytest.fixture
-def nas(stack):
+def nas(bed):
     with ExitStack() as cleanup:
-        yield Nas(stack, cleanup)
+        yield Connections(bed, cleanup)
 
 
 def _open(connection, name, sharing=smb.SHARE_ALL):
@@ -86,15 +83,6 @@ def _open(connection, name, sharing=smb.SHARE_ALL):
 def _assert_closed(connection, handle):
     with pytest.raises(smb.SmbError, match="FILE_CLOSED"):
         connection.call(smb.write(handle, 0, b"late"))
-
-
-def _add_share(nas, name, path, *options):
-    nas.lab.run("n0", ["install", "-d", "-o", USER, path], timeout_s=30)
-    with nas.lab.path("n0", "/etc/samba/smb.conf").open("a") as file:
-        file.write("\n".join([f"[{name}]", f"path = {path}", "read only = no", *options, ""]))
-    nas.lab.wait_for(
-        "n0", f"smbcontrol smbd reload-config; smbclient //localhost/{name} -U {USER}%{PASSWORD} -c ls"
-    )
 
 
 @pytest.mark.release
@@ -141,7 +129,7 @@ def test_closing_a_file_frees_it_and_ends_nothing_else(nas):
 
 @pytest.mark.long
 def test_only_the_chosen_file_of_the_chosen_client_is_closed(nas):
-    _add_share(nas, "wide", "/cluster/wide ä")
+    nas.ctl("share", "add", "wide", "/cluster/wide ä")
     first, second, third = nas.connect("c0", "n0"), nas.connect("c1", "n1"), nas.connect("c1", "n0", "wide")
     handles = [_open(each, "same") for each in (first, second, third)]
     stream = _open(first, "same:tag")
@@ -182,9 +170,11 @@ def test_a_connection_that_ends_with_its_file_is_reported(nas):
 
 @pytest.mark.long
 def test_a_persistent_handle_is_closed_unless_its_client_is_away(nas):
-    if not nas.stack.spec.has_persistent_handles:
+    if not nas.bed.spec.has_persistent_handles:
         pytest.skip("needs Samba 4.25")
-    _add_share(nas, "ca", "/cluster/ca", "continuous availability = yes", "posix locking = no")
+    nas.ctl("share", "add", "ca", "/cluster/ca")
+    nas.ctl("share", "continuous", "ca", "--yes")
+    nas.bed.wait_serving()
     with nas.lab.network("c0"), closing(HandleClient(nas.addresses["n0"], "ca")) as client:
         closed, kept = client.open("closed"), client.open("kept")
         assert kept.is_persistent
@@ -256,4 +246,4 @@ def test_a_stopped_node_asks_another_and_an_outage_is_named(nas):
     finally:
         for node in "01":
             nas.ctl("node", "continue", node, "--no-wait")
-        nas.stack.wait_serving()
+        nas.bed.wait_serving()
