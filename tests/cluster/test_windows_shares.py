@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Permissions, purposes, snapshots, quotas and exports on booted hosts: Samba 4.25, CephFS and a domain.
+"""Permissions, purposes, snapshots, quotas and exports with Samba 4.25, CephFS and a domain.
 
-The cluster is built by the manual's pages. The tests share it, because that takes minutes.
+The tests share one bed, because that takes minutes to set up.
 """
 
 from __future__ import annotations
@@ -9,6 +9,8 @@ from __future__ import annotations
 import json
 import re
 import shlex
+import socket
+import struct
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
@@ -16,33 +18,40 @@ from contextlib import closing, contextmanager
 
 import pytest
 
+from ctdbpy.client.connection import DEFAULT_SOCKET
 from ctdbpy.lab import wait_until
+from ctdbpy.lab.bed import CLIENT_NETWORK, Bed
 from ctdbpy.lab.clients import smb
 from ctdbpy.lab.clients.handles import HandleClient
 from ctdbpy.lab.clients.smb_security import Kerberos
 from ctdbpy.lab.services import PASSWORD, USER
-from ctdbpy.lab.stack.booted import ADDRESSES
-from ctdbpy.lab.stack.domain import ADMIN_PASSWORD, REALM
-from tests.cluster import manual
-from tests.cluster.manual_hosts import new_hosts, steps_for
-from tests.cluster.nfs_stage import ROOT
+from ctdbpy.lab.stack import StackSpec
+from ctdbpy.lab.stack.domain import ADMIN_PASSWORD, CONTROLLER
+from tests.cluster.sambas import NEWEST
+from tests.releases import ROOT
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(2400)]
 
-PAGES = ("start/first-cluster.md", "how-to/domain.md")
+ADDRESSES = ("10.78.0.200", "10.78.0.201", "10.78.0.202")
+LIMIT_S = 180
+ACCOUNTS = f"""
+samba-tool user add dan {PASSWORD}; samba-tool user add "o'hara" {PASSWORD}
+samba-tool group add sales; samba-tool group addmembers sales {USER}
+samba-tool group add audit; samba-tool group addmembers audit dan
+"""
 
 
 @pytest.fixture(scope="module")
-def lab():
-    with new_hosts("CephFS", samba="4.25") as lab:
-        for step in steps_for("CephFS", PAGES):
-            manual.follow(lab, step)
-        lab.controller.shell(f'samba-tool user add "o\'hara" {PASSWORD}')
-        yield lab
+def bed():
+    with Bed(StackSpec(3, NEWEST, "cephfs", domain=True), [], clients=2) as bed:
+        bed.lab.shell(CONTROLLER, ACCOUNTS)
+        bed.lab.path("c0", "/etc/samba/smb.conf").write_text("[global]\n")
+        yield bed
 
 
-def ctl(lab, line):
-    print(output := lab.nodes[0].shell(f"ctdbctl {line}", timeout_s=300))
+def on_client(bed, line):
+    done = bed.lab.run("c0", ["sh", "-c", f"cd /tmp; {line}"], timeout_s=LIMIT_S, check=False)
+    print(output := done.stdout + done.stderr)
     return output
 
 
@@ -50,12 +59,10 @@ def login(user):
     return shlex.quote(f"LAB\\{user}%{ADMIN_PASSWORD if user == 'Administrator' else PASSWORD}")
 
 
-def output_of(lab, share, user, commands, address=ADDRESSES[0]):
-    done = lab.client.run(
-        f"smbclient //{address}/{shlex.quote(share)} -U {login(user)} -c {shlex.quote(commands)}"
+def output_of(bed, share, user, commands, address=ADDRESSES[0]):
+    return on_client(
+        bed, f"smbclient //{address}/{shlex.quote(share)} -U {login(user)} -c {shlex.quote(commands)}"
     )
-    print(output := done.stdout + done.stderr)
-    return output
 
 
 def smbclient(*arguments):
@@ -72,196 +79,204 @@ def works(*arguments):
     return not re.fullmatch(r"[A-Z_]+", smbclient(*arguments))
 
 
-def smbcacls(lab, share, path, user, options="", address=ADDRESSES[0]):
-    done = lab.client.run(f"smbcacls //{address}/{share} {path} -U {login(user)} {options}")
-    print(done.stdout + done.stderr)
-    return done.stdout + done.stderr
-
-
-def node_of(lab, address):
-    return next(node for node in lab.nodes if f" {address}/" in node.shell("ip address"))
+def smbcacls(bed, share, path, user, options="", address=ADDRESSES[0]):
+    return on_client(bed, f"smbcacls //{address}/{share} {path} -U {login(user)} {options}")
 
 
 @contextmanager
-def power_loss(lab, address):
+def power_loss(bed, address):
     """The node of an address is off during the block, and another one has taken the address."""
-    lost = node_of(lab, address)
-    survivor = next(node for node in lab.nodes if node is not lost)
-    lab.power_off(lost)
+    lost = bed.host_of(address)
+    bed.lab.power_off(lost)
     try:
-        lab.client.wait_for(f"smbclient -t 2 -L {address} -U {login(USER)}")
+        bed.lab.wait_for("c0", f"smbclient -t 2 -L {address} -U {login(USER)}")
         yield
     finally:
-        lab.boot(lost)
-        survivor.wait_for(
-            "ctdb nodestatus all; test $(ctdb ip all | awk 'NR > 1 {print $2}' | sort -u | wc -l) = 3",
-            timeout_s=400,
-        )
+        bed.boot(lost)
+        bed.wait_balanced(400)
 
 
 @pytest.mark.release(large=True)
-def test_permissions_are_kept_as_set_and_bind_all_nodes_also_after_a_failover(lab):
-    ctl(lab, r"share add hr /clusterfs/hr --write '@LAB\sales' --read '@LAB\audit'")
-    root = smbcacls(lab, "hr", "/", "Administrator", "--sddl")
-    assert sorted(re.findall(r"\(A;OICI;(\w+);", root)) == ["0x1200a9", "0x1301bf", "FA"]
-    assert r"OWNER:LAB\Domain Admins" in smbcacls(lab, "hr", "/", "Administrator")
+def test_permissions_are_kept_as_set_and_bind_all_nodes_also_after_a_failover(bed):
+    bed.ctl(r"share add hr /cluster/hr --write '@LAB\sales' --read '@LAB\audit'")
+    root = smbcacls(bed, "hr", "/", "Administrator", "--sddl")
+    # Newer releases of smbcacls have a name for full access.
+    masks = re.findall(r"\(A;OICI;(\w+);", root.replace(";FA;", ";0x1f01ff;"))
+    assert sorted(int(each, 16) for each in masks) == [0x1200A9, 0x1301BF, 0x1F01FF]
+    assert r"OWNER:LAB\Domain Admins" in smbcacls(bed, "hr", "/", "Administrator")
     assert works(
-        lab, "hr", USER, "mkdir open; put /etc/passwd open/a; put /etc/hostname open/a:Zone.Identifier"
+        bed, "hr", USER, "mkdir open; put /etc/passwd open/a; put /etc/hostname open/a:Zone.Identifier"
     )
-    assert works(lab, "hr", "dan", "get open/a /dev/null; get open/a:Zone.Identifier /dev/null", ADDRESSES[1])
+    assert works(bed, "hr", "dan", "get open/a /dev/null; get open/a:Zone.Identifier /dev/null", ADDRESSES[1])
     assert (
-        smbclient(lab, "hr", "dan", "put /etc/passwd b")
-        == smbclient(lab, "hr", "o'hara", "ls")
+        smbclient(bed, "hr", "dan", "put /etc/passwd b")
+        == smbclient(bed, "hr", "o'hara", "ls")
         == "ACCESS_DENIED"
     )
-    assert "DENIED" in smbcacls(lab, "hr", "/", USER, r"--add 'ACL:LAB\dan:ALLOWED/0/FULL'")
+    assert "DENIED" in smbcacls(bed, "hr", "/", USER, r"--add 'ACL:LAB\dan:ALLOWED/0/FULL'")
     grant = r"""--propagate-inheritance --add "ACL:LAB\\o'hara:ALLOWED/OI|CI/CHANGE" """
-    assert not smbcacls(lab, "hr", "/", "Administrator", grant)
-    assert "o'hara:ALLOWED/I/CHANGE" in smbcacls(lab, "hr", "open/a", "Administrator")
-    assert "o'hara:ALLOWED/OI|CI/CHANGE" in smbcacls(lab, "hr", "/", "Administrator", address=ADDRESSES[2])
-    assert works(lab, "hr", "Administrator", "mkdir closed; put /etc/passwd closed/a")
-    assert not smbcacls(lab, "hr", "closed/a", "Administrator", r"--add 'ACL:LAB\dan:DENIED/0/READ'")
+    assert not smbcacls(bed, "hr", "/", "Administrator", grant)
+    assert "o'hara:ALLOWED/I/CHANGE" in smbcacls(bed, "hr", "open/a", "Administrator")
+    assert "o'hara:ALLOWED/OI|CI/CHANGE" in smbcacls(bed, "hr", "/", "Administrator", address=ADDRESSES[2])
+    assert works(bed, "hr", "Administrator", "mkdir closed; put /etc/passwd closed/a")
+    assert not smbcacls(bed, "hr", "closed/a", "Administrator", r"--add 'ACL:LAB\dan:DENIED/0/READ'")
 
     def check(address):
-        assert smbclient(lab, "hr", "dan", "get closed/a /dev/null", address) == "ACCESS_DENIED"
-        assert works(lab, "hr", USER, "put /etc/passwd closed/a", address)
+        assert smbclient(bed, "hr", "dan", "get closed/a /dev/null", address) == "ACCESS_DENIED"
+        assert works(bed, "hr", USER, "put /etc/passwd closed/a", address)
 
     for address in ADDRESSES:
         check(address)
-    with power_loss(lab, ADDRESSES[0]):
+    with power_loss(bed, ADDRESSES[0]):
         check(ADDRESSES[0])
 
-    assert "share grant" in ctl(lab, r"""--json share set hr --write "LAB\\o'hara" --read '@LAB\sales'""")
-    assert works(lab, "hr", "o'hara", "put /etc/passwd new") and works(lab, "hr", USER, "get new /dev/null")
-    assert smbclient(lab, "hr", USER, "del open/a") == smbclient(lab, "hr", "dan", "ls") == "ACCESS_DENIED"
-    refusal = lab.nodes[0].run(r"ctdbctl share set hr --write 'LAB\sales'").stderr
+    assert "share grant" in bed.ctl(r"""--json share set hr --write "LAB\\o'hara" --read '@LAB\sales'""")
+    assert works(bed, "hr", "o'hara", "put /etc/passwd new") and works(bed, "hr", USER, "get new /dev/null")
+    assert smbclient(bed, "hr", USER, "del open/a") == smbclient(bed, "hr", "dan", "ls") == "ACCESS_DENIED"
+    refusal = bed.refusal(r"share set hr --write 'LAB\sales'")
     assert r"write '@LAB\sales'" in refusal
 
-    lab.nodes[0].shell(r"""net conf setparm hr 'invalid users' '@"LAB\Domain Admins"' """)
-    ctl(lab, "share set hr --comment private")
-    assert smbclient(lab, "hr", "Administrator", "ls") == "ACCESS_DENIED"
-    assert works(lab, "hr", USER, "ls")
+    bed.lab.shell("n0", r"""net conf setparm hr 'invalid users' '@"LAB\Domain Admins"' """)
+    bed.ctl("share set hr --comment private")
+    assert smbclient(bed, "hr", "Administrator", "ls") == "ACCESS_DENIED"
+    assert works(bed, "hr", USER, "ls")
 
 
-def test_domain_admins_can_set_the_permissions_of_a_directory_that_had_files(lab):
-    lab.nodes[0].shell("mkdir -m 750 /clusterfs/old; touch /clusterfs/old/file")
-    assert "Domain Admins can change them" in ctl(lab, "share add old /clusterfs/old --acls")
-    assert smbclient(lab, "old", USER, "ls") == "ACCESS_DENIED"
-    assert not smbcacls(lab, "old", "/", "Administrator", r"--add 'ACL:LAB\sales:ALLOWED/OI|CI/CHANGE'")
-    assert works(lab, "old", USER, "put /etc/passwd new")
+def test_domain_admins_can_set_the_permissions_of_a_directory_that_had_files(bed):
+    bed.lab.shell("n0", "mkdir -m 750 /cluster/old; touch /cluster/old/file")
+    assert "Domain Admins can change them" in bed.ctl("share add old /cluster/old --acls")
+    assert smbclient(bed, "old", USER, "ls") == "ACCESS_DENIED"
+    assert not smbcacls(bed, "old", "/", "Administrator", r"--add 'ACL:LAB\sales:ALLOWED/OI|CI/CHANGE'")
+    assert works(bed, "old", USER, "put /etc/passwd new")
 
 
-def test_each_user_gets_only_their_own_home_and_its_previous_versions(lab):
-    ctl(lab, "share add homes /clusterfs/homes --homes --snapshots daily=2")
+def test_each_user_gets_only_their_own_home_and_its_previous_versions(bed):
+    bed.ctl("share add homes /cluster/homes --homes --snapshots daily=2")
     for user, address in zip((USER, "o'hara"), ADDRESSES, strict=False):
-        assert works(lab, "homes", user, f"put /etc/passwd {user[0]}.txt", address)
-    listing = smbclient(lab, USER, USER.upper(), "ls", ADDRESSES[2])
+        assert works(bed, "homes", user, f"put /etc/passwd {user[0]}.txt", address)
+    listing = smbclient(bed, USER, USER.upper(), "ls", ADDRESSES[2])
     assert "c.txt" in listing and "o.txt" not in listing
-    assert smbclient(lab, USER, "dan", "ls") == "BAD_NETWORK_NAME"
-    lab.nodes[0].shell(r"install -d -m 777 -o 'LAB\clara' '/clusterfs/homes/LAB\dan'")
-    assert smbclient(lab, "homes", "dan", "ls") == "ACCESS_DENIED"
-    ctl(lab, "share snapshot homes")
-    version = newest_version(lab, "homes", USER, "allinfo c.txt")
-    assert works(lab, "homes", USER, f"del c.txt; get {version}/c.txt /dev/null")
+    assert smbclient(bed, USER, "dan", "ls") == "BAD_NETWORK_NAME"
+    bed.lab.shell("n0", r"install -d -m 777 -o 'LAB\clara' '/cluster/homes/LAB\dan'")
+    assert smbclient(bed, "homes", "dan", "ls") == "ACCESS_DENIED"
+    bed.ctl("share snapshot homes")
+    version = newest_version(bed, "homes", USER, "allinfo c.txt")
+    assert works(bed, "homes", USER, f"del c.txt; get {version}/c.txt /dev/null")
 
 
 @pytest.mark.release(large=True)
-def test_a_deleted_file_comes_back_and_the_cluster_keeps_one_series_of_snapshots(lab):
-    first = lab.nodes[0]
+def test_a_deleted_file_comes_back_and_the_cluster_keeps_one_series_of_snapshots(bed):
     old = ["ctdbpy-2020.01.01-00.00.00", "ctdbpy-2020.02.01-00.00.00", "mine"]
-    first.shell(f"mkdir /clusterfs/past; cd /clusterfs/past/.snap; mkdir {' '.join(old)}")
-    ctl(lab, r"share add past /clusterfs/past --write '@LAB\sales' --snapshots monthly=2")
-    for node in lab.nodes:
-        node.shell("rm -f /run/ctdb/agent/outcome.snapshots")
-    for node in lab.nodes:
-        node.wait_for("test -e /run/ctdb/agent/outcome.snapshots", timeout_s=120)
+    bed.lab.shell("n0", f"mkdir /cluster/past; cd /cluster/past/.snap; mkdir {' '.join(old)}")
+    bed.ctl(r"share add past /cluster/past --write '@LAB\sales' --snapshots monthly=2")
+    for node in bed.lab.nodes:
+        bed.lab.shell(node, "rm -f /run/ctdb/agent/outcome.snapshots")
+    for node in bed.lab.nodes:
+        bed.lab.wait_for(node, "test -e /run/ctdb/agent/outcome.snapshots", timeout_s=120)
     # ceph-fuse may still find a snapshot by name that another node has deleted. Samba goes by the listing.
-    first.wait_for(f"! ls /clusterfs/past/.snap | grep {old[0]}")
-    names = first.shell("ls /clusterfs/past/.snap").split()
+    bed.lab.wait_for("n0", f"! ls /cluster/past/.snap | grep {old[0]}")
+    names = bed.lab.shell("n0", "ls /cluster/past/.snap").split()
     assert (len(names), names[0], names[2]) == (3, *old[1:])
 
-    assert works(lab, "past", USER, "mkdir d; put /etc/passwd d/file")
-    ctl(lab, "share snapshot past")
-    version = newest_version(lab, "past", USER, "del d/file; allinfo d", ADDRESSES[1])
-    assert works(lab, "past", USER, f"get {version}/d/file back", ADDRESSES[2])
-    lab.client.shell("cmp back /etc/passwd")
-    assert not works(lab, "past", USER, f"put /etc/hostname {version}/d/file")
-    assert "snapshots stay" in ctl(lab, "share set past --snapshots off")
+    assert works(bed, "past", USER, "mkdir d; put /etc/passwd d/file")
+    bed.ctl("share snapshot past")
+    version = newest_version(bed, "past", USER, "del d/file; allinfo d", ADDRESSES[1])
+    assert works(bed, "past", USER, f"get {version}/d/file back", ADDRESSES[2])
+    bed.lab.shell("c0", "cmp /tmp/back /etc/passwd")
+    assert not works(bed, "past", USER, f"put /etc/hostname {version}/d/file")
+    assert "snapshots stay" in bed.ctl("share set past --snapshots off")
 
 
 @pytest.mark.release(large=True)
-def test_a_full_quota_gives_disk_full_and_shows_in_the_status(lab):
-    ctl(lab, "share add small /clusterfs/small --quota 20M")
-    lab.client.shell("head -c 1M /dev/zero >block")
+def test_a_full_quota_gives_disk_full_and_shows_in_the_status(bed):
+    bed.ctl("share add small /cluster/small --quota 20M")
+    bed.lab.shell("c0", "head -c 1M /dev/zero >/tmp/block")
     numbers = iter(range(1000))
     wait_until(
         "the share is full",
-        lambda: smbclient(lab, "small", USER, f"put block {next(numbers)}", ADDRESSES[1]) == "DISK_FULL",
+        lambda: smbclient(bed, "small", USER, f"put block {next(numbers)}", ADDRESSES[1]) == "DISK_FULL",
         timeout_s=180,
     )
-    lab.nodes[0].wait_for(
-        "ctdbctl status | grep \"quota of the share directory '/clusterfs/small' is used up\""
+    bed.lab.wait_for(
+        "n0", "ctdbctl status | grep \"quota of the share directory '/cluster/small' is used up\""
     )
-    (row,) = (
-        each for each in json.loads(ctl(lab, "--json share list"))["shares"] if each["share"] == "small"
-    )
+    (row,) = (each for each in json.loads(bed.ctl("--json share list"))["shares"] if each["share"] == "small")
     assert (row["size_bytes"], row["quota_bytes"], row["is_full"]) == (20 << 20, 20 << 20, True)
-    ctl(lab, "share set small --quota off")
+    bed.ctl("share set small --quota off")
     wait_until(
-        "there is room", lambda: works(lab, "small", USER, "put block more", ADDRESSES[1]), timeout_s=60
+        "there is room", lambda: works(bed, "small", USER, "put block more", ADDRESSES[1]), timeout_s=60
     )
-    lab.nodes[0].wait_for("! ctdbctl status | grep quota")
+    bed.lab.wait_for("n0", "! ctdbctl status | grep quota")
 
 
-def test_the_cases_for_macs_pass_as_on_one_plain_smbd(lab):
-    ctl(lab, "share add mac /clusterfs/mac --macos")
-    section = lab.nodes[0].shell("net conf showshare mac").replace(" fileid", "")
-    plain = lab.ceph
+def root_of(bed, host):
+    """Where this process sees a node's root directory, with its mounts."""
+    with socket.socket(socket.AF_UNIX) as daemon:
+        daemon.connect(str(bed.lab.path(host, DEFAULT_SOCKET)))
+        (pid,) = struct.unpack("i", daemon.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 4))
+    return f"/proc/{pid}/root"
+
+
+def test_the_cases_for_macs_pass_as_on_one_plain_smbd(bed):
+    bed.ctl("share add mac /cluster/mac --macos")
+    section = bed.lab.shell("n0", "net conf showshare mac").replace(" fileid", "")
     # Half of the cases refuse a server that lacks these two extensions.
     extensions = "[global]\nfruit:nfs_aces = yes\nfruit:copyfile = yes\n"
-    for node in lab.nodes:
-        node.shell("cat >>/etc/samba/smb.conf; smbcontrol smbd reload-config", stdin=extensions)
-    plain.shell("cat >/etc/samba/smb.conf", stdin=extensions + section)
-    plain.shell(
-        f"useradd {USER}; install -d -o {USER} /clusterfs/mac; smbpasswd -sa {USER}; systemctl start smbd",
-        stdin=f"{PASSWORD}\n" * 2,
+    for node in bed.lab.nodes:
+        bed.lab.shell(node, f"echo '{extensions}' >>/etc/samba/smb.conf; smbcontrol smbd reload-config")
+    # Ceph's host has the nodes' Samba.
+    bed.lab.path("ceph", "/etc/samba/smb.conf").write_text(
+        extensions + section.replace("/cluster/", "/var/local/")
     )
+    bed.lab.shell(
+        "ceph",
+        f"""
+        useradd {USER}; install -d -o {USER} /var/local/mac; mkdir -p /run/samba
+        printf '%s\\n' {PASSWORD} {PASSWORD} | smbpasswd -sa {USER}; smbd -D
+        """,
+    )
+    bed.lab.wait_for("ceph", "ss -Hltn sport = 445 | grep .")
 
-    def passed(host, address, user):
+    def passed(directory, address, user):
         argv = ["smbtorture", "-s", "/dev/null", f"//{address}/mac", "-U", f"{user}%{PASSWORD}", "vfs.fruit"]
-        argv.append(f"--option=torture:localdir={host.path('/clusterfs/mac')}")
-        done = subprocess.run(
-            lab.client.network_argv(*argv), capture_output=True, text=True, timeout=900, check=False
-        )
+        argv.append(f"--option=torture:localdir={directory}")
+        with bed.lab.network("c0"):
+            done = subprocess.run(argv, capture_output=True, text=True, timeout=900, check=False)
         print(done.stdout)
         return set(re.findall(r"(?m)^success: (.+)", done.stdout))
 
     with ThreadPoolExecutor() as pool:
         alone, clustered = pool.map(
-            passed, (plain, node_of(lab, ADDRESSES[0])), (plain.public, ADDRESSES[0]), (USER, f"LAB\\{USER}")
+            passed,
+            (
+                bed.lab.path("ceph", "/var/local/mac"),
+                f"{root_of(bed, bed.host_of(ADDRESSES[0]))}/cluster/mac",
+            ),
+            (bed.lab.address("ceph"), ADDRESSES[0]),
+            (USER, bed.user),
         )
     print(f"{len(alone)} cases pass on one smbd, and {len(clustered)} on the cluster")
     assert len(alone) > 20 and alone <= clustered
 
 
-def test_a_windows_machine_is_offered_only_channels_to_its_public_address(lab):
-    kerberos = Kerberos(USER, PASSWORD, REALM, lab.controller.public, "nas")
+def test_a_windows_machine_is_offered_only_channels_to_its_public_address(bed):
+    kerberos = Kerberos.of(bed)
     for address in ADDRESSES:
-        with lab.client.network(), closing(HandleClient(address, "IPC$", kerberos=kerberos)) as client:
+        with bed.lab.network("c0"), closing(HandleClient(address, "IPC$", kerberos=kerberos)) as client:
             assert client.connection.channel_addresses() == [address]
-            sessions = json.loads(node_of(lab, address).shell("smbstatus --json"))["sessions"]
+            sessions = json.loads(bed.lab.shell(bed.host_of(address), "smbstatus --json"))["sessions"]
             session = sessions[str(client.connection.session)]
             assert (session["session_dialect"], session["signing"]["degree"]) == ("SMB3_11", "full")
-    assert "multichannel" not in lab.nodes[0].run("ctdbctl config check").stdout
+    assert "multichannel" not in bed.ctl("config check", check=False)
 
 
 @contextmanager
-def nfs_client(host, machine):
+def nfs_client(bed, host, machine):
     """Yields a function that runs a verb of `nfs_client`."""
-    argv = host.network_argv(sys.executable, "-m", "tests.cluster.nfs_client", machine)
-    with subprocess.Popen(
-        argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, cwd=ROOT
-    ) as process:
+    argv = [sys.executable, "-m", "tests.cluster.nfs_client", machine]
+    with bed.lab.network(host):
+        process = subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, cwd=ROOT)
+    with process:
 
         def ask(*words):
             print(json.dumps(words), file=process.stdin, flush=True)
@@ -276,17 +291,17 @@ def nfs_client(host, machine):
             process.kill()
 
 
-def test_an_export_by_one_command_keeps_a_lock_against_smb_and_through_a_power_loss(lab):
-    ctl(lab, "share add both /clusterfs/both")
-    said = ctl(lab, "export add /clusterfs/both 192.0.2.0/24 --no-root-squash")
+def test_an_export_by_one_command_keeps_a_lock_against_smb_and_through_a_power_loss(bed):
+    bed.ctl("share add both /cluster/both")
+    said = bed.ctl(f"export add /cluster/both {CLIENT_NETWORK} --no-root-squash")
     assert "byte-range locks hold" in said and "61.nlm-forward is enabled" in said
-    assert works(lab, "both", USER, "put /etc/passwd file")
+    assert works(bed, "both", USER, "put /etc/passwd file")
     # The loss of any other node moves no lock, so no client would be told.
-    lab.nodes[0].wait_for(ask := "ctdb pfetch ctdb_nfs.tdb lock-node | grep -o '^[0-9]'")
-    lock_node = lab.nodes[int(lab.nodes[0].shell(ask))]
-    here, there, *_ = sorted(ADDRESSES, key=lambda each: node_of(lab, each) is not lock_node)
-    with nfs_client(lab.client, "holder") as holder, nfs_client(lab.ceph, "thief") as thief:
-        file = holder("create", here, holder("mount", here, "/clusterfs/both"), "held")
+    bed.lab.wait_for("n0", ask := "ctdb pfetch ctdb_nfs.tdb lock-node | grep -o '^[0-9]'")
+    lock_node = bed.lab.nodes[int(bed.lab.shell("n0", ask))]
+    here, there, *_ = sorted(ADDRESSES, key=lambda each: bed.host_of(each) != lock_node)
+    with nfs_client(bed, "c0", "holder") as holder, nfs_client(bed, "c1", "thief") as thief:
+        file = holder("create", here, holder("mount", here, "/cluster/both"), "held")
         wait_until(
             "the lock is granted",
             lambda: holder("lock", here, file, 0, 10, False) == "granted",
@@ -299,16 +314,16 @@ def test_an_export_by_one_command_keeps_a_lock_against_smb_and_through_a_power_l
             timeout_s=120,
             pause_s=1,
         )
-        lab.nodes[0].shell("chmod 666 /clusterfs/both/held")
+        bed.lab.shell("n0", "chmod 666 /cluster/both/held")
         with (
-            lab.client.network(),
+            bed.lab.network("c0"),
             closing(smb.SmbConnection(there, "both", f"LAB\\{USER}", PASSWORD)) as windows,
         ):
             handle = windows.call(smb.create("held", smb.READ_AND_WRITE, smb.OPEN)).handle
             with pytest.raises(smb.SmbError, match="LOCK"):
                 windows.call(smb.lock(handle, 0, 10, smb.LOCK_NOW))
         holder("forget_notices")
-        with power_loss(lab, here):
+        with power_loss(bed, here):
 
             def is_told():
                 assert thief("lock", there, file, 0, 10, False) != "granted"
@@ -320,4 +335,6 @@ def test_an_export_by_one_command_keeps_a_lock_against_smb_and_through_a_power_l
             assert wait_until(
                 "the grace period ends", lambda: {next(answers)} - {"grace"}, timeout_s=180, pause_s=1
             ) == {"denied"}
-    assert "nothing to change" in lab.nodes[0].shell("ctdbctl dump >nas.yaml; ctdbctl apply nas.yaml")
+    assert "nothing to change" in bed.lab.shell(
+        "n0", "cd /tmp; ctdbctl dump >nas.yaml; ctdbctl apply nas.yaml"
+    )
