@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""A NAS with a continuously available share, and clients of it that run in the test's own process."""
+"""The test bed with a continuously available share, and clients of it that run in the test's own process."""
 
 from __future__ import annotations
 
@@ -12,31 +12,39 @@ import pytest
 from impacket import nt_errors
 
 from ctdbpy.lab import wait_until
+from ctdbpy.lab.bed import Bed
 from ctdbpy.lab.clients import smb
 from ctdbpy.lab.clients.handles import HandleClient
 from ctdbpy.lab.clients.smb_security import Kerberos
-from ctdbpy.lab.stack import Stack, StackSpec
+from ctdbpy.lab.stack import StackSpec
 from tests.cluster.sambas import NEWEST
 
 FILE_NOT_AVAILABLE = 0xC0000467
-#: A loaded machine must not cause failovers of its own.
-TUNABLES = {"PauseTolerance": 2}
+#: The tests wait for many failovers, and the second path would hide a cut link.
+INIT_OPTIONS = ("--pause-tolerance", "2", "--no-second-path")
 
 
 @contextmanager
-def nas(samba=NEWEST, fs="shared", flavour="ctdbpy", continuous=True, **more):
-    tunables = TUNABLES if flavour == "ctdbpy" else None
-    stack = Stack(StackSpec(3, samba, fs), flavour, tunables=tunables, continuous=continuous, **more)
-    with stack, stack.lab.network("c0"):
-        yield stack
+def smb_bed(samba=NEWEST, fs="shared", *, continuous=True):
+    """In the block, new sockets are in the client's network."""
+    with Bed(StackSpec(3, samba, fs), ["smb"], init_options=INIT_OPTIONS) as bed, bed.lab.network("c0"):
+        if continuous:
+            make_continuous(bed)
+        yield bed
 
 
-def address_of(stack, host):
-    return stack.holders()[host][0]
+def make_continuous(bed):
+    said = bed.ctl(f"share continuous {bed.share} --yes")
+    bed.wait_serving()
+    return said
 
 
-def client_of(stack, host):
-    return closing(HandleClient(address_of(stack, host), stack.share, stack.user, Kerberos.of(stack)))
+def address_of(bed, host):
+    return bed.holders()[host][0]
+
+
+def client_of(bed, host):
+    return closing(HandleClient(address_of(bed, host), bed.share, bed.user, Kerberos.of(bed)))
 
 
 def open_locked(client, count):
@@ -64,8 +72,8 @@ def assert_locked_and_close(client, handles):
 class Bystander:
     """A client of a node's fixed address. It asks for the holder's files, and pushes records of its own."""
 
-    def __init__(self, stack, host, handles):
-        self._client = HandleClient(stack.lab.address(host), stack.share)
+    def __init__(self, bed, host, handles):
+        self._client = HandleClient(bed.lab.address(host), bed.share)
         self._names = [handle.name for handle in handles]
         self._attempts = 0
         self._is_over = threading.Event()

@@ -12,14 +12,14 @@ from tempfile import TemporaryDirectory
 import pytest
 
 from ctdbpy.lab.services import PASSWORD, USER
-from ctdbpy.lab.stack import images
+from ctdbpy.lab.stack import Stack, StackSpec, images
 from tests.cluster.sambas import NEWEST
-from tests.cluster.transparent import nas
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(3600)]
 
 SUITES = ("rpc.witness", "smb2.persistent-open", "smb2.replay")
 MORE_SHARES = "[ca_so]\ncopy = share\n[so]\ncopy = share\ncontinuous availability = no"
+TUNABLES = {"ctdbpy": {"PauseTolerance": 2}}
 OPTIONS = {
     "smbd:FSCTL_SMBTORTURE": "yes",
     "smb3 directory leases": "yes",
@@ -31,7 +31,10 @@ OPTIONS = {
 def passed(flavour):
     found = {}
     root = images.prepare(NEWEST, "torture")
-    with nas(flavour=flavour, smb_options=OPTIONS) as stack, TemporaryDirectory(dir=root / "tmp") as scratch:
+    stack = Stack(
+        StackSpec(3, NEWEST), flavour, continuous=True, smb_options=OPTIONS, tunables=TUNABLES.get(flavour)
+    )
+    with stack, stack.lab.network("c0"), TemporaryDirectory(dir=root / "tmp") as scratch:
         for host in stack.lab.nodes:
             stack.lab.shell(
                 host, f"echo '{MORE_SHARES}' >>/etc/samba/smb.conf; smbcontrol smbd reload-config"

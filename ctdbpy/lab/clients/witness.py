@@ -35,9 +35,12 @@ class WitnessNotification:
 
 
 class WitnessClient:
-    """Registers at `server` for notifications about `address`. Raises LabError and OSError."""
+    """Registers at `server` for notifications about `address`. Raises LabError and OSError.
 
-    def __init__(self, server: str, address: str) -> None:
+    name: the cluster's NetBIOS name. Samba refuses any other.
+    """
+
+    def __init__(self, server: str, address: str, name: str = NAME) -> None:
         self._link = transport.DCERPCTransportFactory(
             epm.hept_map(server, _INTERFACE, protocol="ncacn_ip_tcp")
         )
@@ -46,7 +49,7 @@ class WitnessClient:
         self._rpc.set_auth_level(rpcrt.RPC_C_AUTHN_LEVEL_PKT_INTEGRITY)
         self._rpc.connect()
         self._rpc.bind(_INTERFACE)
-        names = _string(NAME) + bytes(4) + _string(address) + _string("client")
+        names = _string(name) + bytes(4) + _string(address) + _string("client")
         self._rpc.call(_REGISTER_EX, struct.pack("<I", _VERSION) + names + struct.pack("<II", 0, _TIMEOUT_S))
         self._registration = self._receive()
         self._rpc.call(_ASYNC_NOTIFY, self._registration)
