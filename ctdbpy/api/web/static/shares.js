@@ -20,7 +20,7 @@ export function setList(kind, answer) {
 const allRows = () => [...lists.shares.rows, ...lists.exports.rows];
 // The [homes] of a distribution's smb.conf has no directory, no space and no buttons.
 const isStockHomes = (row) => row.share?.toLowerCase() === "homes" && !row.is_managed && !row.path;
-// Nobody has asked for it, so it does not count as failing on a cluster that runs no smbd.
+// Nobody has asked for Debian's [homes]. So it is hidden while it has a problem, as on a cluster without smbd.
 const shownRows = () => allRows().filter((row) => !isStockHomes(row) || (isCluster() && !row.problem));
 const isComplete = () => Object.values(lists).every((list) => list.at);
 const placeholder = () => (Object.values(lists).some((list) => list.error) ? "Unknown" : "…");
