@@ -32,7 +32,8 @@ from tests.cluster.manual_hosts import (
     "file_system", [pytest.param("CephFS", marks=pytest.mark.release(large=True)), "GlusterFS"]
 )
 def test_a_reader_gets_a_cluster_with_smb_a_domain_and_nfs(file_system: str) -> None:
-    with new_hosts(file_system) as lab:
+    # On GlusterFS, the page about NFS asks for the server of the backports.
+    with new_hosts(file_system, "4.25" if file_system == "GlusterFS" else "4.22") as lab:
         for step in steps_for(file_system):
             manual.follow(lab, step)
 

@@ -19,6 +19,7 @@ from ctdbpy.lab.clients import smb
 from ctdbpy.lab.clients.nfs import MOUNTS, Caller, NfsError, NfsHost
 from ctdbpy.lab.services import PASSWORD
 from ctdbpy.lab.stack import StackSpec
+from tests.cluster.ganesha_by_hand import configure_ganesha
 from tests.cluster.nfs_stage import ROOT
 
 pytestmark = pytest.mark.timeout(1800)
@@ -26,6 +27,11 @@ pytestmark = pytest.mark.timeout(1800)
 USERS, SALES = 100, 3001
 SELLER, COLLEAGUE, OUTSIDER = Caller(2001, 2001, (USERS, SALES)), Caller(2002, USERS), Caller(2003, 2003)
 STACKS = [("4.17", "cephfs"), ("4.22", "cephfs"), ("4.25", "cephfs"), ("4.25", "gluster")]
+EARLIER_GLUSTER_EXPORT = """NFS_CORE_PARAM { Protocols = 3; MNT_Port = 597; NLM_Port = 599; }
+NFSv4 { Grace_Period = 5; } MDCACHE { Dir_Chunk = 0; }
+EXPORT { Export_Id = 1; Path = /; Pseudo = /cluster; Access_Type = RW; Squash = No_Root_Squash; Protocols = 3;
+    FSAL { Name = GLUSTER; Hostname = "localhost"; Volume = "nas"; } }
+"""
 GLUSTER_RISK = (
     "60.nfs: the FSAL GLUSTER of this NFS-Ganesha grants locks that GlusterFS denies [nfs_server_faulty]"
 )
@@ -89,12 +95,17 @@ def qualify(bed):
 
 
 @pytest.mark.long
-def test_the_release_that_crashes_on_glusterfs_is_named():
-    with Bed(StackSpec(3, "4.22", "gluster"), []) as bed:
-        assert "WARNING: NFS-Ganesha 5 and 6 crash" in bed.ctl(
-            f"export add {EXPORT} {CLIENT_NETWORK}", check=False
-        )
+def test_the_release_that_crashes_on_glusterfs_gets_no_new_export_and_no_sentinel_lock():
+    with Bed(StackSpec(1, "4.22", "gluster"), []) as bed:
+        assert "NFS-Ganesha 5 and 6 crash" in bed.refusal(f"export add {EXPORT} {CLIENT_NETWORK}")
+        configure_ganesha(bed, EARLIER_GLUSTER_EXPORT)
+        for script in ("60.nfs", "61.nlm-forward"):
+            bed.ctl(f"script enable {script}")
+        bed.cluster.wait_logged("n0", "lock traffic is served by this node", timeout_s=120)
+        bed.wait_no_grace()
         assert "crash on GlusterFS" in bed.ctl("config check", check=False)
+        bed.lab.shell("n0", "test ! -e /cluster/.ctdb-nfs-sentinel")
+        assert "has crashed" not in bed.cluster.log("n0").read_text()
 
 
 def test_clients_of_two_nodes_see_each_others_appends_and_names(bed, host):

@@ -11,7 +11,7 @@ from ctdbpy.conditions.condition import Condition
 
 GLUSTER_CRASHES: Final = codes.NFS_SERVER_FAULTY(
     fault="GlusterFS crash",
-    problem="NFS-Ganesha 5 and 6 crash on GlusterFS when files are renamed or deleted",
+    problem="NFS-Ganesha 5 and 6 crash on GlusterFS when files are looked up twice, renamed or deleted",
     fix="install release 15, which Debian 13 has in its backports",
 )
 

@@ -155,6 +155,9 @@ class Ganesha(NfsServer):
         profile = self.profile()
         if 3 not in profile.versions or not profile.has_lock_manager:
             return super().sentinels(role)
+        # The lookup of the file would crash the server, which also grants each lock that GlusterFS denies.
+        if self.crashes_on_gluster and self.configuration().uses_fsal("GLUSTER", 3):
+            return super().sentinels(role)
         return super().sentinels(role) + [
             ServerSentinel(
                 path, role, Nfs3Client(profile.address or LOCALHOST, profile.port, is_privileged=True)

@@ -14,7 +14,8 @@ from ctdbpy.services.nfs.servers.ganesha_configuration import GaneshaConfigurati
 #: Release 15.13 ignores Enable_NFSACL, and its GETACL replies are too short. So this hides the program under
 #: a number from RPC's range for local use.
 WITHOUT_NFSACL: Final = "NFSACL_Program = 536871139"
-#: Their FSAL GLUSTER miscounts its open files, and aborts. Source: nfs-ganesha's issues 989, 1222 and 1331.
+#: Their FSAL GLUSTER crashes when it frees a file's handle, which without the cache of directories it does at
+#: the second lookup. Source: handle_release() in FSAL_GLUSTER/handle.c, and the issues 989, 1222 and 1331.
 CRASHING_ON_GLUSTER: Final = (5, 6)
 _MOVES: Final = "NFSv4 clients lose their locks when an address moves"
 

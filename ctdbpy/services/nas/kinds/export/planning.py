@@ -126,9 +126,9 @@ def _plan_new(plan: Plan, export: Export, states: Collection[NfsState]) -> Expor
     if export.fsal is None and any(view["is_fuse"] for view in views):
         plan.warn(_fuse_warning(directory.kind))
     if export.fsal_name == GLUSTER:
-        plan.note("clients mount it by NFSv3, because NFSv4 locks are unsafe on GlusterFS")
         if _some_have(states, "crashes_on_gluster"):
-            plan.warn(format_advice(GLUSTER_CRASHES))
+            raise ServiceError(f"cannot export {export.path!r}: {format_advice(GLUSTER_CRASHES)}")
+        plan.note("clients mount it by NFSv3, because NFSv4 locks are unsafe on GlusterFS")
         # That FSAL grants locks that GlusterFS denies, so one node has to grant all of them.
         _forward_locks(plan)
     if names_own_node(export.clients) and admits_own_node(export.to_row()):
