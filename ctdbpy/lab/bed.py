@@ -49,8 +49,8 @@ TARGET, INITIATOR = "iqn.2026-01.test.lab:disk", "iqn.2026-01.test.lab:client"
 LUN_FILE, LUN_BYTES = "/cluster/disks/lun1", 16 << 20
 GANESHA_PID_FILE: Final = "/run/ganesha.pid"
 
-_TREE: Final = Path(__file__).resolve().parents[2]
-_PACKAGES: Final = (
+#: What every bed's image has, and what `kernel_nfs` adds.
+PACKAGES: Final = (
     "openssh-client",
     "openssh-server",
     "nfs-ganesha",
@@ -61,6 +61,9 @@ _PACKAGES: Final = (
     "tgt",
     "acl",
 )
+KERNEL_NFS_PACKAGES: Final = ("nfs-kernel-server", "kmod")
+
+_TREE: Final = Path(__file__).resolve().parents[2]
 _CLUSTER_FILE: Final = "/etc/ctdbpy/cluster.yaml"
 _TIMEOUT_S: Final = 240.0
 _FAILBACK_POLL_S: Final = 3.0
@@ -69,14 +72,24 @@ _MOUNT_TIMEOUT_S: Final = 90
 #: Without an image, this stands in for the package's /usr/share/ctdb.
 _TREE_DATA: Final = "/var/local/ctdbpy"
 _START_HOST: Final = f"""
-test -d /var/local/nfs || cp -a /var/lib/nfs /var/local/nfs
-mount --bind /var/local/nfs /var/lib/nfs
 test ! -d {_TREE_DATA} || mount --bind {_TREE_DATA} /usr/share/ctdb
-# Other tests install the kernel's server in the same image, and 60.nfs would prefer it.
-test ! -e /usr/sbin/exportfs || mount --bind /dev/null /usr/sbin/exportfs
 if [ ! -d /run/systemd/system ]; then
     mkdir -p /run/dbus /run/rpcbind /run/ganesha /run/samba
     dbus-daemon --system --fork
+fi
+"""
+_PREPARE_GANESHA: Final = """
+test -d /var/local/nfs || cp -a /var/lib/nfs /var/local/nfs
+mount --bind /var/local/nfs /var/lib/nfs
+# Other tests install the kernel's server in the same image, and 60.nfs would prefer it.
+test ! -e /usr/sbin/exportfs || mount --bind /dev/null /usr/sbin/exportfs
+"""
+#: What systemd would do. For `crossmnt`, rpc.mountd crashes without /etc/mtab.
+_PREPARE_KERNEL_NFS: Final = """
+if [ ! -d /run/systemd/system ]; then
+    ln -sf /proc/self/mounts /etc/mtab
+    modprobe nfsd
+    mount -t nfsd nfsd /proc/fs/nfsd
 fi
 """
 #: The words of systemctl for the requests of `lab.unit`.
@@ -102,6 +115,9 @@ class Bed:
     - can_stall: a shared directory is mounted through FUSE, which NFS-Ganesha cannot export.
     - booted: the nodes boot systemd, which runs the packages' own units. systemd-networkd has the fixed
       addresses, and `firewall` admits only the ports of the manual.
+    - kernel_nfs: the kernel's NFS server instead of NFS-Ganesha, for which the nodes need kernels of their
+      own, as on "cephfs-kernel". `kill_nfs_server` and the questions about grace periods know only Ganesha.
+    - spares: so many further hosts have the packages and the mount, but are no nodes of the cluster.
     - packages: for the image. environ: for the daemon. logs: the block's end copies all logs there.
 
     `cluster` answers questions about the daemons (`tool`, `leader`, `pid`, `log`). Methods raise `LabError`.
@@ -126,6 +142,8 @@ class Bed:
         fencing: bool = False,
         can_stall: bool = False,
         booted: bool = False,
+        kernel_nfs: bool = False,
+        spares: int = 0,
         packages: Sequence[str] = (),
         environ: Mapping[str, str] | None = None,
         logs: Path | None = None,
@@ -137,12 +155,16 @@ class Bed:
         check_size(spec)
         kind = FILE_SYSTEMS[spec.fs]
         fencing = fencing and not kind.has_pacemaker
-        wanted = [*kind.packages, *_PACKAGES, kind.fsal_package, *domain.PACKAGES * spec.domain, *packages]
+        if kernel_nfs and not kind.is_in_kernel:
+            raise LabError(f"cannot run the kernel's NFS server on '{spec.fs}': its nodes share one kernel")
+        wanted = [*kind.packages, *PACKAGES, kind.fsal_package, *domain.PACKAGES * spec.domain, *packages]
         if booted:
             wanted.append("systemd")
+        if kernel_nfs:
+            wanted += KERNEL_NFS_PACKAGES
         self.lab = Lab(
             name,
-            spec.nodes,
+            spec.nodes + spares,
             clients,
             stays_up=stays_up,
             servers=[*kind.servers, *[domain.CONTROLLER] * spec.domain, *[arbiter.HOST] * spec.arbiter],
@@ -152,14 +174,17 @@ class Bed:
             booted=booted,
         )
         self.storage = kind(self.lab)
-        self.cluster = Cluster(self.lab, self.flavour, fencing=fencing, environ=environ)
+        self.cluster = Cluster(self.lab, self.flavour, members=spec.nodes, fencing=fencing, environ=environ)
+        #: The hosts of the cluster, and the others.
+        self.nodes, self.spares = self.lab.nodes[: spec.nodes], self.lab.nodes[spec.nodes :]
         self.services = [each for each in services if each in kind.services]
         self.share = share
         #: The name with which SMB clients log in. The password is `services.PASSWORD`.
         self.user = f"{domain.WORKGROUP}\\{USER}" if spec.domain else USER
         self.addresses = [f"10.78.0.{200 + number}" for number in range(spec.nodes)]
-        self.nfs_versions = kind.nfs_versions
-        self._node_names = node_names or self.lab.nodes
+        self.nfs_versions = (3,) if kernel_nfs else kind.nfs_versions
+        self._start_host = (_PREPARE_KERNEL_NFS if kernel_nfs else _PREPARE_GANESHA) + _START_HOST
+        self._node_names = node_names or self.nodes
         self._init_options = init_options
         self._tunables = tunables or {}
         self._fencing = fencing
@@ -203,11 +228,11 @@ class Bed:
             jobs = [pool.submit(self.storage.create)]
             if self.spec.domain:
                 jobs.append(pool.submit(domain.Domain(self.lab).create, USER, PASSWORD))
-            self.on_all_nodes(self._install)
+            _on_all(self.lab.nodes, self._install)
             logins.allow_logins(self.lab, Path(scratch), [arbiter.HOST] * self.spec.arbiter)
             for job in jobs:
                 job.result()
-        self.on_all_nodes(self.storage.mount)
+        _on_all(self.lab.nodes, self.storage.mount)
         log("checking the hosts, and configuring the cluster: ctdbctl cluster init")
         self._init_cluster()
         log("starting the daemons")
@@ -235,7 +260,7 @@ class Bed:
         """Add the share `share`, to which `user` can write."""
         self.ctl(f"share add {self.share} {self.storage.share_path(self.share)} {self.storage.share_options}")
         if not self.spec.domain:
-            for host in self.lab.nodes:
+            for host in self.nodes:
                 self.lab.shell(host, f"useradd --non-unique --uid {UID} --groups users -M {USER}")
             self.lab.shell("n0", f"printf '%s\\n' {PASSWORD} {PASSWORD} | smbpasswd -s -a {USER}")
 
@@ -279,11 +304,11 @@ class Bed:
     def start_daemon(self, host: str) -> None:
         """As `systemctl enable --now`. The node is not healthy yet when this returns."""
         if self.lab.layout.booted:
-            script = f"{_START_HOST}{logins.START_SSHD}\n{_mount_script(self.storage, host)}"
+            script = f"{self._start_host}{logins.START_SSHD}\n{_mount_script(self.storage, host)}"
             self.lab.path(host, BOOT_SCRIPT).write_text(script, encoding="utf-8")
             self.lab.shell(host, f"systemctl enable --now {self.unit_name}")
             return
-        script = f"{_START_HOST}{logins.START_SSHD}\n{boot_script(self.cluster, self.storage, host)}"
+        script = f"{self._start_host}{logins.START_SSHD}\n{boot_script(self.cluster, self.storage, host)}"
         self.lab.path(host, BOOT_SCRIPT).write_text(script, encoding="utf-8")
         argv = ["sh", "-c", boot_script(self.cluster, None, host)]
         self.lab.spawn(host, argv, self.lab.path(host, DAEMON_OUTPUT), stay=True)
@@ -334,14 +359,13 @@ class Bed:
 
     def on_all_nodes(self, action: Callable[[str], _T]) -> list[_T]:
         """Call a function for all nodes at once."""
-        with ThreadPoolExecutor(len(self.lab.nodes)) as pool:
-            return list(pool.map(action, self.lab.nodes))
+        return _on_all(self.nodes, action)
 
     # --- questions --------------------------------------------------------------------------------
 
     def holders(self) -> dict[str, list[str]]:
         """Return those of `addresses` that each node's kernel has. One that is off or paused has none."""
-        found: dict[str, list[str]] = {host: [] for host in self.lab.nodes}
+        found: dict[str, list[str]] = {host: [] for host in self.nodes}
         for host in self._running():
             words = self.lab.shell(host, "ip -brief -4 address show dev pub0").split()
             found[host] = [address for address in self.addresses if f"{address}/24" in words]
@@ -403,7 +427,7 @@ class Bed:
             shutil.copy(_TREE / "etc/logrotate", lab.path(host, "/etc/logrotate.d/ctdbpy"))
             postinst = (_TREE / "packaging/debian/postinst").read_text(encoding="utf-8")
             lab.shell(host, f"py3compile() {{ :; }}; set -- configure\n{postinst}")
-        lab.shell(host, f"{_START_HOST}mkdir -p /etc/ctdbpy")
+        lab.shell(host, f"{self._start_host}mkdir -p /etc/ctdbpy")
         lab.shell(host, "cp /usr/share/samba/smb.conf /etc/samba; mkdir /var/lib/samba/printers")
         if lab.layout.cluster == "directory":
             # The directory is on a tmpfs, which NFS-Ganesha 6 would refuse to export.
@@ -435,7 +459,7 @@ class Bed:
     def _init_cluster(self) -> None:
         """Install the files of `cluster init`. Without systemd it would start daemons without a unit."""
         lab = self.lab
-        nodes = zip(self._node_names, lab.nodes, strict=True)
+        nodes = zip(self._node_names, self.nodes, strict=True)
         words = [f"--node={name}={lab.address(host, 'private')}" for name, host in nodes]
         words += [f"--address={address}/24" for address in self.addresses]
         if self.spec.arbiter:
@@ -453,7 +477,7 @@ class Bed:
         if (lock := document.get("cluster lock", "")).startswith("/"):
             lab.shell("n0", shlex.join(["mkdir", "-p", str(Path(lock).parent)]))
         keys = keys_text((generate_key(()),))
-        for host in lab.nodes:
+        for host in self.nodes:
             lab.path(host, _CLUSTER_FILE).write_text(text, encoding="utf-8")
             key = lab.path(host, "/etc/ctdbpy/cluster.key")
             key.touch(key_file.MODE)
@@ -473,7 +497,7 @@ class Bed:
 
     def _running(self) -> list[str]:
         powered = {row["name"] for row in self.lab.status() if row["power"] == "on"}
-        return [host for host in self.lab.nodes if host in powered]
+        return [host for host in self.nodes if host in powered]
 
 
 def boot_script(cluster: Cluster, storage: ClusterFileSystem | None, host: str) -> str:
@@ -483,6 +507,11 @@ def boot_script(cluster: Cluster, storage: ClusterFileSystem | None, host: str) 
         f"mkdir -p {' '.join(RUN_DIRECTORIES)}\n"
         f"exec {shlex.join(cluster.service_command(host))} >>{DAEMON_OUTPUT} 2>&1\n"
     )
+
+
+def _on_all(hosts: Sequence[str], action: Callable[[str], _T]) -> list[_T]:
+    with ThreadPoolExecutor(len(hosts)) as pool:
+        return list(pool.map(action, hosts))
 
 
 def _mount_script(storage: ClusterFileSystem | None, host: str) -> str:

@@ -312,6 +312,8 @@ class BootedLab:
             cd {host.name}
             mount -t overlay -o lowerdir={shlex.quote(str(self._image))},upperdir=upper,workdir=work none root
             rm -f root/usr/sbin/policy-rc.d
+            # Other labs install the kernel's NFS server in the same image, and 60.nfs would prefer it.
+            rm -f root/usr/sbin/exportfs
             find root/etc/systemd/system -path '*.wants/*' {enabled} -delete
             ln -s /dev/null root/etc/systemd/system/console-getty.service
             """

@@ -20,7 +20,7 @@ from ctdbpy.errors import LabError
 from ctdbpy.lab.lab import Lab
 from ctdbpy.lab.namespaces.guest import SHARED_DISK
 from ctdbpy.lab.namespaces.state_dirs import ClusterMount
-from ctdbpy.lab.stack import pacemaker
+from ctdbpy.lab.stack import images, pacemaker
 from ctdbpy.lab.uml import kernel
 
 #: By default GlusterFS caches data on each node, and delays writes. With these settings and mount options,
@@ -217,12 +217,12 @@ class CephFs(ClusterFileSystem):
     packages: ClassVar[Sequence[str]] = ("ceph-fuse", "ceph-mon", "ceph-osd", "ceph-mds", "ceph-common")
     fsal_package = "nfs-ganesha-ceph"
     servers = ("ceph",)
-    #: Source, type and options in /etc/fstab.
-    _fstab: ClassVar[tuple[str, str, str]] = (
-        "none",
-        "fuse.ceph",
-        "ceph.id=admin,ceph.client_fs=nas,ceph.client_acl_type=posix_acl,ceph.fuse_disable_pagecache=true",
-    )
+
+    @property
+    def _fstab(self) -> tuple[str, str, str]:
+        """Source, type and options in /etc/fstab."""
+        options = "ceph.client_acl_type=posix_acl,ceph.fuse_disable_pagecache=true"
+        return "none", "fuse.ceph", f"ceph.id=admin,ceph.client_fs=nas,{options}"
 
     def create(self) -> None:
         self._lab.shell("ceph", ceph_script(self._lab.address("ceph", "private")))
@@ -265,7 +265,13 @@ class KernelCephFs(CephFs):
 
     title = "CephFS with the kernel's client"
     is_in_kernel = True
-    _fstab = ("admin@.nas=/", "ceph", "ms_mode=prefer-crc")
+
+    @property
+    def _fstab(self) -> tuple[str, str, str]:
+        # The mount helper of Debian 12 knows only the older form of the source.
+        if images.version(Path(self._lab.layout.image), "ceph-common").startswith("16."):
+            return ":/", "ceph", "name=admin,fs=nas,ms_mode=prefer-crc"
+        return "admin@.nas=/", "ceph", "ms_mode=prefer-crc"
 
     def mount_command(self, directory: str, place: str) -> str:
         source, kind, options = self._fstab
