@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""A NAS with a storage driver, and programs that write to its file system during a failover."""
+"""A stack with a storage driver, and programs that write to its file system during a failover."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ _WRITE_NEW = 'os.pwrite(fd, b"new", 0); os.fsync(fd)'
 
 
 @contextmanager
-def nas(fs, tolerance_s=2):
+def stack_with_driver(fs, tolerance_s=2):
     with Stack(SPECS[fs], "ctdbpy", storage_driver=True, tunables={"PauseTolerance": tolerance_s}) as stack:
         stack.lab.shell("n0", NO_TIMEOUTS[fs])
         stack.lab.wait_for("n0", "ctdbctl status --check")

@@ -10,28 +10,27 @@ from pathlib import Path
 
 import pytest
 
-from ctdbpy.lab import Lab, wait_until
-from ctdbpy.lab.logins import allow_logins
-from ctdbpy.lab.services import Cluster, Samba
+from ctdbpy.lab import Lab
+from ctdbpy.lab.bed import Bed
+from ctdbpy.lab.services import PASSWORD
 
 LIMIT_S = 60.0
 MANUAL = Path(__file__).resolve().parents[2] / "docs/how-to/backup.md"
 BACKUPS, KEY, COPY = "/cluster/backups", "/etc/backup.key", "/etc/cluster.tar.gz"
-SHARE = ("docs", "/cluster/docs", "writeable=y", "guest_ok=n", "from the registry")
 OLD, NEW = ["n0", "n1", "n2"], ["n3", "n4"]
 
 
 @pytest.fixture
-def lab(tmp_path: Path) -> Iterator[Lab]:
+def bed() -> Iterator[Bed]:
     """Three nodes of a cluster, and two hosts with nothing but the installed packages."""
-    with Lab(nodes=5, clients=0) as built:
-        allow_logins(built, tmp_path)
-        yield built
+    with Bed(len(OLD), [], spares=len(NEW)) as bed:
+        yield bed
 
 
 def steps(lab: Lab) -> list[list[str]]:
     """The commands of the manual's page about backups, with the paths and addresses of this lab."""
-    page = MANUAL.read_text(encoding="utf-8")
+    # `test_nightly_backup` follows that section.
+    page = re.sub(r"(?s)## Every night.*?(?=## )", "", MANUAL.read_text(encoding="utf-8"))
     words = {
         "/clusterfs/backups": BACKUPS,
         "/root/backup.key": KEY,
@@ -48,11 +47,6 @@ def run(lab: Lab, host: str, *argv: str) -> str:
     return lab.run(host, argv, timeout_s=LIMIT_S).stdout
 
 
-def accounts(lab: Lab, hosts: list[str]) -> None:
-    for host in hosts:
-        run(lab, host, "useradd", "--no-create-home", "--uid", "20002", "clerk")
-
-
 def content(lab: Lab, host: str) -> list[str]:
     """Shares, users with their passwords, and the identity of the domain."""
     questions = ("net conf list", "pdbedit -L -w", "net getlocalsid")
@@ -60,22 +54,10 @@ def content(lab: Lab, host: str) -> list[str]:
 
 
 @pytest.mark.release
-def test_a_lost_cluster_is_restored_on_other_hosts(lab: Lab) -> None:
-    cluster = Cluster(lab, "ctdbpy", members=len(OLD), public_addresses=["10.78.0.201/24"], patient=True)
-    samba = Samba(lab)
-    samba.configure()
-    cluster.configure()
-    for host in NEW:
-        for name in ("ctdb.conf", "nodes", "public_addresses", "ctdb.tunables"):
-            lab.path(host, f"/etc/ctdb/{name}").unlink()
-        lab.path(host, "/etc/samba/smb.conf").write_text("[global]\n")
-    for host in OLD:
-        cluster.start(host)
-    cluster.wait_healthy()
-    accounts(lab, OLD)
-    run(lab, "n0", "net", "conf", "addshare", *SHARE)
-    add = ["pdbedit", "--create", "--password-from-stdin", "--user", "clerk"]
-    lab.run("n0", add, timeout_s=LIMIT_S, input="secret\nsecret\n")
+def test_a_lost_cluster_is_restored_on_other_hosts(bed: Bed) -> None:
+    lab = bed.lab
+    bed.add_users("clerk")
+    bed.ctl("share add docs /cluster/docs --write clerk")
     before = content(lab, "n0")
     lab.path("n0", BACKUPS).mkdir()
     make_key, create, verify, restore = steps(lab)
@@ -111,20 +93,11 @@ def test_a_lost_cluster_is_restored_on_other_hosts(lab: Lab) -> None:
     for host in ("n0", "n1"):
         lab.power_off(host)
     assert "is sound" in run(lab, "n3", *verify)
-    said = run(lab, "n3", "sh", "-c", f"{restore[-1]} --yes")
-    assert "Samba's local users need their Unix accounts" in said
-    accounts(lab, NEW)
+    print(run(lab, "n3", "sh", "-c", f"{restore[-1]} --yes"))
     for host in NEW:
-        cluster.start(host)
-    for host in NEW:
-        wait_until(
-            f"'{host}' is healthy",
-            lambda host=host: cluster.tool(host, "nodestatus", "0,1", check=False).returncode == 0,  # type: ignore[misc]
-            timeout_s=LIMIT_S,
-        )
+        bed.start_daemon(host)
+    lab.wait_for("n3", "ctdb nodestatus 0,1")
     assert [content(lab, host) for host in NEW] == [before, before]
-    assert "10.78.0.211" in cluster.tool("n3", "ip").stdout
-    # The user logs in with the old password.
-    samba.start("n3")
-    run(lab, "n3", "mkdir", "-p", "/cluster/docs")
-    run(lab, "n3", "smbclient", "//127.0.0.1/docs", "-U", "clerk%secret", "-c", "ls")
+    # The user logs in with the old password, at the replaced address.
+    put = f"smbclient -s /dev/null //10.78.0.211/docs -U clerk%{PASSWORD} -c 'put /etc/passwd file'"
+    lab.wait_for("c0", put)

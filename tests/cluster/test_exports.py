@@ -5,18 +5,15 @@ from __future__ import annotations
 
 import itertools
 import json
-from contextlib import ExitStack, closing
+from contextlib import ExitStack
 
 import pytest
 
-from ctdbpy.lab import Lab, wait_until
+from ctdbpy.lab import wait_until
 from ctdbpy.lab.bed import Bed
 from ctdbpy.lab.clients.nfs import MOUNTS, Caller, NfsHost
-from ctdbpy.lab.lab import DAEMON_LOG
-from ctdbpy.lab.stack import images
-from ctdbpy.lab.uml.guest import NodeGuest
+from ctdbpy.lab.stack import StackSpec, images
 from tests.cluster.ganesha_by_hand import configure_ganesha
-from tests.cluster.nfs_failover import KERNEL_FILES, PACKAGES
 from tests.cluster.smb_sessions import run
 
 LIMIT_S = 180
@@ -24,14 +21,6 @@ BY_HAND = """NFS_CORE_PARAM { Protocols = 3, 4; MNT_Port = 597; NLM_Port = 599; 
 NFSv4 { Graceless = true; }
 EXPORT_DEFAULTS { Attr_Expiration_Time = 0; }
 export { export_id = 1000; Path = /cluster/old; Pseudo = /old; Access_Type = RW; FSAL { Name = VFS; } }"""
-KERNEL_START = f"""set -e
-rm -f /etc/ctdb/events/legacy/0[1-5].* /etc/ctdb/events/legacy/9*
-mkdir -p /cluster /run/rpcbind; mount -t tmpfs none /cluster; mkdir -m 777 /cluster/old
-# A guest on a busy machine cannot start the server within the timeout of a node action.
-ln -s /usr/share/ctdb/events/legacy/60.nfs.script /etc/ctdb/events/legacy/
-systemctl start --no-block ctdbpyd
-until grep -qs 'flags UNHEALTHY -> OK' {DAEMON_LOG}; do sleep 2; done
-"""
 
 
 @pytest.mark.release
@@ -157,43 +146,27 @@ def test_the_first_export_of_new_servers_gives_them_one_lock_manager() -> None:
 
 
 @pytest.mark.long
-@pytest.mark.timeout(3600)
+@pytest.mark.timeout(1200)
 def test_the_kernels_server_follows_the_exports() -> None:
-    image = images.prepare(
-        images.default_samba(), "ctdbpy", [*PACKAGES, "systemd", "kmod", "nfs-kernel-server"]
-    )
-    with Lab(nodes=1, clients=1) as lab:
-        etc, names = NodeGuest.files(lab, "n0") / "etc", itertools.count()
-        (etc / "ctdb").mkdir(parents=True)
-        own = {
-            "ctdb/ctdb.conf": f"[logging]\nlocation = file:{DAEMON_LOG}\nlog level = NOTICE\n",
-            "ctdb/nodes": f"{lab.address('n0', 'private')}\n",
-            "hosts": lab.path("n0", "/etc/hosts").read_text(),
-            "exports": "/cluster/old *(rw,fsid=1000,no_subtree_check)\n",
-        }
-        for name, text in (KERNEL_FILES | own).items():
-            (etc / name).write_text(text)
+    spec = StackSpec(1, images.default_samba(), "cephfs-kernel")
+    with Bed(spec, [], booted=True, kernel_nfs=True) as bed:
+        lab, names = bed.lab, itertools.count()
+        lab.shell("n0", "mkdir -m 777 /cluster/old")
+        lab.shell("n0", "echo '/cluster/old *(rw,fsid=1000,no_subtree_check)' >/etc/exports")
+        # A server that has exports keeps its own settings, and the firewall admits only this port.
+        lab.path("n0", "/etc/nfs.conf.d/own.conf").write_text("[mountd]\nport = 597\n")
 
         def can_write(path: str, uid: int = 4000) -> bool:
-            url = f"nfs://{lab.address('n0')}{path}/{next(names)}?uid={uid}&gid={uid}"
-            return not lab.run(
-                "c0", ["nfs-cp", "/etc/passwd", url], timeout_s=LIMIT_S, check=False
-            ).returncode
+            url = f"nfs://{bed.addresses[0]}{path}/{next(names)}?uid={uid}&gid={uid}"
+            copied = lab.run("c0", ["nfs-cp", "/etc/passwd", url], timeout_s=LIMIT_S, check=False)
+            return copied.returncode == 0
 
-        def export(line: str) -> str:
-            print(output := node.run(f"ctdbctl --timeout 120 export {line}", timeout_s=900, check=False))
-            return output
-
-        with closing(NodeGuest(lab, "n0", image)) as node:
-            node.run(KERNEL_START, timeout_s=900)
-            assert "is exported" in export("add '/cluster/a ü' 10.78.0.0/24 --owner 4000")
-            assert can_write("/cluster/a ü") and not can_write("/cluster/a ü", uid=0)
-            node.run(
-                "exportfs -io rw,no_root_squash,fsid=1001 '10.78.0.0/24:/cluster/a ü'", timeout_s=LIMIT_S
-            )
-            node.run("until ctdbctl script run monitor; do :; done", timeout_s=LIMIT_S)
-            assert not can_write("/cluster/a ü", uid=0)
-            assert "is changed" in export("set '/cluster/a ü' --no-root-squash")
-            assert can_write("/cluster/a ü", uid=0)
-            assert "no longer exported" in export("remove '/cluster/a ü' --yes")
-            assert can_write("/cluster/old") and not can_write("/cluster/a ü")
+        assert "is exported" in bed.ctl("export add '/cluster/a ü' 10.78.0.0/24 --owner 4000")
+        assert can_write("/cluster/a ü") and not can_write("/cluster/a ü", uid=0)
+        lab.shell("n0", "exportfs -io rw,no_root_squash,fsid=1001 '10.78.0.0/24:/cluster/a ü'")
+        lab.wait_for("n0", "ctdbctl script run monitor")
+        assert not can_write("/cluster/a ü", uid=0)
+        assert "is changed" in bed.ctl("export set '/cluster/a ü' --no-root-squash")
+        assert can_write("/cluster/a ü", uid=0)
+        assert "no longer exported" in bed.ctl("export remove '/cluster/a ü' --yes")
+        assert can_write("/cluster/old") and not can_write("/cluster/a ü")

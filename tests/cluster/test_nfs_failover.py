@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Linux clients keep their NFS locks through repeated power losses, with servers that are configured by hand.
+"""Linux clients keep their NFS locks through repeated power losses, with the less usual servers.
 
 `test_nfs_linux_clients` has NFS-Ganesha on CephFS as it is shipped.
 """
@@ -21,7 +21,7 @@ from tests.cluster.nfs_failover import (
     TIMEOUT_S,
     assert_locked,
     ganesha_on_glusterfs,
-    kernel_nas,
+    kernel_server_on_cephfs,
 )
 from tests.cluster.qualification import look
 
@@ -33,40 +33,40 @@ TUNABLES = {"PauseTolerance": 2, "MonitorInterval": 60}
 
 
 @contextmanager
-def held_locks(nas, versions, contested=None):
+def held_locks(roles, versions, contested=None, export="/cluster"):
     """Yields a function that checks the locks."""
 
     def check():
         lockers.check()
-        assert_locked(nas.shell, lockers.contested_files())
+        assert_locked(roles.shell, lockers.contested_files())
 
     pairs = [(HOLDER_ADDRESS, RIVAL_ADDRESS)]
-    with closing(LinuxLockers(nas.lab, "/cluster", pairs, versions, contested, TIMEOUT_S)) as lockers:
+    with closing(LinuxLockers(roles.lab, export, pairs, versions, contested, TIMEOUT_S)) as lockers:
         lockers.boot()
         with lockers.holding():
             yield check
 
 
-def lose_power(nas, check):
+def lose_power(roles, check):
     """The holder's node, which is the lock node, loses power in each round. A planned move follows."""
     check()
     for number in range(ROUNDS):
-        lost = nas.lock_node()
+        lost = roles.lock_node()
         print(f"round {number}: {lost} loses power", flush=True)
-        nas.shell(lost, f"ip address | grep -F {HOLDER_ADDRESS}/")
-        nas.lab.power_off(lost)
+        roles.shell(lost, f"ip address | grep -F {HOLDER_ADDRESS}/")
+        roles.lab.power_off(lost)
         check()
-        nas.boot(lost)
+        roles.boot(lost)
         check()
-    moved = nas.lock_node()
-    nas.shell(moved, "ctdb disable")
+    moved = roles.lock_node()
+    roles.shell(moved, "ctdb disable")
     check()
-    nas.shell(moved, "ctdb enable")
+    roles.shell(moved, "ctdb enable")
 
 
 def test_no_lock_is_lost_or_stolen_with_ganesha_on_glusterfs():
-    with ganesha_on_glusterfs(4, TUNABLES) as nas, held_locks(nas, BOTH, ["3"]) as check:
-        lose_power(nas, check)
+    with ganesha_on_glusterfs(4, TUNABLES) as roles, held_locks(roles, BOTH, ["3"]) as check:
+        lose_power(roles, check)
 
 
 @pytest.mark.parametrize(
@@ -84,17 +84,17 @@ def test_qualify_sees_the_locks_of_a_lost_node_become_free(release, fs):
 @pytest.mark.xfail(raises=StolenLock, strict=True, reason="faults of the FSAL GLUSTER; see the known issues")
 @pytest.mark.parametrize("release", [4, 6])
 def test_on_glusterfs_an_nfsv4_lock_counts_on_other_nodes(release):
-    with ganesha_on_glusterfs(release, TUNABLES) as nas:
-        assert "FSAL GLUSTER" in nas.shell("n0", f"cat {DAEMON_LOG}")
-        with held_locks(nas, ["4.2"]) as check:
+    with ganesha_on_glusterfs(release, TUNABLES) as roles:
+        assert "FSAL GLUSTER" in roles.shell("n0", f"cat {DAEMON_LOG}")
+        with held_locks(roles, ["4.2"]) as check:
             check()
 
 
 def test_no_lock_is_lost_or_stolen_with_the_kernels_server():
-    with kernel_nas() as nas, held_locks(nas, ["3"]) as check:
+    with kernel_server_on_cephfs(TUNABLES) as roles, held_locks(roles, ["3"], export=EXPORT) as check:
         for fault in ("systemctl restart nfs-server", "systemctl kill --kill-whom=main -s KILL ctdbpyd"):
             print(fault, flush=True)
-            nas.shell(nas.lock_node(), fault)
+            roles.shell(roles.lock_node(), fault)
             check()
-        nas.gather()
-        lose_power(nas, check)
+        roles.gather()
+        lose_power(roles, check)

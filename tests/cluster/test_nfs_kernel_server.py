@@ -1,62 +1,42 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The kernel's NFS server on one node that runs user-mode Linux.
-
-Debian's build of it has no nftables, which the node has to do without. `test_nfs_failover` has a cluster.
-"""
+"""The kernel's NFS server on one node without systemd. `test_nfs_failover` has a cluster with systemd."""
 
 from __future__ import annotations
 
 import shlex
 from contextlib import closing
-from functools import partial
 
 import pytest
 
-from ctdbpy.lab import Lab, wait_until
-from ctdbpy.lab.bed import CLIENT_NETWORK, EXPORT, UID
+from ctdbpy.lab import wait_until
+from ctdbpy.lab.bed import EXPORT, Bed
 from ctdbpy.lab.clients.nfs import MOUNTS, Caller, NfsError, NfsHost
-from ctdbpy.lab.services import PASSWORD, USER
-from ctdbpy.lab.stack import domain, images
-from ctdbpy.lab.stack.stack import NAME
-from ctdbpy.lab.uml.guest import UmlGuest
+from ctdbpy.lab.services import USER
+from ctdbpy.lab.stack import StackSpec, images
 from tests.cluster import export_rules as rules
-from tests.cluster.nfs_failover import PACKAGES
 from tests.cluster.workstation import Workstation, check_tickets
 
 pytestmark = [pytest.mark.release(large=True), pytest.mark.timeout(1800)]
 
-NODE, ADDRESS, TIMEOUT_S = "10.78.0.50", "10.78.0.200", 240
-START_DAEMON = "setsid -f ctdbpyd >>/var/log/ctdb/output 2>&1"
-START = f"""set -e
-rm /usr/sbin/nft; cp /usr/share/samba/smb.conf /etc/samba
-ln -sf /proc/self/mounts /etc/mtab  # As systemd does. For crossmnt, mountd crashes without it.
-mkdir -p /cluster /run/ctdb /var/log/ctdb /dev/shm
-mount -t tmpfs none /cluster; mount -t tmpfs none /var/lib/ctdb
-touch /var/lib/nfs/etab; modprobe nfsd; mount -t nfsd none /proc/fs/nfsd
-echo {NODE} >/etc/ctdb/nodes; echo {ADDRESS}/24 eth0 >/etc/ctdb/public_addresses
-{START_DAEMON}
-until ctdb nodestatus; do sleep 2; done
-ctdbctl export add {EXPORT} {CLIENT_NETWORK} --owner {UID}
-"""
+ADDRESS, TIMEOUT_S = "10.78.0.200", 240
 
 
 @pytest.fixture(scope="module")
-def lab():
-    packages = [*PACKAGES, *domain.PACKAGES, "kmod", "nfs-kernel-server"]
-    image = images.prepare(images.default_samba(), "ctdbpy", packages)
-    with Lab(nodes=1, clients=1, servers=[domain.CONTROLLER], image=str(image)) as lab:
-        domain.Domain(lab).create(USER, PASSWORD)
-        yield lab
+def bed():
+    spec = StackSpec(1, images.default_samba(), "cephfs-kernel", domain=True)
+    with Bed(spec, ["nfs"], kernel_nfs=True) as bed:
+        yield bed
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
+def lab(bed):
+    return bed.lab
+
+
+@pytest.fixture
 def shell(lab):
-    with closing(UmlGuest(lab, "n0", NODE, priority=True)) as node:
-        try:
-            print(node.run(START, timeout_s=TIMEOUT_S))
-            yield partial(node.run, timeout_s=TIMEOUT_S)
-        finally:
-            print(node.run("cat /var/log/ctdb/*", timeout_s=TIMEOUT_S, check=False))
+    """Runs a script on the node, and returns its output and its errors."""
+    return lambda script: lab.shell("n0", f"exec 2>&1; {script}", timeout_s=TIMEOUT_S).rstrip("\n")
 
 
 def test_the_first_export_has_only_nfsv3_and_demands_a_privileged_port(lab, shell):
@@ -71,7 +51,7 @@ def test_the_first_export_has_only_nfsv3_and_demands_a_privileged_port(lab, shel
     "fault",
     [
         pytest.param("rpc.nfsd 0; rpc.nfsd 8", id="a restart by another program"),
-        pytest.param(f"kill -KILL $(ctdb getpid); sleep 1; {START_DAEMON}", id="a killed daemon"),
+        pytest.param("kill -KILL $(ctdb getpid)", id="a killed daemon"),
     ],
 )
 def test_a_lock_is_reclaimed_after(lab, shell, fault):
@@ -134,10 +114,8 @@ def test_the_locks_of_a_dead_client_are_freed(lab, shell):
     assert "are free" in rules.check_dead_client(lab, shell, [ADDRESS], EXPORT, 3)
 
 
-def test_only_a_ticket_admits_a_user(lab, shell):
-    options = f"--name {NAME} --dns-server {lab.address(domain.CONTROLLER)} --password-file - --yes"
-    shell(f"echo {domain.ADMIN_PASSWORD} | ctdbctl domain join {domain.REALM} {options}")
-    uid = int(shell(f"useradd -M {USER}; id -u '{domain.WORKGROUP}\\{USER}'"))
+def test_only_a_ticket_admits_a_user(bed, lab, shell):
+    uid = int(shell(f"useradd -M {USER}; id -u '{bed.user}'"))
     shell(f"chown {uid} {EXPORT}; ctdbctl export set {EXPORT} --sec krb5p")
     with closing(Workstation(lab, uid, ["3"])) as client:
         check_tickets(client, shell)

@@ -11,8 +11,8 @@ import pytest
 from ctdbpy.lab import wait_until
 from ctdbpy.lab.bed import Bed
 from ctdbpy.lab.clients import smb
-from ctdbpy.lab.services import PASSWORD, USER, Samba
-from ctdbpy.lab.stack import Stack, StackSpec
+from ctdbpy.lab.services import PASSWORD, USER
+from ctdbpy.lab.stack import StackSpec
 from tests.cluster.people import risks, wait_for_status
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(2400)]
@@ -20,13 +20,8 @@ pytestmark = [pytest.mark.long, pytest.mark.timeout(2400)]
 
 @pytest.mark.parametrize(("samba", "fs"), [("4.25", "cephfs"), ("4.22", "gluster")])
 def test_a_node_that_is_added_later_serves_the_share_and_sees_its_locks(samba: str, fs: str) -> None:
-    stack = Stack(StackSpec(3, samba, fs), "ctdbpy", tunables={"PauseTolerance": 10})
-    cluster, old = stack.cluster, ["n0", "n1"]
-    with stack.lab as lab, ExitStack() as cleanup:
-
-        def ctl(line: str, host: str = "n0") -> str:
-            print(output := lab.shell(host, f"ctdbctl {line}", timeout_s=180))
-            return output
+    with Bed(StackSpec(3, samba, fs), [], booted=True, spares=1) as bed, ExitStack() as cleanup:
+        lab = bed.lab
 
         def open_plan(host: str) -> None:
             with lab.network("c0"):
@@ -34,51 +29,41 @@ def test_a_node_that_is_added_later_serves_the_share_and_sees_its_locks(samba: s
             cleanup.enter_context(closing(client))
             client.call(smb.create("plan", smb.READ_AND_WRITE, smb.OPEN_IF, sharing=smb.SHARE_READ))
 
-        stack.storage.create()
-        for host in lab.nodes:
-            stack.storage.mount(host)
-            lab.shell(host, "cp /usr/share/samba/smb.conf /etc/samba")
-        cluster.configure()
-        for host in old:
-            lab.shell(host, "sed -i.all '$d' /etc/ctdb/nodes")
-            cluster.start(host)
-        cluster.wait_healthy(old)
-        ctl("share add docs /cluster/docs --allow @users")
-        Samba(lab).add_user(USER, PASSWORD)
-        for host in lab.nodes:
-            lab.shell(host, f"usermod -aG users {USER}")
-        assert "docs:" not in ctl("share list")
+        bed.add_users(USER)
+        bed.ctl(f"share add docs /cluster/docs --write {USER}")
+        assert "docs:" not in bed.ctl("share list")
+        bed.ctl(f"node add {lab.address('n3', 'private')} --yes")
+        bed.cluster.wait_healthy(lab.nodes)
 
-        for host in old:
-            lab.shell(host, "mv /etc/ctdb/nodes.all /etc/ctdb/nodes")
-        cluster.tool("n0", "reloadnodes")
-        lab.shell("n2", "mount --bind /dev/null /usr/sbin/smbd")
-        cluster.start("n2")
-        wait_until("the package is named", lambda: "install samba" in ctl("why"), timeout_s=120, pause_s=3)
-        assert not stack.holders()["n2"]
-        lab.shell("n2", "umount /usr/sbin/smbd")
-        cluster.wait_healthy()
+        bed.stop_daemon("n3")
+        lab.shell("n3", "mount --bind /dev/null /usr/sbin/smbd")
+        bed.start_daemon("n3")
+        lab.wait_for("n0", "ctdbctl why | grep 'install samba'")
+        assert not bed.cluster.hosted("n3")
+        lab.shell("n3", "umount /usr/sbin/smbd")
+        bed.cluster.wait_healthy(lab.nodes)
 
         open_plan("n1")
         with pytest.raises(smb.SmbError, match="SHARING_VIOLATION"):
-            open_plan("n2")
-        assert f"denied by {USER}" in ctl("why file plan", "n2")
-        ctl("close plan --yes")
-        open_plan("n2")
-        ctl("share set docs --read-only", "n2")
+            open_plan("n3")
+        assert f"denied by {USER}" in bed.ctl("why file plan", "n3")
+        bed.ctl("close plan --yes")
+        open_plan("n3")
+        bed.ctl("share set docs --read-only", "n3")
         with pytest.raises(smb.SmbError, match="ACCESS_DENIED"):
             open_plan("n0")
 
-        for host in ("n1", "n2"):
-            cluster.stop(host)
+        for host in ("n1", "n2", "n3"):
+            bed.stop_daemon(host)
         lab.wait_for("n0", "ctdbctl share list 2>&1 | grep 'last known list'")
-        assert "/cluster/docs" in ctl("share list") and "no exports" in ctl("export list")
+        assert "/cluster/docs" in bed.ctl("share list") and "no exports" in bed.ctl("export list")
 
-        ctl("script disable 50.samba", "n1")
-        cluster.start("n1")
-        cluster.wait_healthy(old)
+        bed.ctl("script disable 50.samba", "n1")
+        for host in ("n1", "n2"):
+            bed.start_daemon(host)
+        bed.cluster.wait_healthy()
         lab.shell("n1", "test ! -e /etc/ctdb/events/legacy/50.samba.script")
-        ctl("share remove docs --yes")
+        bed.ctl("share remove docs --yes")
         lab.shell("n0", "cd /cluster/docs; test -e plan")
 
 

@@ -15,8 +15,8 @@ from tests.cluster.storage_writers import (
     NO_TIMEOUTS,
     SPECS,
     keep_writing,
-    nas,
     releases,
+    stack_with_driver,
     take_over,
 )
 
@@ -26,7 +26,7 @@ pytestmark = [pytest.mark.long, pytest.mark.timeout(3600)]
 @pytest.mark.release(large=True)
 @pytest.mark.parametrize("fs", SPECS)
 def test_a_node_is_released_when_it_loses_power_but_not_when_its_daemon_ends(fs):
-    with nas(fs) as stack:
+    with stack_with_driver(fs) as stack:
         lab, cluster = stack.lab, stack.cluster
         cluster.stop("n2")
         cluster.tool("n0", "recover")
@@ -61,7 +61,7 @@ def test_with_the_advised_settings_bricks_on_other_hosts_free_a_dead_nodes_locks
 
 
 def test_on_cephfs_a_thawed_node_never_writes_over_newer_data_and_serves_only_with_a_new_mount():
-    with nas("cephfs") as stack:
+    with stack_with_driver("cephfs") as stack:
         lab, cluster = stack.lab, stack.cluster
         for number in range(20):
             paused, heir, path = lab.nodes[number % 3], lab.nodes[(number + 1) % 3], f"/cluster/{number}"
@@ -78,7 +78,7 @@ def test_on_cephfs_a_thawed_node_never_writes_over_newer_data_and_serves_only_wi
 
 
 def test_on_glusterfs_a_node_that_lives_and_writes_causes_no_split_brain():
-    with nas("gluster") as stack:
+    with stack_with_driver("gluster") as stack:
         lab = stack.lab
         for number in range(6):
             lost, heir = lab.nodes[number % 3], lab.nodes[(number + 1) % 3]

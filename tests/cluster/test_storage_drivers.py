@@ -13,7 +13,7 @@ from ctdbpy.lab import Lab, wait_until
 from ctdbpy.lab.services import Cluster
 from ctdbpy.lab.stack import Stack, StackSpec
 from ctdbpy.lab.stack.storage import CephFs
-from tests.cluster.storage_writers import LIMIT_S, keep_writing, nas, releases, take_over
+from tests.cluster.storage_writers import LIMIT_S, keep_writing, releases, stack_with_driver, take_over
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(3600)]
 
@@ -83,7 +83,7 @@ def clients_of(lab, host, fs="nas"):
 
 @pytest.mark.parametrize("is_linked", [False, True], ids=["mounted", "linked"])
 def test_on_cephfs_a_host_that_reboots_within_the_tolerance_loses_only_its_old_sessions(is_linked):
-    with nas("cephfs", tolerance_s=60) as stack:
+    with stack_with_driver("cephfs", tolerance_s=60) as stack:
         lab = stack.lab
         leader, victim = roles(stack)
         lab.shell(leader, "mkdir /cluster/deep; touch /cluster/deep/file")
@@ -110,7 +110,7 @@ def test_on_cephfs_a_host_that_reboots_within_the_tolerance_loses_only_its_old_s
 
 
 def test_on_cephfs_after_a_blackout_each_node_evicts_its_earlier_boot_and_keeps_its_new_mount():
-    with nas("cephfs") as stack:
+    with stack_with_driver("cephfs") as stack:
         lab = stack.lab
         keep_writing(lab, "n2", "/cluster/file")
         old = {host: clients_of(lab, host) for host in lab.nodes}
@@ -129,7 +129,7 @@ def test_on_cephfs_after_a_blackout_each_node_evicts_its_earlier_boot_and_keeps_
 
 
 def test_on_cephfs_a_session_whose_stat_waits_for_another_lost_node_is_evicted_after_that_one():
-    with nas("cephfs", tolerance_s=60) as stack:
+    with stack_with_driver("cephfs", tolerance_s=60) as stack:
         lab = stack.lab
         mds = lab.shell("ceph", "pgrep -x ceph-mds")
         # Not in the root directory: a new mount would wait for the lost node, too.
@@ -149,7 +149,7 @@ def test_on_cephfs_a_session_whose_stat_waits_for_another_lost_node_is_evicted_a
 
 
 def test_on_cephfs_a_session_that_a_node_opens_while_it_is_cut_off_is_fenced():
-    with nas("cephfs", tolerance_s=15) as stack:
+    with stack_with_driver("cephfs", tolerance_s=15) as stack:
         lab = stack.lab
         leader, victim = roles(stack)
         with daemons_cut_off(lab, victim):
@@ -161,7 +161,7 @@ def test_on_cephfs_a_session_that_a_node_opens_while_it_is_cut_off_is_fenced():
 
 
 def test_on_cephfs_other_file_systems_are_neither_evicted_nor_needed_and_a_killed_daemon_costs_no_mount():
-    with nas("cephfs") as stack:
+    with stack_with_driver("cephfs") as stack:
         lab, cluster = stack.lab, stack.cluster
         leader, victim = roles(stack)
         lab.shell("ceph", _SECOND_FILE_SYSTEM + _START_MDS)
@@ -194,7 +194,7 @@ def test_on_cephfs_other_file_systems_are_neither_evicted_nor_needed_and_a_kille
 
 
 def test_on_cephfs_the_eviction_follows_an_mds_that_dies_with_the_node_to_its_standby():
-    with nas("cephfs") as stack:
+    with stack_with_driver("cephfs") as stack:
         lab = stack.lab
         leader, victim = roles(stack)
         active = lab.shell("ceph", "pgrep -x ceph-mds").strip()
@@ -209,7 +209,7 @@ def test_on_cephfs_the_eviction_follows_an_mds_that_dies_with_the_node_to_its_st
 
 
 def test_on_cephfs_the_cluster_goes_on_after_the_session_timeout_if_the_eviction_fails():
-    with nas("cephfs") as stack:
+    with stack_with_driver("cephfs") as stack:
         lab, cluster = stack.lab, stack.cluster
         lab.shell("ceph", "ceph fs set nas session_timeout 30")
         lab.shell("ceph", "ceph auth caps client.ctdbpy mds 'allow *' mon 'allow r'")
@@ -312,7 +312,7 @@ def test_on_cephfs_rights_that_are_revoked_later_are_reported_until_they_are_bac
 
 
 def test_on_glusterfs_a_live_host_and_other_volumes_keep_their_connections():
-    with nas("gluster") as stack:
+    with stack_with_driver("gluster") as stack:
         lab = stack.lab
         leader, victim = roles(stack)
         bricks = " ".join(f"{host}:/var/local/vms" for host in lab.nodes)
@@ -344,7 +344,7 @@ def test_on_glusterfs_a_live_host_and_other_volumes_keep_their_connections():
 
 
 def test_on_glusterfs_a_brick_that_was_cut_off_drops_the_locks_of_the_ended_connections():
-    with nas("gluster") as stack:
+    with stack_with_driver("gluster") as stack:
         lab = stack.lab
         leader, victim = roles(stack)
         # It is idle: with answers in flight, the brick would learn of the end by its retransmissions.
@@ -359,7 +359,7 @@ def test_on_glusterfs_a_brick_that_was_cut_off_drops_the_locks_of_the_ended_conn
 
 
 def test_on_glusterfs_the_locks_of_a_host_that_reboots_within_the_tolerance_are_freed():
-    with nas("gluster", tolerance_s=60) as stack:
+    with stack_with_driver("gluster", tolerance_s=60) as stack:
         lab = stack.lab
         leader, victim = roles(stack)
         keep_writing(lab, victim, "/cluster/file")
@@ -374,7 +374,7 @@ def test_on_glusterfs_the_locks_of_a_host_that_reboots_within_the_tolerance_are_
 
 
 def test_on_glusterfs_a_host_is_not_ok_to_stop_until_the_other_bricks_are_online_and_healed():
-    with nas("gluster") as stack:
+    with stack_with_driver("gluster") as stack:
         check_ok_to_stop(stack.lab)
 
 
