@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """`ctdbctl migrate` on booted hosts without internet, where Debian's ctdb serves a domain's users.
 
-The tests of one Debian share a cluster. All but the last leave it with ctdb.
+The tests of one Debian share a cluster. All but the last two leave it with ctdb.
 """
 
 from __future__ import annotations
@@ -59,7 +59,7 @@ print(count, longest)
 """
 
 
-@pytest.fixture(scope="module", params=[pytest.param("4.17", marks=pytest.mark.long), "4.22"])
+@pytest.fixture(scope="module", params=["4.22", pytest.param("4.17", marks=pytest.mark.long)])
 def lab(request):
     booted.image(request.param)  # That adds ctdbpy's libraries to all images.
     package = images.package(request.param)
@@ -106,6 +106,10 @@ def lab(request):
         )
         _wait_serving(lab)
         yield lab
+
+
+#: For what does not depend on the release of ctdb's package. Debian 12 has a migration, and a way back.
+_on_debian_13 = pytest.mark.parametrize("lab", ["4.22"], indirect=True)
 
 
 @pytest.fixture(autouse=True)
@@ -179,6 +183,7 @@ def _unhealthy_with_ctdbpy(node):
         script.write_text("#!/bin/sh\n")
 
 
+@_on_debian_13
 def test_a_dry_run_lists_the_differences_and_changes_nothing(lab):
     lab.nodes[1].shell("ctdb setvar RecoveryBanPeriod 77")
     with _ends_with_ctdb(lab):
@@ -190,6 +195,7 @@ def test_a_dry_run_lists_the_differences_and_changes_nothing(lab):
     assert lab.on_nodes("ls /var/lib/ctdbpy-migrate") == [""] * 3
 
 
+@_on_debian_13
 @pytest.mark.parametrize(
     ("fault", "repair", "reason"),
     [
@@ -206,6 +212,7 @@ def test_a_node_that_is_not_ready_is_refused(lab, fault, repair, reason):
     assert "the cluster is unchanged: node 2 (10.0.0.3)" in done.stderr and reason in done.stderr
 
 
+@_on_debian_13
 def test_missing_packages_come_from_apt_and_then_the_configuration_is_checked(lab):
     lab.nodes[2].shell(
         """
@@ -239,6 +246,7 @@ def test_all_nodes_go_back_if_ctdbpyd_does_not_start_on_one(lab):
         assert done.stderr.endswith("all nodes run ctdb again, and serve as before\n")
 
 
+@_on_debian_13
 def test_all_nodes_go_back_if_one_fails_before_its_package_is_replaced(lab):
     with _ends_with_ctdb(lab):
         process, _pid = _start_until(lab, "preparing the nodes")
@@ -249,6 +257,7 @@ def test_all_nodes_go_back_if_one_fails_before_its_package_is_replaced(lab):
         assert output.endswith("all nodes run ctdb again, and serve as before\n")
 
 
+@_on_debian_13
 def test_all_nodes_go_back_if_an_event_script_fails_on_one(lab):
     with _unhealthy_with_ctdbpy(lab.nodes[1]), _ends_with_ctdb(lab):
         # The first health check has to end within the timeout, also on a busy machine.
@@ -261,6 +270,7 @@ def test_all_nodes_go_back_if_an_event_script_fails_on_one(lab):
         assert done.stderr.endswith("all nodes run ctdb again, and serve as before\n")
 
 
+@_on_debian_13
 def test_going_back_after_ctrl_c_keeps_what_was_committed_meanwhile(lab):
     with _unhealthy_with_ctdbpy(lab.nodes[1]), _ends_with_ctdb(lab):
         process, pid = _start_until(lab, "waiting until all nodes are healthy")
@@ -270,6 +280,7 @@ def test_going_back_after_ctrl_c_keeps_what_was_committed_meanwhile(lab):
     assert lab.nodes[2].shell("net conf getparm docs comment") == "meanwhile\n"
 
 
+@_on_debian_13
 def test_nodes_go_back_by_themselves_if_the_host_of_the_command_loses_power(lab):
     with _unhealthy_with_ctdbpy(lab.nodes[1]), _ends_with_ctdb(lab):
         _start_until(lab, "waiting until all nodes are healthy")

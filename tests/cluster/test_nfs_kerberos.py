@@ -89,7 +89,7 @@ def test_a_lock_survives_a_new_machine_password_and_a_power_loss(bed, client):
     bed.wait_balanced()
     bed.ctl(f"ip move {address} {lost}")
     check_locks()
-    client.run("kill $(</run/locker)")
+    client.run("kill $(</run/locker); until umount -a -t nfs,nfs4; do sleep 0.2; done")
 
 
 def test_an_export_has_a_quota_and_snapshots(bed):

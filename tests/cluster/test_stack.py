@@ -49,7 +49,7 @@ def test_a_stack_serves_the_same_files_at_all_addresses_also_after_a_boot(spec, 
         assert lab.shell("n1", "stat -c %U /cluster/share/greeting").strip() == stack.user
 
         stack.cluster.stop("n1")
-        lab.shell("n1", "umount --lazy /cluster")
+        lab.shell("n1", "umount --lazy /cluster; sync -f /var/lib/ctdb")
         lab.power_off("n1")
         stack.boot("n1")
         stack.storage.wait_healthy()

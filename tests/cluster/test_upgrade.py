@@ -267,12 +267,15 @@ class Mixed:
         self._control(host, "node", "resume", "--wait")
         self.wait_all_well(may_keep_copy=True)
 
-    def change_all_at_once(self, release: Path) -> None:
-        """Stop all nodes and start this release, so that it has only the files that the other one wrote."""
+    def change_all_at_once(self, release: Path, *, is_drained: bool = False) -> None:
+        """Stop all nodes and start this release, so that it has only the files that the other one wrote.
+
+        is_drained: The nodes have records of drains, which the old release's `resume` knows nothing of.
+        """
         self.commits.kill()
         for host in self.lab.nodes:
             self.cluster.stop(host)
-        self._start_all(release)
+        self._start_all(release, is_drained=is_drained)
 
     def kill_a_leader_of_each_release(self) -> None:
         """The node that has run for longest leads next, so each node has its turn."""
@@ -317,9 +320,12 @@ class Mixed:
         self.cluster.install(host, str(release))
         self.cluster.start(host)
 
-    def _start_all(self, release: Path) -> None:
+    def _start_all(self, release: Path, *, is_drained: bool = False) -> None:
         for host in self.lab.nodes:
             self._start(host, release)
+        if is_drained:
+            for host in self.lab.nodes:
+                self.lab.wait_for(host, self._command(host, "node", "resume", "--no-wait"))
         self.cluster.wait_healthy()
         self.commits.start(*self.lab.nodes)
         self.wait_all_well()
@@ -349,7 +355,8 @@ def test_no_commit_is_lost_in_an_upgrade_and_back_while_leaders_of_both_releases
             mixed.kill_a_leader_of_each_release()
             for host in rest:
                 mixed.change(host, release)
-        for release in (ROOT, old, ROOT):
+        mixed.change_all_at_once(ROOT, is_drained=True)
+        for release in (old, ROOT):
             mixed.change_all_at_once(release)
         for host in lab.nodes:
             log = mixed.cluster.log_end(host, lines=100_000)
