@@ -14,9 +14,29 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from ctdbpy.errors import LabError
-from ctdbpy.lab.stack import images
+from ctdbpy.lab import bed
+from ctdbpy.lab.everyday import scene
+from ctdbpy.lab.stack import booted, domain, images
+from ctdbpy.lab.stack.storage import FILE_SYSTEMS
 from ctdbpy.lab.uml import kernel
 from tests import privileges, releases
+
+#: What single tests add to an image. One that is missing here costs the first test that asks for it a minute.
+_TOOLS = (
+    *("apprise", "curl", "gpg", "rsync", "udev", "python3-impacket", "libiscsi-bin", "libnfs-utils"),
+    *("firewalld", "network-manager", "rpm"),
+)
+#: Tests of the file systems on a shared disk run only with this Samba.
+_SAN_SAMBA = "4.22"
+
+
+def packages_for(samba: str) -> list[str]:
+    """All that tests ask of this Samba's image. Each later addition would make a new copy of the image."""
+    packages = [*bed.PACKAGES, *bed.KERNEL_NFS_PACKAGES, *booted.PACKAGES, *domain.PACKAGES, *scene.PACKAGES]
+    for kind in FILE_SYSTEMS.values():
+        if samba == _SAN_SAMBA or not kind.has_pacemaker:
+            packages += [*kind.packages, kind.fsal_package]
+    return list(dict.fromkeys([*packages, *_TOOLS]))
 
 
 def build_all() -> None:
@@ -25,7 +45,8 @@ def build_all() -> None:
     if privileges.obstacle(*privileges.LAB):
         return
     for samba in images.RELEASES:
-        images.prepare(samba, "ctdbpy")
+        for flavour in ("ctdbpy", "debian"):
+            images.prepare(samba, flavour, packages_for(samba))
     if platform.machine() == "x86_64":
         kernel.prepare()
         kernel.prepare_for_nodes()

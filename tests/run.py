@@ -13,12 +13,10 @@ import subprocess
 import sys
 import time
 from dataclasses import dataclass, field
-from datetime import date
 from pathlib import Path
 
 from tests import checks, leftovers, privileges
 from tests.checks import PYTHON, ROOT, complain, say
-from tests.parts import PARTS
 
 SECTIONS = ("tidy", "unit", "simulation", "cluster", "interop", "fuzz")
 _LAB_SECTIONS = ("tests/cluster", "tests/interop")
@@ -42,7 +40,7 @@ class Tier:
 
 GATE = Tier((), "about 10 minutes", 3000)
 CI = Tier(("--ci",), "about 15 minutes, and 8 more to build the stacks", 3000)
-RELEASE = Tier(("--release",), "about three hours", 14400)
+RELEASE = Tier(("--release",), "about 90 minutes", 14400)
 LONG = Tier(("--long",), "about ten hours", 43200)
 #: By their options. Each tier includes those before it.
 _TIERS = {"--ci": CI, "--release": RELEASE, "--long": LONG}
@@ -128,10 +126,6 @@ def plan(request: Request, cores: int) -> list[Stage]:
         stages.append(Stage("labs", 2 * cores, labs, (*RELEASE.options, "-m", small)))
         stages.append(Stage("large", cores, labs, (*RELEASE.options, "-m", _LARGE)))
         stages.append(Stage("alone", 0, labs, (*RELEASE.options, "-m", _ALONE)))
-        if request.is_whole:
-            # Each day takes the next part of --long.
-            part = date.today().toordinal() % PARTS
-            stages.append(Stage(f"part-{part}", (cores + 1) // 2, paths, (*LONG.options, f"--part={part}")))
     else:
         # Some labs have several emulated guests. With less than two cores, even ctdbd fails to start there.
         stages.append(Stage("labs", (cores + 1) // 2, labs, LONG.options))

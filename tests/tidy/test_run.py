@@ -48,9 +48,8 @@ def test_the_large_labs_of_the_release_tier_run_after_the_others():
     ]
 
 
-def test_a_whole_release_run_ends_with_a_part_of_the_long_tier():
-    name, _, options = stages("--release")[-1]
-    assert options == ("--long", f"--part={name.removeprefix('part-')}")
+def test_a_whole_release_run_has_the_same_stages_on_every_day():
+    assert [name for name, _, _ in stages("--release")] == ["unit", "labs", "large", "alone"]
 
 
 def test_a_build_server_builds_the_stacks_after_the_gate_which_builds_none():
