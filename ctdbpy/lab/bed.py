@@ -88,7 +88,7 @@ test ! -e /usr/sbin/exportfs || mount --bind /dev/null /usr/sbin/exportfs
 _PREPARE_KERNEL_NFS: Final = """
 if [ ! -d /run/systemd/system ]; then
     ln -sf /proc/self/mounts /etc/mtab
-    modprobe nfsd
+    modprobe -a nfsd rpcsec_gss_krb5
     mount -t nfsd nfsd /proc/fs/nfsd
 fi
 """

@@ -18,7 +18,7 @@ from tests.cluster.people import risks, wait_for_status
 pytestmark = [pytest.mark.long, pytest.mark.timeout(2400)]
 
 
-@pytest.mark.parametrize(("samba", "fs"), [("4.25", "cephfs"), ("4.22", "gluster")])
+@pytest.mark.parametrize(("samba", "fs"), [("4.25", "cephfs"), ("4.22", "gluster-servers")])
 def test_a_node_that_is_added_later_serves_the_share_and_sees_its_locks(samba: str, fs: str) -> None:
     with Bed(StackSpec(3, samba, fs), [], booted=True, spares=1) as bed, ExitStack() as cleanup:
         lab = bed.lab
@@ -32,15 +32,12 @@ def test_a_node_that_is_added_later_serves_the_share_and_sees_its_locks(samba: s
         bed.add_users(USER)
         bed.ctl(f"share add docs /cluster/docs --write {USER}")
         assert "docs:" not in bed.ctl("share list")
-        bed.ctl(f"node add {lab.address('n3', 'private')} --yes")
-        bed.cluster.wait_healthy(lab.nodes)
 
-        bed.stop_daemon("n3")
+        add = f"node add {lab.address('n3', 'private')} --yes"
         lab.shell("n3", "mount --bind /dev/null /usr/sbin/smbd")
-        bed.start_daemon("n3")
-        lab.wait_for("n0", "ctdbctl why | grep 'install samba'")
-        assert not bed.cluster.hosted("n3")
+        assert "install samba" in bed.ctl(add, check=False)
         lab.shell("n3", "umount /usr/sbin/smbd")
+        bed.ctl(add)
         bed.cluster.wait_healthy(lab.nodes)
 
         open_plan("n1")
