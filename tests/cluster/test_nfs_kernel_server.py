@@ -116,6 +116,6 @@ def test_the_locks_of_a_dead_client_are_freed(lab, shell):
 
 def test_only_a_ticket_admits_a_user(bed, lab, shell):
     uid = int(shell(f"useradd -M {USER}; id -u '{bed.user}'"))
-    shell(f"chown {uid} {EXPORT}; ctdbctl export set {EXPORT} --sec krb5p")
+    shell(f"chown {uid} {EXPORT}; chmod 755 {EXPORT}; ctdbctl export set {EXPORT} --sec krb5p")
     with closing(Workstation(lab, uid, ["3"])) as client:
         check_tickets(client, shell)
