@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import json
+import os
 import subprocess
 import sys
 from base64 import b64decode
@@ -50,7 +51,11 @@ def write_with_kerberos(lab: BootedLab, address: str = "") -> None:
 
 
 def build(tree, directory):
-    return subprocess.check_output([tree / "packaging/build", sys.executable, directory], text=True).strip()
+    # An earlier release's files must not get the date of this clone's commit: Python would take their
+    # bytecode for that of new files of the same size.
+    environ = {**os.environ, "GIT_CEILING_DIRECTORIES": str(tree.parent)}
+    argv = [tree / "packaging/build", sys.executable, directory]
+    return subprocess.check_output(argv, text=True, env=environ).strip()
 
 
 def start_writers(lab, stack, directory, user):

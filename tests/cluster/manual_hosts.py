@@ -5,6 +5,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import contextmanager
+from dataclasses import replace
 
 from ctdbpy.lab.services import PASSWORD
 from ctdbpy.lab.stack import booted
@@ -30,16 +31,21 @@ SAN, CEPH_FUSE, FENCING = "how-to/san.md", "how-to/ceph-fuse.md", "how-to/fencin
 CHANGE_OVER = "Change to the kernel's client"
 
 
-def steps_for(file_system: str, pages: tuple[str, ...] = PAGES, *, fuse: bool = True) -> list[manual.Step]:
+def steps_for(
+    file_system: str, pages: tuple[str, ...] = PAGES, *, fuse: bool = True, on_debian_12: bool = False
+) -> list[manual.Step]:
     """packaging/first_start.py follows the first cluster's section about other file systems.
 
     fuse: CephFS is mounted as for hosts without the kernel's client.
+    on_debian_12: without the option that the page tells its readers to leave out there.
     """
     skipped = {f"On {name}" for name in (*FILE_SYSTEMS, "another file system") if name != file_system}
     skipped |= {TWO_NODES}
     skipped |= set() if file_system == "CephFS" else {"Snapshots"}
     steps = [step for page in pages for step in manual.read_steps(page, skipped)]
     (by_fuse,) = manual.read_steps(CEPH_FUSE, {CHANGE_OVER})
+    if on_debian_12:
+        by_fuse = replace(by_fuse, script=by_fuse.script.replace(",max_threads=1000", ""))
     return [by_fuse if fuse and "/clusterfs ceph " in step.script else step for step in steps]
 
 

@@ -213,7 +213,7 @@ def test_a_release_with_shares_exports_a_lun_and_a_domain_is_upgraded_and_goes_b
         for node in lab.nodes:
             shutil.copy(old, node.path("/root/old.deb"))
         lab.on_nodes("dpkg -P ctdbpy; dpkg -i old.deb; touch commits")
-        for step in steps_for("CephFS", PAGES[:1]):
+        for step in steps_for("CephFS", PAGES[:1], on_debian_12=samba == "4.17"):
             manual.follow(lab, step)
             if "cluster init" in step.script:
                 break
