@@ -67,7 +67,7 @@ def test_routing_rules_that_another_program_removes_are_restored(bed):
     assert any(before) and rules() == before
     bed.on_all_nodes(lambda host: bed.lab.shell(host, "ip rule del pref 9001 || true"))
     wait_until("the rules are back", lambda: rules() == before, timeout_s=LIMIT_S)
-    assert logged(bed, "WARNING: nfs-handover: another program has removed routing rules")
+    assert logged(bed, "restored the routes for lock traffic")
 
 
 @pytest.mark.release
