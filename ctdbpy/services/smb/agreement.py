@@ -130,7 +130,7 @@ def _compare_if_changed(
     if seqnum is None or connection.pnn not in active(nodes):
         return last
     inputs = _Inputs(
-        shares=configuration_cache.checksum(event),
+        shares=configuration_cache.version(event),
         users=_checksum(_account_sources(event, connection)),
         cluster=_checksum([seqnum, [each.flags for each in nodes]]),
     )

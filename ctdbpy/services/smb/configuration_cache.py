@@ -51,10 +51,22 @@ _INCLUDE: Final = re.compile(r"(?im)^[ \t]*(?:include|config *file)[ \t]*=[ \t]*
 
 
 @dataclass(frozen=True, slots=True)
+class _File:
+    """The time shows an edit that was undone, and the content one within the same tick of the clock."""
+
+    changed_ns: int
+    content: bytes
+
+    @property
+    def checksum(self) -> int:
+        return zlib.crc32(b"%d %b" % (self.changed_ns, self.content))
+
+
+@dataclass(frozen=True, slots=True)
 class _Sources:
     """What testparm reads.
 
-    files: by path, a checksum.
+    files: by path, a checksum of the content and of the time of the last change.
     registry: the sequence number of registry.tdb; None if the daemon does not answer.
     """
 
@@ -114,6 +126,16 @@ def main_file(event: ScriptEvent) -> str:
 def checksum(event: ScriptEvent) -> int:
     """A number that changes with the cached output."""
     return zlib.crc32(text(event).encode())
+
+
+def version(event: ScriptEvent) -> int:
+    """A number that also changes after an edit that was undone before the cached output was renewed.
+
+    It is for those who read the files themselves, and so may have seen that edit.
+    """
+    origin = _ORIGIN.read(event)
+    files = sorted(origin.sources.files.items()) if origin else []
+    return zlib.crc32(ascii(files).encode(), checksum(event))
 
 
 def current(event: ScriptEvent) -> SambaConfiguration:
@@ -207,7 +229,7 @@ def _is_up_to_date(event: ScriptEvent, origin: _Origin | None, age_max_s: float)
         return False
     if not 0 <= time.monotonic() - origin.read_at_s < age_max_s:
         return False
-    files = {path: zlib.crc32(_content(path)) for path in origin.sources.files}
+    files = {path: _read(path).checksum for path in origin.sources.files}
     return origin.sources == _Sources(files, _registry_seqnum(event))
 
 
@@ -218,18 +240,18 @@ def _read_files(roots: Iterable[str]) -> dict[str, int]:
     while pending:
         path = pending.pop()
         if path not in checksums:
-            content = _content(path)
-            checksums[path] = zlib.crc32(content)
-            pending += _INCLUDE.findall(os.fsdecode(content))
+            file = _read(path)
+            checksums[path] = file.checksum
+            pending += _INCLUDE.findall(os.fsdecode(file.content))
     return checksums
 
 
-def _content(path: str) -> bytes:
+def _read(path: str) -> _File:
     """Read a file. To Samba, a missing include is an empty one."""
     with suppress(OSError):
         if os.path.isfile(path):
-            return Path(path).read_bytes()
-    return b""
+            return _File(os.stat(path).st_ctime_ns, Path(path).read_bytes())
+    return _File(0, b"")
 
 
 def _registry_seqnum(event: ScriptEvent) -> int | None:

@@ -71,6 +71,18 @@ def test_an_edit_of_any_file_is_noticed(samba, file):
     assert samba.has_share()
 
 
+def test_an_edit_that_is_undone_between_two_checks_changes_the_version(samba):
+    """Otherwise a node would go on publishing a section that it has read meanwhile."""
+    version, checksum = configuration_cache.version(samba.event), configuration_cache.checksum(samba.event)
+    content = samba.outer.read_text()
+    samba.outer.write_text(content + SHARE)
+    samba.outer.write_text(content)
+    assert samba.is_job_due()
+    assert [samba.refresh(), samba.refresh()] == [1, 0]
+    assert configuration_cache.checksum(samba.event) == checksum
+    assert configuration_cache.version(samba.event) != version
+
+
 def test_a_change_of_the_registry_is_noticed(samba):
     samba.seqnum += 1
     assert samba.is_job_due()
@@ -80,7 +92,7 @@ def test_a_change_of_the_registry_is_noticed(samba):
 def test_only_the_job_reads_files_on_a_cluster_file_system(samba, monkeypatch):
     monkeypatch.setattr(mounts, "mount_of", lambda _path: mounts.Mount("/", "ceph", "nas"))
     assert samba.refresh() == 0
-    monkeypatch.setattr(configuration_cache, "_content", Mock(side_effect=AssertionError))
+    monkeypatch.setattr(configuration_cache, "_read", Mock(side_effect=AssertionError))
     assert samba.is_job_due()
 
 
