@@ -174,6 +174,20 @@ def ceph_bed():
         yield bed
 
 
+def mount_with_default_threads(bed, host):
+    """Leave ceph-fuse its ten threads, as a site does that has not followed the advice of `config check`."""
+    script = """
+        ctdbctl node drain --yes
+        sed s/,max_threads=1000// /etc/fstab >/run/fstab
+        umount -l /cluster
+        mount --fstab /run/fstab /cluster
+        ctdbctl node resume
+    """
+    bed.lab.shell(host, script)
+    wait(bed, "the node is back", lambda: bed.balance() and serves(bed), 180)
+    bed.wait_balanced()
+
+
 @pytest.mark.release(large=True)
 def test_a_pause_of_all_osds_costs_the_busiest_node_nothing_but_its_own_fault_is_cured(ceph_bed):
     def append(client, name, *, flushes):
@@ -187,9 +201,10 @@ def test_a_pause_of_all_osds_costs_the_busiest_node_nothing_but_its_own_fault_is
         return size
 
     bed, ended = ceph_bed, threading.Event()
+    mount_with_default_threads(bed, "n2")
     holders = bed.holders()
     with ExitStack() as stack:
-        # ceph-fuse has ten threads. The first client copies a file, and does not flush it.
+        # These take all threads of n2. The first client copies a file, and does not flush it.
         hosts = ["n2"] * 14 + ["n0", "n1"]
         clients = [stack.enter_context(connect(bed, holders[each][0], 120)) for each in hosts]
         pool = stack.enter_context(ThreadPoolExecutor(len(clients)))
