@@ -176,7 +176,8 @@ class Host:
             screen += data.decode(errors="replace")
             question = screen[seen:].rpartition("\n")[2]
             answer = next((text for words, text in ANSWERS.items() if words in question), None)
-            if answer is not None and question.rstrip().endswith((":", "?")):
+            # click writes the last blank after it has turned the echo off, which discards earlier input.
+            if answer is not None and question.endswith((": ", "? ")):
                 seen = len(screen)
                 os.write(terminal, f"{answer}\n".encode())
         else:
