@@ -318,6 +318,8 @@ def test_shares_and_exports_of_the_last_release_are_taken_over_and_going_back_wo
 
         bed.ctl("share add docs /cluster/docs --comment old --allow @users --no-browseable")
         bed.ctl("share add team /cluster/team --comment old")
+        # That release would choose the kernel's server.
+        bed.ctl("config set CTDB_NFS_SERVER ganesha --script 60.nfs --yes")
         bed.ctl("export add /cluster/a 10.78.0.0/24 --read-only")
         before = lab.shell("n0", "testparm -s")
 
@@ -335,7 +337,7 @@ def test_shares_and_exports_of_the_last_release_are_taken_over_and_going_back_wo
             "acls": False,
         }
         assert dump["exports"] == [
-            {"path": "/cluster/a", "clients": ["10.78.0.0/24"], "read only": True, "id": 1001}
+            {"path": "/cluster/a", "clients": ["10.78.0.0/24"], "read only": True, "id": 1000}
         ]
         after = [line for line in lab.shell("n0", "testparm -s").splitlines() if "ctdbpy:vfs" not in line]
         # The upgrade turns this off, so that users can change their passwords.
