@@ -59,9 +59,14 @@ def submit(browser: Browser, **entries: str) -> None:
     browser.click("#ask [data-sure]")
 
 
+def dismiss_tasks(browser: Browser) -> None:
+    """Close the messages about finished tasks. Several of them cover the buttons at the right."""
+    browser.value("document.querySelectorAll('[data-dismiss]').forEach((button) => button.click())")
+
+
 def check_screens(browser: Browser, name: str) -> None:
     """Check that the page fits a desktop and a phone."""
-    browser.value("document.querySelectorAll('[data-dismiss]').forEach((button) => button.click())")
+    dismiss_tasks(browser)
     for screen, width, height in (("phone", 375, 900), ("desktop", 1280, 1400)):
         browser.resize(width, height, dark=screen == "phone")
         browser.value("scrollTo({top: 0, behavior: 'instant'})")

@@ -23,7 +23,16 @@ from ctdbpy.lab.clients import smb
 from ctdbpy.lab.services import PASSWORD
 from ctdbpy.lab.stack import booted
 from ctdbpy.lab.stack.domain import ADMIN_PASSWORD
-from tests.cluster.api_server import LIMIT_S, check_screens, login_link, open_page, see, spawn_api, submit
+from tests.cluster.api_server import (
+    LIMIT_S,
+    check_screens,
+    dismiss_tasks,
+    login_link,
+    open_page,
+    see,
+    spawn_api,
+    submit,
+)
 from tests.cluster.browser import Browser
 from tests.cluster.installed import has_account, init_cluster
 
@@ -187,6 +196,7 @@ class TestOnOneCluster:
         browser.press("Enter", 13, "\r")
         browser.wait(f"{row('beta')}.includes('disabled') && {row('beta')}.includes('none')")
         browser.wait("document.getElementById('tasks').innerText.includes('is disabled')")
+        dismiss_tasks(browser)
         browser.click('.nodes [data-act="resume"][data-node="1"]')
         browser.wait(f"{row('beta')}.includes('healthy')")
 
@@ -398,6 +408,7 @@ class TestOnOneCluster:
         assert lab.path("n0", "/cluster/disk").stat().st_size == 8 << 20
         assert target in bed.ctl("lun list")
         browser.wait("!document.getElementById('ask').open")
+        dismiss_tasks(browser)
         browser.click("[data-form=lun-remove]")
         submit(browser)
         browser.wait("!document.querySelector('[data-form=lun-remove]')", timeout_s=LIMIT_S)
