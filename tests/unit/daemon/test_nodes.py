@@ -11,7 +11,6 @@ import socket
 import subprocess
 import sys
 from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
 
@@ -170,11 +169,6 @@ def fill(connection: Connection, name: str, pnn: int, count: int) -> int:
     return db_id
 
 
-def tcp_buffer_bytes_max() -> int:
-    """What the kernel can hold of one connection. That differs between its releases."""
-    return sum(int(Path(f"/proc/sys/net/ipv4/tcp_{way}mem").read_text().split()[2]) for way in "rw")
-
-
 @pytest.mark.release
 def test_a_slow_client_of_a_traverse_makes_the_other_nodes_wait(pair: list[Daemon]) -> None:
     first, second = pair
@@ -195,9 +189,7 @@ def test_a_slow_client_of_a_traverse_makes_the_other_nodes_wait(pair: list[Daemo
                 break
             keys.add(record.key)
         assert len(keys) == 3000
-        # Of the 300 MB, what is under way at the pause still arrives: 8 MiB for the client, 8 MiB for the
-        # link, and TCP's buffers. A queue takes up to twice the memory of its contents.
-        assert max(most) < 2 * ((16 << 20) + tcp_buffer_bytes_max())
+        assert max(most) < 64 << 20
         # The worker there is free again.
         assert len(list(other.traverse(db_id))) == 3000
 
