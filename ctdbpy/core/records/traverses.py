@@ -5,6 +5,10 @@ Records go to the client through the record engine. This module only keeps track
 If a client reads too slowly, other nodes are asked to pause. Upstream's daemons do not
 understand that. Their records pile up here, up to the limit for a client.
 
+A pause cannot stop the records that are on their way, and a link's buffers can hold tens of MiB. So a node
+sends only a window of records ahead of the node that asks. It puts pings between them, which every daemon
+answers after it has read what came before.
+
 Source: docs/reference 7.7.
 """
 
@@ -28,6 +32,11 @@ _ANY_DMASTER: Final = UNKNOWN_PNN
 _PARAMETERS: Final = struct.Struct("=IIB")
 #: Traverse id, then 1 to pause or 0 to resume.
 _PACE: Final = struct.Struct("=II")
+#: A ping follows this many bytes of records.
+PING_AFTER_BYTES: Final = 1 << 20
+#: With this many unanswered pings, a node waits. The window equals Linux's default limit for a TCP send
+#: buffer, so it does not slow a distant link down.
+WINDOW_PINGS: Final = 4
 
 
 @dataclass(slots=True)
@@ -43,13 +52,17 @@ class _ClientTraverse:
     job: Job | None = None
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class _PeerTraverse:
     """This node's part of a traverse that another node has asked for."""
 
     pnn: int
     start: TraverseStart
     job_id: int
+    is_client_behind: bool = False
+    bytes_since_ping: int = 0
+    unanswered_pings: int = 0
+    is_held: bool = False
 
 
 class Traverses:
@@ -178,6 +191,18 @@ class Traverses:
 
         def send(part: bytes) -> None:
             state.records.send_traverse(request.pnn, request.reqid, part, False)
+            served.bytes_since_ping += len(part)
+            if served.bytes_since_ping >= PING_AFTER_BYTES:
+                served.bytes_since_ping = 0
+                served.unanswered_pings += 1
+                self._update_hold(served)
+                self._routing.call(request.pnn, Control.PING).when_done(on_ping_answered)
+
+        def on_ping_answered() -> None:
+            # A failure counts, too. The node that asks, or its loss, ends the traverse.
+            if self._for_peers.get(key) is served:
+                served.unanswered_pings -= 1
+                self._update_hold(served)
 
         def on_done() -> None:
             # Without the end marker, the node that asks times out, and so knows of a failure.
@@ -189,7 +214,7 @@ class Traverses:
         parameters = self._parameters(database, request.reqid, with_empty)
         job = self._jobs.start(JobKind.TRAVERSE, database.db_id, parameters, on_part=send)
         start = TraverseStart(request.db_id, request.client_reqid, request.srvid)
-        self._for_peers[key] = _PeerTraverse(request.pnn, start, job.job_id)
+        served = self._for_peers[key] = _PeerTraverse(request.pnn, start, job.job_id)
         job.ended.when_done(on_done)
 
     def _on_flow_control(self, pnn: int, data: bytes) -> None:
@@ -198,7 +223,14 @@ class Traverses:
         traverse_id, paused = _PACE.unpack(data)
         served = self._for_peers.get((pnn, traverse_id))
         if served is not None:
-            self._state.emit(HoldJob(served.job_id, bool(paused)))
+            served.is_client_behind = bool(paused)
+            self._update_hold(served)
+
+    def _update_hold(self, served: _PeerTraverse) -> None:
+        is_held = served.is_client_behind or served.unanswered_pings >= WINDOW_PINGS
+        if is_held != served.is_held:
+            served.is_held = is_held
+            self._state.emit(HoldJob(served.job_id, is_held))
 
     def kill(self, pnn: int, start: TraverseStart) -> None:
         """The node that asked for a traverse has ended it."""

@@ -11,6 +11,7 @@ import socket
 import subprocess
 import sys
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 
@@ -192,6 +193,39 @@ def test_a_slow_client_of_a_traverse_makes_the_other_nodes_wait(pair: list[Daemo
         assert max(most) < 64 << 20
         # The worker there is free again.
         assert len(list(other.traverse(db_id))) == 3000
+
+
+def bytes_in_links(node: Daemon) -> int:
+    """What the kernel holds in the send and receive queues of the connections to this node."""
+    address = (node.base / "nodes").read_text().split()[node.pnn]
+    end = f"{int.from_bytes(socket.inet_aton(address), sys.byteorder):08X}:{node.port:04X}"
+    rows = [line.split() for line in Path("/proc/net/tcp").read_text().splitlines()]
+    return sum(int(queue, 16) for row in rows if end in row[1:3] for queue in row[4].split(":"))
+
+
+@pytest.mark.release
+def test_records_of_a_traverse_do_not_pile_up_in_the_link_to_a_busy_node(pair: list[Daemon]) -> None:
+    first, second = pair
+    with first.connect() as client, second.connect() as there:
+        db_id = fill(there, "large.tdb", 1, 1000)
+        client.attach("large.tdb")
+        before = private_bytes(first.pid)
+        # After this, the kernel has enlarged the link's buffers.
+        assert sum(1 for _ in client.traverse(db_id)) == 1000
+        client.start_traverse(db_id, 0x88)
+        os.kill(first.pid, signal.SIGSTOP)
+        try:
+            wait_for_idle_workers(second)
+            assert bytes_in_links(first) < 5 << 20
+        finally:
+            os.kill(first.pid, signal.SIGCONT)
+        wait_for_idle_workers(second)
+        most = count = 0
+        while RecData.unpack(client.next_message(LIMIT_S).data).key:
+            most = max(most, private_bytes(first.pid) - before)
+            count += 1
+        assert count == 1000
+        assert most < 64 << 20
 
 
 @pytest.mark.long

@@ -5,18 +5,22 @@ from __future__ import annotations
 
 import struct
 
+import pytest
+
 from ctdbpy.core.effects import HoldJob, JobKind, SendControl, SendMessage, StopJob
 from ctdbpy.core.inputs import (
     ClientBehind,
+    JobAnswered,
     LinkDown,
     LinkUp,
     MessageArrived,
     NodeControlArrived,
+    ReplyArrived,
     TraverseEnded,
 )
 from ctdbpy.wire.constants import ControlFlag
 from ctdbpy.wire.controls import Control
-from ctdbpy.wire.packets import ReqControl
+from ctdbpy.wire.packets import ReplyControl, ReqControl
 from ctdbpy.wire.records import RecData, RecordHeader
 from ctdbpy.wire.srvids import SRVID_TRAVERSE_PACE
 from ctdbpy.wire.structures import TraverseAll, TraverseAllExt, TraverseStart, TraverseStartExt
@@ -46,6 +50,10 @@ def from_node(pnn: int, opcode: Control, data: bytes) -> NodeControlArrived:
         data=data,
     )
     return NodeControlArrived(pnn, control)
+
+
+def pace(held: bool) -> MessageArrived:
+    return MessageArrived(1, SRVID_TRAVERSE_PACE, struct.pack("=II", 9, held))
 
 
 def keys_seen(harness: Harness) -> list[bytes]:
@@ -167,11 +175,51 @@ def test_a_served_traverse_waits_while_the_asking_node_says_so() -> None:
     harness.hold_jobs = True
     harness.give(from_node(1, Control.TRAVERSE_ALL, TraverseAll(db_id, 9, 1, 3, SRVID).pack()))
     for held in (True, False):
-        message = MessageArrived(1, SRVID_TRAVERSE_PACE, struct.pack("=II", 9, held))
-        (effect,) = of_kind(harness.give(message), HoldJob)
+        (effect,) = of_kind(harness.give(pace(held)), HoldJob)
         assert effect.held is held
     for pnn, data in ((1, struct.pack("=II", 8, 1)), (0, struct.pack("=II", 9, 1)), (1, b"short")):
         assert not of_kind(harness.give(MessageArrived(pnn, SRVID_TRAVERSE_PACE, data)), HoldJob)
+
+
+def served_with_a_full_window() -> tuple[Harness, list[SendControl]]:
+    """A traverse of node 1 that has sent 4 MiB, and its pings."""
+    harness, db_id = two_nodes()
+    harness.hold_jobs = True
+    harness.give(from_node(1, Control.TRAVERSE_ALL, TraverseAll(db_id, 9, 1, 3, SRVID).pack()))
+    part = JobAnswered(harness.held[0].job_id, False, 0, bytes(1 << 19), "")
+    steps = [harness.give(part) for _ in range(8)]
+    assert [holds(effects) for effects in steps] == [[]] * 7 + [[True]]
+    pings = [each for effects in steps for each in of_kind(effects, SendControl)]
+    assert [(each.pnn, each.opcode) for each in pings] == [(1, Control.PING)] * 4
+    return harness, pings
+
+
+def holds(effects: list) -> list[bool]:
+    return [each.held for each in of_kind(effects, HoldJob)]
+
+
+def answer_to(ping: SendControl, status: int = 0) -> ReplyArrived:
+    reply = ReplyControl(generation=0, destnode=0, srcnode=1, reqid=ping.reqid, status=status, data=b"")
+    return ReplyArrived(1, reply)
+
+
+@pytest.mark.parametrize("status", [0, -1])
+def test_a_served_traverse_waits_until_the_asking_node_has_read_a_part_of_its_window(status: int) -> None:
+    harness, pings = served_with_a_full_window()
+    assert [holds(harness.give(answer_to(ping, status))) for ping in pings] == [[False], [], [], []]
+
+
+def test_a_served_traverse_goes_on_only_with_room_in_its_window_and_at_the_client() -> None:
+    harness, pings = served_with_a_full_window()
+    steps = [pace(True), pace(False), pace(True), answer_to(pings[0]), pace(False)]
+    assert [holds(harness.give(step)) for step in steps] == [[], [], [], [], [False]]
+
+
+def test_the_pings_of_a_traverse_that_has_ended_resume_nothing() -> None:
+    harness, pings = served_with_a_full_window()
+    db_id = harness.held[0].db_id
+    harness.give(from_node(1, Control.TRAVERSE_KILL, TraverseStart(db_id, 3, SRVID).pack()))
+    assert not holds(harness.give(answer_to(pings[0])))
 
 
 def test_a_client_that_disconnects_ends_its_traverses_on_all_nodes() -> None:
