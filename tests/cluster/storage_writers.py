@@ -31,10 +31,26 @@ while not os.path.exists("/run/stop"):
 _WRITE_NEW = 'os.pwrite(fd, b"new", 0); os.fsync(fd)'
 
 
+def without_timeouts(stack):
+    """Have a stack that is not up yet raise the file system's timeouts, so that only a driver frees locks.
+
+    That has to precede the mounts. A ceph-fuse that runs would renew its capabilities at the new interval,
+    but they would expire after the old timeout, and its reads and writes would hang in between.
+    """
+    create = stack.storage.create
+
+    def create_without_timeouts():
+        create()
+        stack.lab.shell("n0", NO_TIMEOUTS[stack.spec.fs])
+
+    stack.storage.create = create_without_timeouts
+    return stack
+
+
 @contextmanager
 def stack_with_driver(fs, tolerance_s=2):
-    with Stack(SPECS[fs], "ctdbpy", storage_driver=True, tunables={"PauseTolerance": tolerance_s}) as stack:
-        stack.lab.shell("n0", NO_TIMEOUTS[fs])
+    stack = Stack(SPECS[fs], "ctdbpy", storage_driver=True, tunables={"PauseTolerance": tolerance_s})
+    with without_timeouts(stack):
         stack.lab.wait_for("n0", "ctdbctl status --check")
         try:
             yield stack

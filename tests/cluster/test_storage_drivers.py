@@ -13,7 +13,14 @@ from ctdbpy.lab import Lab, wait_until
 from ctdbpy.lab.services import Cluster
 from ctdbpy.lab.stack import Stack, StackSpec
 from ctdbpy.lab.stack.storage import CephFs
-from tests.cluster.storage_writers import LIMIT_S, keep_writing, releases, stack_with_driver, take_over
+from tests.cluster.storage_writers import (
+    LIMIT_S,
+    keep_writing,
+    releases,
+    stack_with_driver,
+    take_over,
+    without_timeouts,
+)
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(3600)]
 
@@ -248,9 +255,8 @@ def test_on_cephfs_only_a_confirmed_eviction_that_covers_all_shares_replaces_a_s
             file.write_text(yaml.safe_dump(document))
 
     cluster.configure = configure_with_devices
-    with stack:
+    with without_timeouts(stack):
         leader, victim = roles(stack)
-        lab.shell("ceph", "ceph fs set nas session_timeout 3000")
         (address,) = stack.holders()[victim]
         writer = keep_writing(lab, victim, "/cluster/file")
         lab.freeze(victim, silent=True)
