@@ -34,8 +34,8 @@ _PARAMETERS: Final = struct.Struct("=IIB")
 _PACE: Final = struct.Struct("=II")
 #: A ping follows this many bytes of records.
 PING_AFTER_BYTES: Final = 1 << 20
-#: With this many unanswered pings, a node waits. The window equals Linux's default limit for a TCP send
-#: buffer, so it does not slow a distant link down.
+#: With this many unanswered pings, a node waits. That limits a traverse to 4 MiB for each round trip, as
+#: Linux's default limit for a TCP send buffer does.
 WINDOW_PINGS: Final = 4
 
 
