@@ -7,6 +7,7 @@ It starts before `.venv` exists, so it imports only the standard library.
 from __future__ import annotations
 
 import os
+import platform
 import shutil
 import signal
 import subprocess
@@ -40,7 +41,7 @@ class Tier:
 
 GATE = Tier((), "about 10 minutes", 3000)
 CI = Tier(("--ci",), "about 15 minutes, and 8 more to build the stacks", 3000)
-RELEASE = Tier(("--release",), "about 95 minutes", 14400)
+RELEASE = Tier(("--release",), "about two hours", 14400)
 LONG = Tier(("--long",), "about 16 hours", 86400)
 #: By their options. Each tier includes those before it.
 _TIERS = {"--ci": CI, "--release": RELEASE, "--long": LONG}
@@ -132,6 +133,14 @@ def plan(request: Request, cores: int) -> list[Stage]:
     return [stage for stage in stages if stage.paths]
 
 
+def other_suite(request: Request) -> str | None:
+    """The release of Debian on which this request also runs the demo and the gate, if any."""
+    if not request.is_whole or request.tier not in (RELEASE, LONG):
+        return None
+    is_trixie = platform.freedesktop_os_release().get("VERSION_CODENAME") == "trixie"
+    return "bookworm" if is_trixie else "trixie"
+
+
 class Run:
     """Runs the stages of a request, and leaves no process and no lab behind."""
 
@@ -161,6 +170,8 @@ class Run:
                 if self._interrupts:
                     codes.append(pytest_code or 130)
                     break
+        if (suite := other_suite(self._request)) and not self._interrupts and not self._obstacle:
+            codes.append(self._run_pristine(suite))
         if self._request.wants_coverage and not self._interrupts:
             codes += [subprocess.call([PYTHON, "-m", "coverage", form]) for form in ("report", "html")]
         for line in ("summary", *self._summary, f"  {time.monotonic() - began_s:.0f} s in all"):
@@ -186,6 +197,12 @@ class Run:
             _remove_orphaned_labs()
         verdicts = {0: "ok", _NO_TESTS: "no test chosen"}
         self._record(stage.name, verdicts.get(code, f"FAILED (exit code {code})"), began_s)
+        return code
+
+    def _run_pristine(self, suite: str) -> int:
+        began_s = time.monotonic()
+        code = self._run_child([*_TIED, str(ROOT / "dev"), "pristine", suite], f"{os.getpid()}-{suite}")
+        self._record(suite, f"FAILED (exit code {code})" if code else "ok", began_s)
         return code
 
     def _run_child(self, command: list[str], mark: str) -> int:

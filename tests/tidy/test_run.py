@@ -61,6 +61,13 @@ def test_a_build_server_builds_the_stacks_after_the_gate_which_builds_none():
     assert builders("--ci", "--release") == builders("--release")
 
 
+@pytest.mark.parametrize(("own", "other"), [("bookworm", "trixie"), ("trixie", "bookworm")])
+def test_only_a_whole_release_run_also_tries_the_other_debian(monkeypatch, own, other):
+    monkeypatch.setattr(run.platform, "freedesktop_os_release", lambda: {"VERSION_CODENAME": own})
+    lines = ("", "--ci", "--release nfs", "--release", "--long")
+    assert [run.other_suite(run.parse(line.split())) for line in lines] == [None, None, None, other, other]
+
+
 @pytest.fixture
 def without_namespaces(tmp_path, monkeypatch):
     """`unshare` fails as under a container's seccomp filter."""
