@@ -12,6 +12,7 @@ from enum import Enum, IntEnum
 
 from ctdbpy.core.inputs import NodesFileEntry, PublicAddressEntry
 from ctdbpy.core.quorum import Quorum
+from ctdbpy.policy.comparison import Faults
 from ctdbpy.wire.addresses import Connection
 from ctdbpy.wire.arbiter import VoteRequest
 from ctdbpy.wire.extensions import ConfigurationAction, TrialStep
@@ -593,12 +594,16 @@ class RunEvent:
 
     Events run one at a time, in the given order. Only `monitor` is preempted: it is cancelled when another
     event comes, and does not begin while one runs.
+
+    known: The event goes on beyond the scripts that fail or hang as they did before. If it then only waits
+    for those that hang, `inputs.MonitorWaiting` says so.
     """
 
     event_id: int
     name: str
     args: tuple[str, ...]
     timeout_s: float
+    known: Faults = field(default_factory=Faults)
 
 
 @dataclass(frozen=True, slots=True)

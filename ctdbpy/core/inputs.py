@@ -779,6 +779,20 @@ class DiskPeerChanged:
 
 
 @dataclass(frozen=True, slots=True)
+class ScriptVerdicts:
+    """The enabled scripts of an event that have not passed, by name.
+
+    failed: They have ended with an error. hung: They have timed out. pending: They have no result.
+    known_s: The time that the scripts with known faults have taken.
+    """
+
+    failed: frozenset[str] = frozenset()
+    hung: frozenset[str] = frozenset()
+    pending: frozenset[str] = frozenset()
+    known_s: float = 0.0
+
+
+@dataclass(frozen=True, slots=True)
 class EventEnded:
     """The scripts of an event (`effects.RunEvent`) have run: all, or up to the first that failed.
 
@@ -796,6 +810,7 @@ class EventEnded:
     is_empty: bool = False
     has_nfs: bool = False
     conditions: tuple[Condition, ...] = ()
+    verdicts: ScriptVerdicts = field(default_factory=ScriptVerdicts)
 
 
 @dataclass(frozen=True, slots=True)
@@ -803,6 +818,13 @@ class MonitorDelayed:
     """A script of the running `monitor` event hangs. `condition` names it, and what it waits for."""
 
     condition: Condition
+
+
+@dataclass(frozen=True, slots=True)
+class MonitorWaiting:
+    """The running `monitor` event has started all scripts, and waits only for those known to hang."""
+
+    verdicts: ScriptVerdicts
 
 
 @dataclass(frozen=True, slots=True)
@@ -942,6 +964,7 @@ Input = (
     | DiskPeerChanged
     | EventEnded
     | MonitorDelayed
+    | MonitorWaiting
     | AddressDone
     | AddressesSilenced
     | ConnectionsEnded

@@ -261,7 +261,9 @@ class Node:
             case inputs.WarningChanged():
                 self.state.set_warning(event.key, event.condition, is_urgent=True)
             case inputs.MonitorDelayed():
-                components.health.reports.on_hang(event.condition)
+                components.health.on_hang(event.condition)
+            case inputs.MonitorWaiting():
+                components.health.on_waiting(event.verdicts)
             case inputs.AddressDone():
                 components.addresses.operations.on_done(event)
             case inputs.AddressesSilenced(dropped):

@@ -25,6 +25,7 @@ from ctdbpy.core.ports import RecordEngine
 from ctdbpy.core.quorum import Quorum as Quorum
 from ctdbpy.core.quorum import QuorumConfig, QuorumRule
 from ctdbpy.policy.action import ActionPolicy
+from ctdbpy.policy.comparison import Faults
 from ctdbpy.wire.constants import (
     BROADCAST_ACTIVE,
     BROADCAST_ALL,
@@ -356,6 +357,8 @@ class State:
         self.has_fence_devices = config.has_fence_devices
         self.storage = facts.StorageFacts()
         self.parts = PartFacts()
+        #: What this node's last health checks have found.
+        self.faults = Faults()
         #: From `configuration.cluster_pause`.
         self.is_cluster_paused = False
         #: An event script for NFS has run.
@@ -445,6 +448,17 @@ class State:
     def peer(self, pnn: int) -> Peer | None:
         """The node with this number, deleted ones included."""
         return self.nodes[pnn] if pnn < len(self.nodes) else None
+
+    def faults_of(self, pnn: int) -> Faults:
+        """What a node's last health checks have found. Nodes of older releases do not say that."""
+        if pnn == self.pnn:
+            return self.faults
+        profile = self.profiles.get(pnn)
+        return profile.faults if profile else Faults()
+
+    def is_faultless(self, pnn: int) -> bool:
+        """Whether a node has no flag, and no check that hangs."""
+        return not self.nodes[pnn].flags and not self.faults_of(pnn)
 
     def has_feature(self, pnn: int, feature: str) -> bool:
         """True if this node knows that node `pnn` has the feature."""

@@ -228,14 +228,25 @@ class NodeHost:
                     outcome.is_empty,
                     outcome.has_nfs,
                     outcome.conditions,
+                    outcome.verdicts,
                 )
             )
 
         def on_hang(hang: Condition) -> None:
             self.step(inputs.MonitorDelayed(hang))
 
+        def on_waiting(verdicts: inputs.ScriptVerdicts) -> None:
+            self.step(inputs.MonitorWaiting(verdicts))
+
         if effect.name == "monitor":
-            request = EventRequest(effect.name, effect.args, effect.timeout_s, on_hang=on_hang)
+            request = EventRequest(
+                effect.name,
+                effect.args,
+                effect.timeout_s,
+                on_hang=on_hang,
+                known=effect.known,
+                on_waiting=on_waiting,
+            )
         else:
             on_busy = partial(self.step, inputs.WorkProgressed(by_worker=False))
             request = EventRequest(effect.name, effect.args, effect.timeout_s, on_busy=on_busy)

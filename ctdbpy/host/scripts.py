@@ -10,7 +10,8 @@ import asyncio
 import errno
 import os
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
@@ -33,6 +34,8 @@ EVERY_SCRIPT: Final = "all"
 
 #: A running script is sampled at this interval, to see whether it is only slow.
 SAMPLE_INTERVAL_S: Final = 0.5
+#: A script that has hung before counts as hanging again after so many samples without work.
+IDLE_SAMPLES: Final = 3
 
 #: Exit statuses from here on stand for an errno, as with upstream's own child process.
 _FIRST_ERRNO: Final = 64
@@ -98,6 +101,17 @@ def output_tail(output: str) -> str:
     return tail if len(tail) <= QUOTED_CHARACTERS_MAX else f"{tail[: QUOTED_CHARACTERS_MAX - 1]}…"
 
 
+@dataclass(frozen=True, slots=True)
+class _Started:
+    """A script's process, or the result if it has none. is_late: it began after the deadline."""
+
+    script: Script
+    child: Child | int
+    begin_s: float
+    monotonic_s: float
+    is_late: bool
+
+
 class ScriptsRun:
     """One run of scripts, in order, until one fails. Cancelling `run` kills the script that is running.
 
@@ -121,18 +135,20 @@ class ScriptsRun:
         self._deadline_s = self._latest_s = 0.0
         self.results: list[ScriptResult] = []
         self.hung: list[Child] = []
-        #: The script that was started last: its name, its process, and when.
-        self._current: tuple[str, Child, float] | None = None
+        #: For how long the run has waited to see whether scripts hang again.
+        self.idle_s = 0.0
+        #: The script that the run waits for.
+        self._current: _Started | None = None
 
     def find_hang(self, after_s: float) -> Condition | None:
         """Which script has been running for `after_s`, and what it waits for. None if none has."""
-        if self._current is None:
+        current = self._current
+        if current is None or isinstance(current.child, int):
             return None
-        name, child, began_s = self._current
-        if not child.is_running or time.monotonic() - began_s < after_s:
+        if not current.child.is_running or time.monotonic() - current.monotonic_s < after_s:
             return None
-        wait = parse_output(child.output).last
-        hang = codes.SCRIPT_HANGS(script=name, because=wait)
+        wait = parse_output(current.child.output).last
+        hang = codes.SCRIPT_HANGS(script=current.script.name, because=wait)
         return replace(hang, level=max(hang.level, wait.level if wait else Level.OK))
 
     async def run(
@@ -142,40 +158,58 @@ class ScriptsRun:
         *,
         timeout_s: float,
         continue_on_error: bool = False,
+        may_fail: Collection[str] = (),
+        may_hang: Collection[str] = (),
+        on_waiting: Callable[[], None] = lambda: None,
     ) -> int:
         """Run the scripts with these arguments. Returns 0, or the result that made the run fail.
 
-        timeout_s: for all scripts together. Time in which a script runs on a CPU, or waits for one, does not
-        count. continue_on_error: run the next script even if one fails.
+        Args:
+            timeout_s: For all scripts together. Time in which a script runs on a CPU, or waits for one, does
+                not count.
+            continue_on_error: Run the next script even if one fails.
+            may_fail: Run the next script even if one of these fails.
+            may_hang: If one of these hangs, run the next script beside it, and wait for it at the end.
+            on_waiting: Called when only such scripts are left.
         """
         now_s = asyncio.get_running_loop().time()
         self._deadline_s, self._latest_s = now_s + timeout_s, now_s + BUSY_FACTOR * timeout_s
-        summary = 0
-        for script in scripts:
-            begin_s = time.time()
-            result, output = await self._run_one(script, arguments)
-            if result not in (0, -errno.ETIMEDOUT) and not is_executable(script.path):
-                # The administrator has disabled the script while it ran, perhaps together with its service.
-                result = -errno.ENOEXEC
-            printed = parse_output(output)
-            reports = tuple(replace(each, origin=script.name) for each in printed.reports)
-            script_result = ScriptResult(
-                script.name, begin_s, time.time(), result, printed.text, reports, printed.last
-            )
-            self.results.append(script_result)
-            if script_result.has_failed:
-                summary = result
-                if not continue_on_error:
-                    break
-        return summary
-
-    async def _run_one(self, script: Script, arguments: Sequence[str]) -> tuple[int, bytes]:
-        if not script.is_enabled:
-            return -errno.ENOEXEC, b""
-        # If the deadline has passed already, always report a timeout, however quick the script is.
-        is_late = asyncio.get_running_loop().time() >= self._deadline_s
+        hanging: list[_Started] = []
         try:
-            child = self._children.spawn(
+            for script in scripts:
+                started = self._start(script, arguments)
+                if script.name in may_hang:
+                    hanging.append(started)
+                    if await self._stays_idle(started):
+                        continue
+                    hanging.pop()
+                result = await self._finish(started)
+                is_expected = script.name in may_fail and result.result != -errno.ETIMEDOUT
+                if result.has_failed and not (continue_on_error or is_expected):
+                    return self._summary()
+            if hanging:
+                on_waiting()
+            while hanging:
+                await self._finish(hanging.pop(0))
+            return self._summary()
+        finally:
+            for each in hanging:
+                if isinstance(each.child, Child):
+                    each.child.kill()
+
+    def _summary(self) -> int:
+        return next((each.result for each in reversed(self.results) if each.has_failed), 0)
+
+    def _start(self, script: Script, arguments: Sequence[str]) -> _Started:
+        is_late = asyncio.get_running_loop().time() >= self._deadline_s
+        begin_s, monotonic_s = time.time(), time.monotonic()
+        return _Started(script, self._spawn(script, arguments), begin_s, monotonic_s, is_late)
+
+    def _spawn(self, script: Script, arguments: Sequence[str]) -> Child | int:
+        if not script.is_enabled:
+            return -errno.ENOEXEC
+        try:
+            return self._children.spawn(
                 [str(script.path), *arguments],
                 environ=self._environ_of(script),
                 collect_output=True,
@@ -183,14 +217,51 @@ class ScriptsRun:
                 is_urgent=arguments[0] != "monitor",
             )
         except HostError as error:
-            return _spawn_error_result(script.path, error), b""
-        self._current = (script.name, child, time.monotonic())
+            return _spawn_error_result(script.path, error)
+
+    async def _stays_idle(self, started: _Started) -> bool:
+        """Wait until a script ends, or has done nothing for a while. Returns True for the latter."""
+        child, idle_samples = started.child, 0
+        if isinstance(child, int):
+            return False
+        while idle_samples < IDLE_SAMPLES:
+            if asyncio.get_running_loop().time() >= self._deadline_s:
+                return False
+            with suppress(TimeoutError):
+                async with asyncio.timeout(SAMPLE_INTERVAL_S):
+                    await child.wait()
+                return False
+            idle_samples += not _is_busy(child)
+            self.idle_s += SAMPLE_INTERVAL_S
+        return True
+
+    async def _finish(self, started: _Started) -> ScriptResult:
+        """Wait for a script, and add its result."""
+        script, self._current = started.script, started
+        result, output = await self._outcome_of(started)
+        if result not in (0, -errno.ETIMEDOUT) and not is_executable(script.path):
+            # The administrator has disabled the script while it ran, perhaps together with its service.
+            result = -errno.ENOEXEC
+        printed = parse_output(output)
+        reports = tuple(replace(each, origin=script.name) for each in printed.reports)
+        self.results.append(
+            ScriptResult(
+                script.name, started.begin_s, time.time(), result, printed.text, reports, printed.last
+            )
+        )
+        return self.results[-1]
+
+    async def _outcome_of(self, started: _Started) -> tuple[int, bytes]:
+        child = started.child
+        if isinstance(child, int):
+            return child, b""
         try:
             exit_ = await self._wait(child)
         except TimeoutError:
             if child.is_running:
                 self.hung.append(child)
-            if child.is_running or is_late:
+            # If the deadline had passed already, always report a timeout, however quick the script is.
+            if child.is_running or started.is_late:
                 return -errno.ETIMEDOUT, child.output
             # The script ended in time. This process was paused.
             exit_ = await child.wait()

@@ -22,8 +22,10 @@ REPORT_S: Final = 6.0
 MOVE_FOR_HEALTH: Final = Action(
     purpose=Purpose.AVAILABILITY,
     scope=Scope.NODE,
-    step="Its addresses [move to a healthy node](../concepts/failover.md)",
-    evidence="it is unhealthy, and that node passes a new check, or the probe of the part that has failed",
+    step="Its addresses [move to a better node](../concepts/failover.md)",
+    evidence="it is unhealthy, and a new check of that node finds "
+    "[fewer faults](../internals/allocation.md#a-fault-of-all-nodes), or it passes the probe of the part "
+    "that has failed",
     end="it is healthy again, and gets its addresses back",
     look_alike="all nodes share the fault, but check at different times",
 )

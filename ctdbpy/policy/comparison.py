@@ -7,10 +7,39 @@ Source: docs/decisions/027.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+from typing import Final
 
 #: Whether a node passes each probe, by the name of what it probes: a part, a share, an account. A probe
 #: without a result is missing, and counts neither for the node nor against it.
 Report = Mapping[str, bool]
+#: Among a node's failures: its check has hung for long while those of all other nodes did not.
+HANGS_ALONE: Final = "hangs_alone"
+
+
+@dataclass(frozen=True, slots=True)
+class Faults:
+    """What is wrong with a node's health. It is false if nothing is.
+
+    failed: The event scripts whose check fails, and the codes of faults that the daemon finds itself.
+    hung: The event scripts whose check has hung, and has not passed since.
+    """
+
+    failed: frozenset[str] = frozenset()
+    hung: frozenset[str] = frozenset()
+
+    def __bool__(self) -> bool:
+        return bool(self.failed or self.hung)
+
+    def are_fewer_than(self, other: Faults) -> bool:
+        """Whether the other node has all these faults, and a further one.
+
+        A further hang counts only with HANGS_ALONE, because load looks like a hang.
+        """
+        failed, other_failed = self.failed - {HANGS_ALONE}, other.failed - {HANGS_ALONE}
+        if not (failed <= other_failed and self.hung <= other.hung):
+            return False
+        return failed != other_failed or (HANGS_ALONE in other.failed and self.hung != other.hung)
 
 
 def is_better(peer: Report, own: Report) -> bool:

@@ -410,6 +410,12 @@ _SPECS: Final = (
     _live(Control.PROMOTE, Nothing, Nothing, "ours; this node's site becomes the main site"),
     _live(Control.CHECK_HEALTH, Nothing, U32, "ours; runs the event `monitor` now; answers late"),
     _live(
+        Control.CHECK_FAULTS,
+        Nothing,
+        "extensions.CheckedFaults",
+        "ours; runs the event `monitor` now, also beyond known faults; answers late",
+    ),
+    _live(
         Control.GET_FALLBACK_IPS,
         Nothing,
         "addresses.PublicIpList",

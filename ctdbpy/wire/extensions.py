@@ -279,6 +279,19 @@ class CheckResult(IntEnum):
     """The check has timed out without making the node unhealthy, or none could run."""
 
 
+@dataclass(frozen=True, slots=True)
+class CheckedFaults(Fields):
+    """The reply to CHECK_FAULTS.
+
+    result: a `CheckResult`. is_complete: every script has run. failed, hung: as in the node's profile.
+    """
+
+    result: UInt32 = CheckResult.UNKNOWN
+    is_complete: Bool32 = False
+    failed: CountedText = ""
+    hung: CountedText = ""
+
+
 #: Maximum number of connections that are listed. Further ones are only counted.
 CONNECTIONS_NAMED_MAX: Final = 100
 

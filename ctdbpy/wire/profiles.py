@@ -16,6 +16,7 @@ from functools import cached_property, lru_cache
 from typing import ClassVar, Final, Self
 
 from ctdbpy.errors import ProtocolError
+from ctdbpy.policy.comparison import Faults
 from ctdbpy.wire.buffers import Reader, Writer, encode_text, read_entries, write_list
 from ctdbpy.wire.codecs import Structure
 from ctdbpy.wire.text import reason_text
@@ -31,6 +32,8 @@ PERSISTENT_HANDLES: Final = "persistent-handles"
 EARLY_COMMITS: Final = "early-commits"
 #: Feature: the node answers CHECK_HEALTH and GET_FALLBACK_IPS.
 HEALTH_CHECKS: Final = "health-checks"
+#: Feature: the node has the fields `failed` and `hung`, and answers CHECK_FAULTS.
+NAMED_FAULTS: Final = "named-faults"
 #: Feature: the node answers PLAN_FAILBACK and FAIL_BACK_IP, and as leader SRVID_FAILBACK_NOW.
 GUARDED_FAILBACK: Final = "guarded-failback"
 #: Feature: the node answers PAUSE_CLUSTER.
@@ -87,6 +90,16 @@ def is_free(view: str) -> bool:
     return view.startswith(_FREE)
 
 
+def join_names(names: frozenset[str]) -> str:
+    """The text of the fields `failed` and `hung`. No script has a slash in its name."""
+    return "/".join(sorted(names))
+
+
+def parse_faults(failed: str, hung: str) -> Faults:
+    """The faults in two texts of `join_names`."""
+    return Faults(frozenset(failed.split("/")) - {""}, frozenset(hung.split("/")) - {""})
+
+
 @dataclass(frozen=True)
 class Profile(Structure):
     """What a node tells about itself: pairs of a name and a line of text."""
@@ -126,6 +139,11 @@ class Profile(Structure):
     def features(self) -> frozenset[str]:
         """Names of features that its daemon has and older ones have not."""
         return frozenset(self.get("features").split())
+
+    @cached_property
+    def faults(self) -> Faults:
+        """What its last health checks have found."""
+        return parse_faults(self.get("failed"), self.get("hung"))
 
     @property
     def quorum(self) -> str:

@@ -62,6 +62,10 @@ async def _check_health(components: Components, _request: ControlRequest, _value
     return ControlReply(data=U32.pack(await components.health.check_now()))
 
 
+async def _check_faults(components: Components, _request: ControlRequest, _value: None) -> ControlReply:
+    return ControlReply(data=(await components.health.check_faults()).pack())
+
+
 def _get_public_ip_info(components: Components, _request: ControlRequest, address: SockAddr) -> ControlReply:
     entry = _find(components, address)
     if entry is None:
@@ -287,6 +291,7 @@ HANDLERS: dict[Control, Handler] = {
     Control.GET_PUBLIC_IPS: _get_public_ips,
     Control.GET_FALLBACK_IPS: _get_fallback_ips,
     Control.CHECK_HEALTH: _check_health,
+    Control.CHECK_FAULTS: _check_faults,
     Control.GET_PUBLIC_IP_INFO: _get_public_ip_info,
     Control.GET_IFACES: _get_ifaces,
     Control.SET_IFACE_LINK_STATE: _set_iface,

@@ -7,16 +7,17 @@ Source: docs/reference 4.1, 4.2.
 from __future__ import annotations
 
 import errno
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final
 
 from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition
 from ctdbpy.core import progress
 from ctdbpy.core.effects import GetScriptStatus, LogLevel, RunAction, RunEvent, StopEvent
-from ctdbpy.core.inputs import ActionFinished, EventEnded, ScriptStatusRead
+from ctdbpy.core.inputs import ActionFinished, EventEnded, ScriptStatusRead, ScriptVerdicts
 from ctdbpy.core.procedures import PendingRequests, Promise
 from ctdbpy.core.state import State
+from ctdbpy.policy.comparison import Faults
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,6 +66,7 @@ class EventResult:
     text: str = ""
     is_empty: bool = False
     conditions: tuple[Condition, ...] = ()
+    verdicts: ScriptVerdicts = field(default_factory=ScriptVerdicts)
 
     @property
     def failure(self) -> Condition:
@@ -94,8 +96,8 @@ class Events:
         self._status_requests: PendingRequests[ScriptStatusRead] = PendingRequests()
         self._actions: PendingRequests[ActionFinished] = PendingRequests()
 
-    def run(self, name: str, *args: str) -> Promise[EventResult]:
-        """Run an event with these arguments.
+    def run(self, name: str, *args: str, known: Faults | None = None) -> Promise[EventResult]:
+        """Run an event with these arguments. It goes on beyond the `known` faults of its scripts.
 
         During a recovery, an event that must not run then is cancelled at once.
         """
@@ -108,7 +110,9 @@ class Events:
             return promise
         self._last_id += 1
         self._running[self._last_id] = (name, promise)
-        state.emit(RunEvent(self._last_id, name, args, float(state.tunables.script_timeout)))
+        state.emit(
+            RunEvent(self._last_id, name, args, float(state.tunables.script_timeout), known or Faults())
+        )
         if name != "monitor":
             progress.note_start(state)
         return promise
@@ -127,7 +131,7 @@ class Events:
         """Handle the result of an event's scripts."""
         name, promise = self._running.pop(ended.event_id)
         self._state.has_nfs |= ended.has_nfs
-        result = EventResult(ended.status, ended.text, ended.is_empty, ended.conditions)
+        result = EventResult(ended.status, ended.text, ended.is_empty, ended.conditions, ended.verdicts)
         if result.is_good and name != "monitor":
             progress.note_progress(self._state, by_worker=False)
         if result.timed_out and EVENTS[name].ignores_timeout:

@@ -10,20 +10,24 @@ Source: docs/reference 7.1, 7.13.
 from __future__ import annotations
 
 from collections.abc import Callable, Coroutine
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, Final
 
 from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition, Level
 from ctdbpy.core.effects import LogLevel, NotifyServiceManager, RunNotifyScript
+from ctdbpy.core.events import script_faults
 from ctdbpy.core.events.events import EventResult, Events
 from ctdbpy.core.events.script_reports import ScriptReports
+from ctdbpy.core.inputs import ScriptVerdicts
 from ctdbpy.core.messaging.routing import ControlRouter
 from ctdbpy.core.procedures import Promise, Runner
 from ctdbpy.core.state import State
+from ctdbpy.policy.comparison import HANGS_ALONE, Faults
 from ctdbpy.wire.constants import BROADCAST_CONNECTED, NodeFlag, RunState
 from ctdbpy.wire.controls import Control
-from ctdbpy.wire.extensions import HEALTH, CheckResult
+from ctdbpy.wire.extensions import HEALTH, CheckedFaults, CheckResult
+from ctdbpy.wire.profiles import join_names
 from ctdbpy.wire.srvids import SRVID_TAKEOVER_RUN
 from ctdbpy.wire.structures import SrvidMessage
 
@@ -58,6 +62,7 @@ class HealthMonitor:
 
     change_flags(add, remove, reason): sets and clears flags of this node.
     on_checked(is_healthy): a `monitor` event has decided on this node's health.
+    knows_addresses(): public addresses are configured on this node.
     """
 
     _state: State
@@ -67,6 +72,7 @@ class HealthMonitor:
     _change_flags: Callable[[NodeFlag, NodeFlag, Condition], bool]
     _is_releasing: Callable[[], bool]
     _on_checked: Callable[[bool], None]
+    _knows_addresses: Callable[[], bool]
 
     def __post_init__(self) -> None:
         self.reports = ScriptReports(self._state)
@@ -88,6 +94,12 @@ class HealthMonitor:
         #: The result that `check_now` has promised, and when it was last asked for.
         self._request: Promise[CheckResult] | None = None
         self._requested_s = 0.0
+        #: The result that `check_faults` has promised.
+        self._faults_request: Promise[CheckedFaults] | None = None
+        self._script_faults = Faults()
+        #: Each script that hangs on another node, with that node, and the profiles that say so.
+        self._hangs_elsewhere: set[tuple[int, str]] = set()
+        self._profile_changes = 0
         #: The check that is running began before that request.
         self._is_outdated = False
 
@@ -108,6 +120,27 @@ class HealthMonitor:
             self._due_s = state.now_s
         return request
 
+    def check_faults(self) -> Promise[CheckedFaults]:
+        """Like `check_now`, but the check goes on beyond known faults, and answers despite a known hang."""
+        request = self._faults_request = self._faults_request or Promise()
+        if self.check_now().done:
+            self._resolve_faults_request(self._flagged_result, is_complete=False)
+        return request
+
+    def on_hang(self, hang: Condition) -> None:
+        """A script of the running check hangs."""
+        self.reports.on_hang(hang)
+        script, known = hang.fact("script"), self._script_faults
+        if script not in known.hung:
+            self._set_script_faults(replace(known, hung=known.hung | {script}))
+            self._resolve_faults_request(self._flagged_result, is_complete=False)
+
+    def on_waiting(self, verdicts: ScriptVerdicts) -> None:
+        """The running check waits only for scripts that are known to hang."""
+        if not self._is_outdated:
+            self._set_script_faults(script_faults.updated(self._script_faults, verdicts))
+            self._resolve_faults_request(self._flagged_result, is_complete=True)
+
     def require_check(self, reason: Condition) -> None:
         """Be unhealthy, as after a start, until a check passes. That runs as soon as this node serves."""
         state = self._state
@@ -117,10 +150,32 @@ class HealthMonitor:
         if not self._is_busy:
             self._due_s = state.now_s
 
-    def _resolve_request(self, result: CheckResult) -> None:
+    def _resolve_request(self, result: CheckResult, *, is_complete: bool = False) -> None:
         if self._request is not None:
             self._request.resolve(result)
             self._request = None
+        self._resolve_faults_request(result, is_complete=is_complete)
+
+    def _resolve_faults_request(self, result: CheckResult, *, is_complete: bool) -> None:
+        if self._faults_request is not None:
+            failed, hung = join_names(self._state.faults.failed), join_names(self._state.faults.hung)
+            self._faults_request.resolve(CheckedFaults(result, is_complete, failed, hung))
+            self._faults_request = None
+
+    @property
+    def _flagged_result(self) -> CheckResult:
+        """The result of a check that has not passed."""
+        return CheckResult.BAD if self._state.own.flags & NodeFlag.UNHEALTHY else CheckResult.UNKNOWN
+
+    def _set_script_faults(self, faults: Faults) -> None:
+        """Tell the other nodes of these faults, and of those that the daemon has found."""
+        self._script_faults = faults
+        found = {
+            HANGS_ALONE if each.code == codes.SCRIPT_HANGS else each.code.name
+            for each in (self._fault, self._state.disk.lost)
+            if each
+        }
+        self._state.faults = replace(faults, failed=faults.failed | found)
 
     # -- timing -------------------------------------------------------------------------------
 
@@ -131,13 +186,27 @@ class HealthMonitor:
             self._due_s = state.now_s
         if state.disk.lost != self._disk_lost or self._fault != self._last_fault:
             self._disk_lost, self._last_fault = state.disk.lost, self._fault
+            self._set_script_faults(self._script_faults)
             if self._fault:
                 # At once, because the leader would give this node addresses before a `monitor` ends.
                 self._interval_s, self.scripts_pass = FIRST_INTERVAL_S, False
                 self._mark_unhealthy(self._fault)
             if state.runstate is RunState.RUNNING and not self._is_busy:
                 self._due_s = state.now_s
+        if state.profile_changes != self._profile_changes:
+            self._profile_changes = state.profile_changes
+            self._follow_hangs_elsewhere()
         self.wake(state.now_s)
+
+    def _follow_hangs_elsewhere(self) -> None:
+        """When a check begins to hang on another node, only a new one shows that it does not hang here."""
+        state = self._state
+        hangs = {(pnn, script) for pnn in state.linked for script in state.faults_of(pnn).hung}
+        if hangs - self._hangs_elsewhere and state.runstate is RunState.RUNNING:
+            self.reports.forget_pass()
+            if not self._is_busy:
+                self._due_s = state.now_s
+        self._hangs_elsewhere = hangs
 
     @property
     def deadline_s(self) -> float | None:
@@ -217,7 +286,8 @@ class HealthMonitor:
         state = self._state
         began_s, suspensions = state.now_s, state.lease.suspensions
         self._is_outdated = False
-        result = await self._events.run("monitor")
+        known = self._faults_to_pass_over()
+        result = await self._events.run("monitor", known=known)
         self._is_busy = False
         if state.runstate is not RunState.RUNNING:
             self._resolve_request(CheckResult.UNKNOWN)
@@ -232,11 +302,12 @@ class HealthMonitor:
             state.log(LogLevel.INFO, result.text)
             self._due_s = state.now_s + (CANCELLED_RETRY_S if self._request is None else URGENT_RETRY_S)
             return
-        if self._may_be_pause(result, began_s):
+        if self._may_be_pause(result, began_s, known):
             state.log(LogLevel.NOTICE, f"{result.text} (checking again, because of PauseTolerance)")
             self._due_s = state.now_s + CANCELLED_RETRY_S
             return
-        self.reports.on_result(result)
+        self.reports.on_result(result, known)
+        self._set_script_faults(script_faults.updated(self._script_faults, result.verdicts))
         self.scripts_pass = result.is_good
         if self._update_health(result):
             self._interval_s = CHANGED_INTERVAL_S
@@ -245,25 +316,31 @@ class HealthMonitor:
             state.send_message(BROADCAST_CONNECTED, SRVID_TAKEOVER_RUN, run.pack())
         if result.is_good is not bool(state.own.flags & NodeFlag.UNHEALTHY):
             self._on_checked(result.is_good)
-        self._due_s = state.now_s + self._interval_s
+        # The wait for a known hang has taken the place of the interval for the other scripts.
+        has_waited = bool(known.hung & result.verdicts.hung)
+        self._due_s = state.now_s + (CANCELLED_RETRY_S if has_waited else self._interval_s)
         self._interval_s = min(2 * self._interval_s, max(state.tunables.monitor_interval, 1))
-        self._resolve_request(self._classify(result))
+        self._resolve_request(self._classify(result), is_complete=not result.verdicts.pending)
         if result.is_good:
             self._usual_duration_s = state.now_s - began_s
 
+    def _faults_to_pass_over(self) -> Faults:
+        is_compared = self._knows_addresses() and script_faults.is_every_node_faulty(self._state)
+        return self._script_faults if is_compared or self._faults_request else Faults()
+
     def _classify(self, result: EventResult) -> CheckResult:
         state = self._state
-        if state.own.flags & NodeFlag.UNHEALTHY:
-            return CheckResult.BAD
-        if not result.is_good:
-            return CheckResult.UNKNOWN
+        if state.own.flags & NodeFlag.UNHEALTHY or not result.is_good:
+            return self._flagged_result
         is_delayed = state.now_s - self._requested_s > 2 * self._usual_duration_s + DELAYED_S
         return CheckResult.DELAYED if is_delayed else CheckResult.GOOD
 
-    def _may_be_pause(self, result: EventResult, began_s: float) -> bool:
+    def _may_be_pause(self, result: EventResult, began_s: float, known: Faults) -> bool:
         """True if a check may have timed out only because of a pause or a network gap that is tolerated."""
         state = self._state
-        if result.is_good or state.now_s - began_s < SLOW_FAILURE_S or result.failure.involves(*_CERTAIN):
+        is_new = not known or not result.verdicts.failed <= known.failed
+        is_slow = state.now_s - began_s - result.verdicts.known_s >= SLOW_FAILURE_S
+        if result.is_good or not (is_new and is_slow) or result.failure.involves(*_CERTAIN):
             self._slow_since_s = None
             return False
         if self._slow_since_s is None:
@@ -280,6 +357,8 @@ class HealthMonitor:
                 f"{result.text} ({self._timeouts} of {limit} timeouts in a row that make this node unhealthy)"
             )
             state.log(LogLevel.WARNING, text)
+            if state.own.flags & NodeFlag.UNHEALTHY and not self._state.faults.failed:
+                self._update_reason(result.failure)  # The failure that has set the flag is over.
             return False
         if self._fault or not result.is_good:
             return self._mark_unhealthy(self._fault or result.failure)

@@ -10,6 +10,7 @@ from ctdbpy.conditions.condition import Condition, Level
 from ctdbpy.core.events.events import EventResult
 from ctdbpy.core.model.parts import Part
 from ctdbpy.core.state import State
+from ctdbpy.policy.comparison import Faults
 
 #: A node sends only a few warnings, and scripts must leave room for the daemon's own.
 REPORTS_MAX: Final = 4
@@ -30,14 +31,24 @@ class ScriptReports:
         if hang.because or self._hang is None or self._hang.fact("script") != hang.fact("script"):
             self._set_hang(hang)
 
-    def on_result(self, result: EventResult) -> None:
-        """A `monitor` event has ended. After a timeout, the earlier reports stay."""
+    def forget_pass(self) -> None:
+        """Until the next result, the other nodes are not told that this node's check works."""
+        probes = self._state.parts.probes
+        if probes.get(Part.CHECK) is None:
+            probes.pop(Part.CHECK, None)
+
+    def on_result(self, result: EventResult, known: Faults) -> None:
+        """A `monitor` event has ended, which has gone on beyond the `known` faults.
+
+        After a timeout, the earlier reports stay.
+        """
         if result.timed_out:
             self._set_hang(self._hang or result.failure)
             return
         obstacle = next((each for each in result.conditions if each.code == codes.CHECK_CANNOT_RUN), None)
         self._obstacles = (self._obstacles[1], obstacle)
-        self._set_hang(None)
+        still_hung = result.verdicts.hung | (known.hung & result.verdicts.pending)
+        self._set_hang(self._hang if self._hang and self._hang.fact("script") in still_hung else None)
         reports = sorted(
             result.conditions if result.is_good else (), key=lambda each: (-each.level, bool(each.code.risk))
         )

@@ -2,23 +2,26 @@
 """Before an address leaves an unhealthy node, the leader verifies that the target is really healthier.
 
 Nodes run `monitor` at different moments, so their flags may differ although they share a fault. The leader
-therefore has the nodes checked (CHECK_HEALTH):
+therefore has the nodes checked (CHECK_HEALTH, or CHECK_FAULTS beside a known fault):
 
-1. The healthy nodes that could take an address. A node qualifies only if its new check passes.
-2. Then the unhealthy nodes that have addresses. A node loses them only if its new check fails. This step is
-   skipped for a node that has only just failed, if the checks of step 1 took no longer than usual.
+1. The nodes that could take an address, and have had fewer faults. A node qualifies only if its new check
+   passes, or finds no fault that the unhealthy node lacks. So a fault of all nodes keeps no address back.
+2. Then the unhealthy nodes that have addresses. A node loses them only if its new check fails, and finds more
+   than that of the target. This step is skipped for a node that has only just failed, if the checks of step 1
+   have passed and took no longer than usual.
 
-Neither is needed for a node that `leader.partial_failures` has found clearly worse already.
+Neither is needed for a node that `leader.partial_failures` has found clearly worse than faultless nodes.
 
-Any change of flags discards the result. For nodes without CHECK_HEALTH, the flags decide.
+Any change of flags, or of which nodes seem better, discards the result. For nodes without CHECK_HEALTH, the
+flags decide.
 
 Source: docs/decisions/027.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Callable, Container, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from itertools import product, starmap
 from typing import Final
 
@@ -29,12 +32,13 @@ from ctdbpy.core.model.parts import has_lost_to, parse_report
 from ctdbpy.core.procedures import Procedure, Promise, Runner
 from ctdbpy.core.quorum import format_ranges
 from ctdbpy.core.state import State
-from ctdbpy.policy.comparison import Report
+from ctdbpy.errors import ProtocolError
+from ctdbpy.policy.comparison import Faults, Report
 from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.controls import Control
-from ctdbpy.wire.extensions import CheckResult
-from ctdbpy.wire.profiles import HEALTH_CHECKS
+from ctdbpy.wire.extensions import CheckedFaults, CheckResult
+from ctdbpy.wire.profiles import HEALTH_CHECKS, NAMED_FAULTS, parse_faults
 
 #: A node counts as "just failed" for this time after its flag has changed.
 JUST_FAILED_S: Final = 1.0
@@ -52,6 +56,25 @@ REPORT_DELAY_S: Final = 0.2
 _RESULTS: Final = {U32.pack(each): each for each in CheckResult}
 
 
+@dataclass(frozen=True, slots=True)
+class _Checked:
+    """What a new check of a node has found. is_complete: `faults` has all that is wrong there."""
+
+    result: CheckResult
+    faults: Faults = field(default_factory=Faults)
+    is_complete: bool = False
+
+    @property
+    def has_passed(self) -> bool:
+        return self.result in (CheckResult.GOOD, CheckResult.DELAYED)
+
+    def is_better_than(self, faults: Faults) -> bool:
+        """Whether the node is better than an unhealthy one that has these faults."""
+        return self.has_passed or (
+            self.is_complete and bool(self.faults) and self.faults.are_fewer_than(faults)
+        )
+
+
 @dataclass(slots=True)
 class _Round:
     """One comparison: the nodes that it is about, and those of them that checks have confirmed."""
@@ -59,8 +82,8 @@ class _Round:
     sources: frozenset[int]
     targets: frozenset[int]
     began_s: float
-    worse: frozenset[int] = frozenset()
-    better: frozenset[int] = frozenset()
+    #: By source: the targets that are better.
+    better: Mapping[int, frozenset[int]] = field(default_factory=dict)
     #: Done when there is a result, or when the round is discarded.
     ended: Promise[bool] = field(default_factory=Promise)
     #: A run has planned with the result.
@@ -84,10 +107,14 @@ class HealthComparison:
         self._procedure: Procedure[None] | None = None
         #: By pnn: when the node became unhealthy, if no node has recovered and no comparison has begun since.
         self._failed_s: dict[int, float] = {}
+        #: Each unhealthy node, a node that seems better, and whether that one is faultless.
+        self._ranking: set[tuple[int, int, bool]] = set()
+        self._ranked_faults: list[Faults] | None = None
 
     def flags_changed(self, old: Sequence[NodeFlag], new: Sequence[NodeFlag]) -> None:
         """The flags of all nodes, before and after a change. They are empty while this node does not lead."""
         self._discard()
+        self._ranked_faults = None
         changes = list(zip(old, new, strict=False))
         if not changes or any(before & ~after & NodeFlag.UNHEALTHY for before, after in changes):
             self._failed_s.clear()
@@ -96,13 +123,36 @@ class HealthComparison:
             if not before and after == NodeFlag.UNHEALTHY:
                 self._failed_s[pnn] = self._state.now_s
 
+    def follow_faults(self) -> None:
+        """Request a run if other nodes than before seem better than an unhealthy one."""
+        state = self._state
+        unhealthy = [each.pnn for each in state.nodes if each.flags == NodeFlag.UNHEALTHY]
+        faults = [state.faults_of(each.pnn) for each in state.nodes] if unhealthy else []
+        if faults == self._ranked_faults:
+            return
+        pairs = product(unhealthy, state.active())
+        ranking = {
+            (one, other, state.is_faultless(other)) for one, other in pairs if self.seems_better(other, one)
+        }
+        # After a change of flags, a run is due anyway.
+        if ranking != self._ranking and self._ranked_faults is not None:
+            self._discard()
+            self._request_run()
+        self._ranking, self._ranked_faults = ranking, faults
+
+    def seems_better(self, pnn: int, unhealthy: int) -> bool:
+        """Whether a node is better than an unhealthy one, according to their last checks."""
+        state = self._state
+        faults = state.faults_of(pnn)
+        return state.is_faultless(pnn) or (bool(faults) and faults.are_fewer_than(state.faults_of(unhealthy)))
+
     def distrust_last_checks(self, pnns: Iterable[int]) -> None:
         """These nodes may have failed for a fault that is over already. A comparison checks them again."""
         for pnn in pnns:
             self._failed_s.pop(pnn, None)
 
     def targets(self, addresses: Sequence[AddressState]) -> dict[str, frozenset[int]]:
-        """For each of these addresses of unhealthy nodes, the nodes that are shown to be better.
+        """For each of these addresses of unhealthy nodes, those of its nodes that are shown to be better.
 
         If that is not known yet, there are none. A comparison then begins, and requests a run when it ends.
         """
@@ -117,7 +167,11 @@ class HealthComparison:
             current = self._round = _Round(sources, targets, self._state.now_s)
             self._procedure = self._runner.spawn("comparison", self._compare(current))
         current.is_used = current.ended.done
-        return {each.ip: current.better if each.pnn in current.worse else frozenset() for each in addresses}
+        return {
+            each.ip: each.available_on & current.better.get(each.pnn, frozenset())
+            for each in addresses
+            if each.pnn is not None
+        }
 
     async def wait_for_result(self) -> bool:
         """Wait for a result that no run has used yet. Returns False if none is pending, or on timeout."""
@@ -143,44 +197,84 @@ class HealthComparison:
         just_failed = {pnn for pnn, at_s in self._failed_s.items() if current.began_s - at_s <= JUST_FAILED_S}
         # Restarted checks, as after a recovery, would not show for how long they have hung already.
         self._failed_s = {}
-        worse, better = current.sources, dict.fromkeys(current.targets, CheckResult.GOOD)
-        if not await self._have_parts_decided(current):
-            better = await self._check_until(current.targets, (CheckResult.GOOD, CheckResult.DELAYED))
-            if CheckResult.DELAYED in better.values() or not current.sources <= just_failed:
-                worse = frozenset(await self._check_until(current.sources, (CheckResult.BAD,)))
-        current.worse, current.better = worse, frozenset(better)
+        if await self._have_parts_decided(current):
+            current.better = dict.fromkeys(current.sources, current.targets)
+        else:
+            current.better = await self._check_both_sides(current, just_failed)
         current.ended.resolve(True)
         self._request_run()
         await self._runner.sleep(RESULT_TTL_S)
         self._round = self._procedure = None
-        if (current.worse, current.better) != (current.sources, current.targets):
+        if current.better != dict.fromkeys(current.sources, current.targets):
             # Some addresses may depend on a node that was too slow.
             self._request_run()
+
+    async def _check_both_sides(self, current: _Round, just_failed: set[int]) -> dict[int, frozenset[int]]:
+        better = await self._check_targets(current)
+        if current.sources <= just_failed and all(
+            each.result is CheckResult.GOOD for each in better.values()
+        ):
+            return dict.fromkeys(current.sources, frozenset(better))
+        worse = await self._check_sources(
+            current, needs_faults=not all(each.has_passed for each in better.values())
+        )
+        return {
+            source: frozenset(pnn for pnn, each in better.items() if each.is_better_than(checked.faults))
+            for source, checked in worse.items()
+        }
+
+    async def _check_targets(self, current: _Round) -> dict[int, _Checked]:
+        state = self._state
+
+        def is_better(checked: _Checked) -> bool:
+            return any(checked.is_better_than(state.faults_of(pnn)) for pnn in current.sources)
+
+        faulty = {pnn for pnn in current.targets if state.faults_of(pnn)}
+        return await self._check_until(current.targets, is_better, CheckResult.GOOD, faulty)
+
+    async def _check_sources(self, current: _Round, *, needs_faults: bool) -> dict[int, _Checked]:
+        def is_bad(checked: _Checked) -> bool:
+            return checked.result is CheckResult.BAD
+
+        faulty = current.sources if needs_faults else ()
+        return await self._check_until(current.sources, is_bad, CheckResult.BAD, faulty)
 
     async def _have_parts_decided(self, current: _Round) -> bool:
         def reports(pnns: frozenset[int]) -> list[Report]:
             profiles = map(self._state.profiles.get, pnns)
             return [parse_report(each.get("parts")) if each else {} for each in profiles]
 
+        if not all(map(self._state.is_faultless, current.targets)):
+            return False
         if any(all(each.values()) for each in reports(current.sources)):
             return False
         await self._runner.sleep(REPORT_DELAY_S)
         return all(starmap(has_lost_to, product(reports(current.sources), reports(current.targets))))
 
     async def _check_until(
-        self, pnns: frozenset[int], expected: tuple[CheckResult, ...]
-    ) -> dict[int, CheckResult]:
-        """Have these nodes checked until at least one gives an expected result. Returns those results."""
-        results: dict[int, CheckResult] = {}
+        self,
+        pnns: frozenset[int],
+        is_expected: Callable[[_Checked], bool],
+        presumed: CheckResult,
+        faulty: Container[int],
+    ) -> dict[int, _Checked]:
+        """Have these nodes checked until at least one gives an expected result. Returns those results.
+
+        presumed: the result of a node that cannot be asked. faulty: the nodes that are to name their faults.
+        """
+        results: dict[int, _Checked] = {}
         enough: Promise[None] = Promise()
 
         async def poll(pnn: int) -> None:
-            result = await self._check(pnn) if self._state.has_feature(pnn, HEALTH_CHECKS) else expected[0]
-            is_late = result not in expected
-            while result not in expected:
+            checked = _Checked(presumed)
+            if self._state.has_feature(pnn, HEALTH_CHECKS):
+                checked = await self._check(pnn, names_faults=pnn in faulty)
+            while not is_expected(checked):
                 await self._runner.sleep(RETRY_S)
-                result = await self._check(pnn)
-            results[pnn] = expected[-1] if is_late else result
+                checked = await self._check(pnn, names_faults=pnn in faulty)
+                if checked.has_passed:
+                    checked = replace(checked, result=CheckResult.DELAYED)
+            results[pnn] = checked
             if len(results) == len(pnns):
                 enough.resolve(None)
             elif len(results) == 1:
@@ -194,8 +288,18 @@ class HealthComparison:
                 procedure.cancel()
         return results
 
-    async def _check(self, pnn: int) -> CheckResult:
+    async def _check(self, pnn: int, *, names_faults: bool) -> _Checked:
         # Other events may cancel the check, so the answer can take longer than one event may.
         timeout_s = 2 * self._state.tunables.script_timeout + RETRY_S
-        reply = await self._routing.call(pnn, Control.CHECK_HEALTH, timeout_s=timeout_s)
-        return _RESULTS.get(reply.data, CheckResult.UNKNOWN) if reply.is_good else CheckResult.UNKNOWN
+        if not (names_faults and self._state.has_feature(pnn, NAMED_FAULTS)):
+            reply = await self._routing.call(pnn, Control.CHECK_HEALTH, timeout_s=timeout_s)
+            return _Checked(
+                _RESULTS.get(reply.data, CheckResult.UNKNOWN) if reply.is_good else CheckResult.UNKNOWN
+            )
+        reply = await self._routing.call(pnn, Control.CHECK_FAULTS, timeout_s=timeout_s)
+        try:
+            found = CheckedFaults.unpack(reply.data)
+        except ProtocolError:  # A refusal or a timeout has no data.
+            return _Checked(CheckResult.UNKNOWN)
+        result = _RESULTS.get(U32.pack(found.result), CheckResult.UNKNOWN)
+        return _Checked(result, parse_faults(found.failed, found.hung), found.is_complete)

@@ -13,8 +13,8 @@ Source: docs/reference 7.14, 7.17.
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterable, Mapping
-from dataclasses import dataclass, replace
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field, replace
 from typing import Final
 
 from ctdbpy.core.failover.allocation import AddressState, AllocationPlan
@@ -48,10 +48,15 @@ class NodeAddresses:
 
 @dataclass(frozen=True, slots=True)
 class Survey:
-    """All answers together. `holders` has, for each address, the nodes that say that they have it."""
+    """All answers together.
+
+    holders: For each address, the nodes that say that they have it.
+    fallback: For each address, the nodes that would serve it although they are in trouble.
+    """
 
     addresses: tuple[AddressState, ...]
     holders: Mapping[str, frozenset[int]]
+    fallback: Mapping[str, frozenset[int]] = field(default_factory=dict)
 
     @property
     def is_idle(self) -> bool:
@@ -69,22 +74,20 @@ class Survey:
             for address in self.addresses
         )
 
-    def leaving(self, pnns: Container[int]) -> list[AddressState]:
-        """The addresses that could stay on one of these nodes, but that a plan would move to another."""
-        return [each for each in self.addresses if each.may_stay and each.available_on and each.pnn in pnns]
-
     def pinned(self) -> Survey:
         """The same survey, in which an address moves only if its node cannot keep it."""
         kept = (each for each in self.addresses if each.may_stay or each.pnn in each.available_on)
-        return self.restricted_to({each.ip: self.holders[each.ip] for each in kept})
+        return self.with_available({each.ip: each.available_on & self.holders[each.ip] for each in kept})
 
-    def restricted_to(self, targets: Mapping[str, frozenset[int]]) -> Survey:
-        """The same survey, in which the addresses in `targets` may go only to the nodes named there."""
+    def with_available(self, nodes: Mapping[str, frozenset[int]]) -> Survey:
+        """The same survey, in which the addresses in `nodes` are available on the nodes named there."""
         addresses = (
-            replace(each, available_on=each.available_on & targets[each.ip]) if each.ip in targets else each
+            each
+            if nodes.get(each.ip, each.available_on) == each.available_on
+            else replace(each, available_on=nodes[each.ip])
             for each in self.addresses
         )
-        return Survey(tuple(addresses), self.holders)
+        return replace(self, addresses=tuple(addresses))
 
 
 @dataclass(frozen=True, slots=True)
@@ -149,7 +152,8 @@ def survey_of(answers: Iterable[NodeAddresses], flags: Mapping[int, NodeFlag]) -
         available_on = eligible.get(host, () if may_stay else fallback.get(host, ()))
         addresses.append(AddressState(host, holder, frozenset(pnns), frozenset(available_on), may_stay))
         yield 2
-    return Survey(tuple(addresses), {ip: frozenset(holders.get(ip, ())) for ip in known})
+    held = {ip: frozenset(holders.get(ip, ())) for ip in known}
+    return Survey(tuple(addresses), held, {ip: frozenset(pnns) for ip, pnns in fallback.items()})
 
 
 def unavailable_reasons(flags: Mapping[int, NodeFlag]) -> dict[int, str]:

@@ -30,6 +30,8 @@ from ctdbpy.wire.structures import Placement, Placements, Reason, SockAddr, reas
 KIND: Final = "address"
 #: Maximum number of reasons in one message.
 BATCH_SIZE: Final = 500
+#: Follows the reason while an address stays on a node in trouble.
+_WAITS_FOR: Final = "; it waits for "
 
 
 class PlacementReasons:
@@ -68,6 +70,15 @@ class PlacementReasons:
                 self.record_move(address, pnn, placement.reason, owner)
             elif owner != _owner(known):
                 self.record_move(address, pnn, known.text, owner)
+
+    def record_waits(self, waits: Mapping[str, str]) -> None:
+        """Add to the reasons of these addresses what they wait for. All other addresses wait no longer."""
+        for address, known in self._reasons.items():
+            text = known.text.partition(_WAITS_FOR)[0]
+            if address in waits:
+                text = reason_text(text + _WAITS_FOR + waits[address])
+            if text != known.text:
+                self._reasons[address] = self._unsent[address] = replace(known, text=text)
 
     def record_move(self, address: str, pnn: int, why: str, owner: int | None = None) -> None:
         """Record why an address goes to node `pnn`, or to no node (`NOBODY`).

@@ -9,6 +9,7 @@ Source: docs/reference 7.14; docs/internals/allocation.md.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from itertools import count
 from typing import Final
@@ -17,6 +18,7 @@ from ctdbpy.core.effects import LogLevel
 from ctdbpy.core.failover.addresses import ADDRESS_REFUSED, IN_RECOVERY
 from ctdbpy.core.failover.allocation import Algorithm, AllocationPlan, Rules, allocate
 from ctdbpy.core.failover.carrier_wait import CarrierWait
+from ctdbpy.core.failover.destinations import Destinations, Troubles
 from ctdbpy.core.failover.failback import ADDRESS_HELD, FailbackWaits, balancing_moves
 from ctdbpy.core.failover.health_comparison import HealthComparison
 from ctdbpy.core.failover.moves import (
@@ -36,11 +38,10 @@ from ctdbpy.core.procedures import Promise, Runner
 from ctdbpy.core.progress import with_work_timeout
 from ctdbpy.core.state import State
 from ctdbpy.errors import ProtocolError
-from ctdbpy.policy import actions
 from ctdbpy.wire.constants import ControlFlag, NodeFlag
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.profiles import HEALTH_CHECKS
-from ctdbpy.wire.structures import IfaceList, PublicIpList
+from ctdbpy.wire.structures import IfaceList, PublicIp, PublicIpInfo, PublicIpList
 from ctdbpy.wire.tunables import FAILBACK_WAITS
 
 #: The node's history keeps the reasons for at most this many moved addresses of a run; the log has all.
@@ -51,12 +52,13 @@ SURVEYS_MAX: Final = 3
 
 @dataclass(frozen=True, slots=True)
 class _Decision:
-    """The nodes that were asked, their answers, and the plan made from these."""
+    """The nodes that were asked, their answers, the plan made from these, and what addresses wait for."""
 
     nodes: list[int]
     answers: list[NodeAddresses]
     survey: Survey
     plan: AllocationPlan
+    waits: Mapping[str, str]
 
 
 @dataclass(eq=False, repr=False)
@@ -108,10 +110,7 @@ class TakeoverRun:
         self.was_unnecessary = False
         #: The plan moves at least one address.
         self.has_moves = False
-        #: Suspended nodes that have addresses. These stay: the node resumes with them, or drops them itself.
-        self.suspended: set[int] = set()
-        #: Nodes that have addresses, and may be worse than the others only for a lost carrier.
-        self._without_carrier: set[int] = set()
+        self.troubles = Troubles()
         #: Addresses that move only if their node finds no lock and no writer when it releases them.
         self._guarded: set[str] = set()
         #: A node has kept such an address. Another run has to tell the other nodes.
@@ -128,6 +127,7 @@ class TakeoverRun:
         if decision is None:
             return
         self._reasons.record_plan(decision.plan)
+        self._reasons.record_waits(decision.waits)
         self._failback.report(decision.plan.waiting())
         if decision.survey.is_idle:
             return
@@ -177,29 +177,15 @@ class TakeoverRun:
             if self._verify_only and not survey.needs_repair:
                 self.was_unnecessary = True
                 return None
-            survey = self._restrict_to_better(survey, flags)
+            destinations = Destinations(state, self._comparison, self._carrier_wait, self.troubles, flags)
+            survey = destinations.restrict(survey)
             plan = await self._slicer.run(allocate(survey.addresses, self._rules(rebalance, homes, flags)))
             plan = await self._postpone_failback(survey, plan, nodes)
             if not self._check_continue():
                 return None
             if is_last or not self._has_new_requests():
-                return _Decision(nodes, answers, survey, plan)
+                return _Decision(nodes, answers, survey, plan, destinations.waits)
         raise AssertionError("the last survey always ends the loop")
-
-    def _restrict_to_better(self, survey: Survey, flags: Mapping[int, NodeFlag]) -> Survey:
-        """Let an address that could stay on its node leave only for one that is shown to be better."""
-        if not self._state.action_policy.allows(actions.MOVE_FOR_HEALTH):
-            survey = survey.pinned()
-
-        cut_off = [
-            each for each in survey.leaving(self._without_carrier) if each.pnn not in each.available_on
-        ]
-        staying = self._carrier_wait.select_waiting(cut_off) + survey.leaving(self.suspended)
-        survey = survey.restricted_to({each.ip: frozenset() for each in staying})
-
-        self._comparison.distrust_last_checks(self._without_carrier)
-        unhealthy = {pnn for pnn, node_flags in flags.items() if node_flags == NodeFlag.UNHEALTHY}
-        return survey.restricted_to(self._comparison.targets(survey.leaving(unhealthy)))
 
     async def _postpone_failback(
         self, survey: Survey, plan: AllocationPlan, nodes: list[int]
@@ -269,8 +255,7 @@ class TakeoverRun:
             for pnn in nodes
         ]
         answers = []
-        self.suspended.clear()
-        self._without_carrier.clear()
+        self.troubles = Troubles()
         for pnn, known, available in pending:
             lists = [self._decode_ips(pnn, await each) for each in (known, available)]
             await self._slicer.spend(sum(DECODE_COST * len(each.ips) for each in lists if each is not None))
@@ -299,14 +284,15 @@ class TakeoverRun:
         if reply.error == IN_RECOVERY:
             if not held or pnn not in state.record_holders():
                 return answer
-            self.suspended.add(pnn)
+            self.troubles.suspended.add(pnn)
             return replace(answer, fallback=held)
         fallback = self._decode_ips(pnn, reply, Control.GET_FALLBACK_IPS)
         if fallback is None:
             return None
         await self._slicer.spend(DECODE_COST * len(fallback.ips))
         if held and (not is_unhealthy or await self._has_interface_down(pnn)):
-            self._without_carrier.add(pnn)
+            self.troubles.without_carrier.add(pnn)
+            await self._find_unreachable(pnn, held)
         return replace(answer, fallback=fallback.ips)
 
     async def _has_interface_down(self, pnn: int) -> bool:
@@ -316,6 +302,17 @@ class TakeoverRun:
             return not all(each.link_state for each in IfaceList.unpack(reply.data).ifaces)
         except ProtocolError:
             return False
+
+    async def _find_unreachable(self, pnn: int, held: Iterable[PublicIp]) -> None:
+        pending = []
+        for ip in held:
+            pending.append(self._call(pnn, Control.GET_PUBLIC_IP_INFO, ip.address.pack()))
+            await self._slicer.spend(REQUEST_COST)
+        for promise in pending:
+            with suppress(ProtocolError):
+                info = PublicIpInfo.unpack((await promise).data)
+                if not any(each.link_state for each in info.ifaces):
+                    self.troubles.unreachable.add(info.ip.address.host)
 
     def _decode_ips(
         self, pnn: int, reply: ControlReply, opcode: Control = Control.GET_PUBLIC_IPS

@@ -240,6 +240,7 @@ class Takeovers:
             self._reset_as_follower()
             return
         self._check_flags()
+        self._comparison.follow_faults()
         self._reenable_if_due()
         if self._moving is not None or self._retry_s is not None:
             return
@@ -377,7 +378,7 @@ class Takeovers:
             self._blame_culprit(run)
         else:
             self._failed_runs = 0
-            if run.suspended and not self.is_scheduled:
+            if run.troubles.suspended and not self.is_scheduled:
                 self._retry_s = state.now_s + self._retry_delay_s()
         self._send_replies(requests, _EAGAIN if run.failures else state.pnn)
 

@@ -25,6 +25,7 @@ from ctdbpy.wire.profiles import (
     GUARDED_FAILBACK,
     HEALTH_CHECKS,
     HISTORIES,
+    NAMED_FAULTS,
     PERSISTENT_HANDLES,
     PLANNED_CHANGES,
     SHARE_PURPOSES,
@@ -33,6 +34,7 @@ from ctdbpy.wire.profiles import (
     VERIFIED_COPIES,
     Profile,
     Profiles,
+    join_names,
 )
 from ctdbpy.wire.srvids import SRVID_PROFILES
 
@@ -66,6 +68,7 @@ FEATURES: Final = (
     DIRECTORY_REBUILD,
     TWO_PASS_VACUUM,
     CONFIRMED_COPIES,
+    NAMED_FAULTS,
 )
 
 
@@ -82,6 +85,8 @@ def own_profile(state: State) -> Profile:
         "file": state.file_digest,
         "storage_cost": state.storage.delay_reason,
         "parts": state.parts.text,
+        "failed": join_names(state.faults.failed),
+        "hung": join_names(state.faults.hung),
         "paused": "yes" if state.is_cluster_paused else "",
         "arbiter": _arbiter_field(state),
     }
@@ -151,6 +156,7 @@ class NodeProfiles:
             *(state.data_status, state.storage.addresses, state.storage.delay_reason, state.file_digest),
             state.storage.mounts,
             state.parts.text,
+            state.faults,
             state.is_cluster_paused,
             _arbiter_field(state),
         )

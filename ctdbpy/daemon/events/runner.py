@@ -14,7 +14,7 @@ import os
 import sys
 from collections import deque
 from collections.abc import Callable, Coroutine, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, Final
 
@@ -22,6 +22,7 @@ import ctdbpy
 from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition, Level
 from ctdbpy.config.parsing.loglevels import LOG_LEVELS
+from ctdbpy.core.inputs import ScriptVerdicts
 from ctdbpy.daemon.events import output_levels, storage_lost
 from ctdbpy.daemon.events.script_starts import STARTUP, StartupTracker, merge_result
 from ctdbpy.errors import HostError
@@ -31,6 +32,7 @@ from ctdbpy.host.process.agent_calls import working_groups
 from ctdbpy.host.process.children import Child, Children
 from ctdbpy.host.script_files import Script, enable_script, list_scripts
 from ctdbpy.host.scripts import ScriptResult, ScriptsRun, output_tail
+from ctdbpy.policy.comparison import Faults
 from ctdbpy.wire.script_reports import CONDITIONS_VARIABLE
 
 log = logging.getLogger("ctdbpy.daemon")
@@ -65,6 +67,8 @@ class EventRequest:
     running event instead of being refused, and is not cancelled before it has started the new scripts.
     on_hang: called each second while a script hangs, with a report.
     on_busy: called at intervals while a script runs on a CPU, or waits for one.
+    known: the event goes on beyond these faults of its scripts.
+    on_waiting: called when the event waits only for scripts that are known to hang.
     """
 
     event: str
@@ -75,6 +79,8 @@ class EventRequest:
     queue_if_busy: bool = False
     on_hang: Callable[[Condition], None] | None = None
     on_busy: Callable[[], None] = lambda: None
+    known: Faults = field(default_factory=Faults)
+    on_waiting: Callable[[ScriptVerdicts], None] = lambda _verdicts: None
 
 
 @dataclass(frozen=True, slots=True)
@@ -94,6 +100,7 @@ class EventOutcome:
     is_empty: bool = False
     has_nfs: bool = False
     conditions: tuple[Condition, ...] = ()
+    verdicts: ScriptVerdicts = field(default_factory=ScriptVerdicts)
 
 
 @dataclass(frozen=True, slots=True)
@@ -299,6 +306,9 @@ class EventRunner:
                 timeout_s=request.timeout_s,
                 continue_on_error=request.continue_on_error
                 or request.event in (storage_lost.EVENT, *_OPT_IN_EVENTS),
+                may_fail=request.known.failed,
+                may_hang=request.known.hung,
+                on_waiting=lambda: request.on_waiting(_verdicts(request, scripts, scripts_run)),
             )
             if request.event == storage_lost.EVENT:
                 await asyncio.to_thread(storage_lost.correct_results, scripts, scripts_run.results)
@@ -316,7 +326,8 @@ class EventRunner:
                 outcome = EventOutcome(0, is_empty=not ran, conditions=(*component.starts.warnings, *reports))
             elif outcome.status == 0 and request.event == OUT_OF_SERVICE and ran:
                 outcome = EventOutcome(0, conditions=(codes.NODE_STARTING(),))
-            outcome = replace(outcome, has_nfs=any("nfs" in name for name in ran))
+            verdicts = _verdicts(request, scripts, scripts_run)
+            outcome = replace(outcome, has_nfs=any("nfs" in name for name in ran), verdicts=verdicts)
         finally:
             if watch is not None:
                 watch.cancel()
@@ -475,10 +486,23 @@ async def _report_hangs(request: EventRequest, scripts_run: ScriptsRun) -> None:
                 is_logged = True
 
 
+def _verdicts(request: EventRequest, scripts: tuple[Script, ...], scripts_run: ScriptsRun) -> ScriptVerdicts:
+    results = scripts_run.results
+    hung = frozenset(each.name for each in results if each.result == -errno.ETIMEDOUT)
+    failed = frozenset(each.name for each in results if each.has_failed) - hung
+    pending = frozenset(each.name for each in scripts if each.is_enabled) - {each.name for each in results}
+    failing_s = sum(each.end_s - each.begin_s for each in results if each.name in request.known.failed)
+    return ScriptVerdicts(failed, hung, pending, known_s=failing_s + scripts_run.idle_s)
+
+
 def _outcome(request: EventRequest, summary: int, results: list[ScriptResult]) -> EventOutcome:
     if summary == 0:
         return EventOutcome(0)
     failed = [result for result in results if result.has_failed]
+    if request.known:
+        # A failure counts before a timeout, and a new one before a known one.
+        failed.sort(key=lambda each: (each.result == -errno.ETIMEDOUT, each.name in request.known.failed))
+        summary = failed[0].result
     text = f"event '{request.event}': " + "; ".join(str(result) for result in failed)
     cause = failed[0].last
     is_retry = cause is not None and cause.level is Level.OK

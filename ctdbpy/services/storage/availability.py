@@ -1,8 +1,9 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """Which shares, exports and LUNs a node cannot serve, and whether another node serves more.
 
-A node that lacks some stays healthy, because its other clients work. It fails its check only when a healthy
-peer has for some time served all that this node does, and more. A node that lacks nothing asks no peer.
+A node that lacks some stays healthy, because its other clients work. It fails its check only when a peer has
+for some time served all that this node does, and more. That peer is healthy, or fails only checks that this
+node fails, too. A node that lacks nothing asks no peer.
 
 Source: docs/decisions/027.
 """
@@ -11,7 +12,7 @@ from __future__ import annotations
 
 import os
 import time
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Final
@@ -31,6 +32,8 @@ from ctdbpy.services.runtime.script_database import Topic
 from ctdbpy.services.runtime.state import Lifetime, Marker, StateFile
 from ctdbpy.services.storage import mount_watcher, space
 from ctdbpy.wire.constants import NodeFlag
+from ctdbpy.wire.profiles import Profile
+from ctdbpy.wire.structures import NodeEntry
 
 #: The same peers have to be better for so long. An administrator unmounts on one node after the other.
 DELAY_S: Final = actions.UNHEALTHY_FOR_SHARE.delay_s
@@ -122,6 +125,13 @@ def on_mounts_changed(
     standing, _ = _compare(event, service, faults)
     if standing.is_due != was_due:
         supervisor.request_check(event)
+
+
+def raise_if_due(event: ScriptEvent, service: str) -> None:
+    """For a check that waits for one share: raise ServiceError if addresses should leave for another."""
+    unmounted = _UNMOUNTED.of(service).read(event)
+    if unmounted and _read_standing(event, service).is_due:
+        raise ServiceError(unmounted[min(unmounted)].reason)
 
 
 def has_better_peer(event: ScriptEvent) -> bool:
@@ -281,6 +291,7 @@ def _survey(
         serves_nothing = all(_is_local(_path_of(each)) for each in _own_probes(event) - own_failed)
         ignored = NodeFlag.UNHEALTHY if serves_nothing else NodeFlag(0)
         rivals = [each.pnn for each in nodes if not each.flags & ~ignored and each.pnn != connection.pnn]
+        rivals += _sharing_our_faults(nodes, profiles, connection.pnn, service, besides=rivals)
         peers = _ask(
             connection, [pnn for pnn in rivals if pnn in profiles], _failed_probes({service: faults})
         )
@@ -293,6 +304,22 @@ def _survey(
         for pnn in published:
             peers[pnn] = doubtful.union(by_pnn.get(pnn, ()))
         return peers, DELAY_MAX_S
+
+
+def _sharing_our_faults(
+    nodes: Iterable[NodeEntry], profiles: Mapping[int, Profile], pnn: int, service: str, *, besides: list[int]
+) -> list[int]:
+    """The nodes that are unhealthy only for scripts that fail here, too, and not for that of this service."""
+    if pnn not in profiles:
+        return []
+    shared = profiles[pnn].faults.failed - {mount_watcher.SCRIPTS[service]}
+    found = []
+    for node in nodes:
+        if node.flags == NodeFlag.UNHEALTHY and node.pnn in profiles and node.pnn not in (pnn, *besides):
+            faults = profiles[node.pnn].faults
+            if faults and faults.failed <= shared:
+                found.append(node.pnn)
+    return found
 
 
 def _ask(connection: Connection, pnns: list[int], probes: set[str]) -> dict[int, set[str] | None]:

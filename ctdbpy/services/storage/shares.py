@@ -85,7 +85,12 @@ def check(
 
     all_shares = file_server.shares()
     shares, turn = share_probes.choose(event, file_server, all_shares)
-    probes = share_probes.run(event, file_server, shares, check_alive, after_s=after_s)
+
+    def check_others() -> None:
+        check_alive()
+        availability.raise_if_due(event, file_server.service)
+
+    probes = share_probes.run(event, file_server, shares, check_others, after_s=after_s)
 
     findings = _evaluate(event, file_server, shares, probes)
     _evaluate_read_only(event, file_server, findings)

@@ -22,6 +22,7 @@ from ctdbpy.core.events.script_reports import ScriptReports
 from ctdbpy.core.inputs import EventEnded, MonitorDelayed, ShutdownRequested
 from ctdbpy.core.model.parts import Part
 from ctdbpy.errors import CheckError
+from ctdbpy.policy.comparison import Faults
 from ctdbpy.services.runtime.checks import tolerate_check_errors
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.wire.codecs import U32
@@ -336,7 +337,7 @@ def test_a_check_counts_against_its_node_if_the_host_stops_it_twice(number, repo
     state, found = Harness().node.state, []
     script_reports = ScriptReports(state)
     for conditions in (event.conditions, event.conditions, ()):
-        script_reports.on_result(EventResult(0, conditions=tuple(conditions)))
+        script_reports.on_result(EventResult(0, conditions=tuple(conditions)), Faults())
         probes = state.parts.probes
         found.append("unknown" if Part.CHECK not in probes else "fails" if probes[Part.CHECK] else "works")
     assert found == [*reports, "works"]

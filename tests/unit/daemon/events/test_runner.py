@@ -27,6 +27,7 @@ from ctdbpy.daemon.events.runner import (
 from ctdbpy.daemon.loop.tasks import Tasks
 from ctdbpy.host.process.children import Children
 from ctdbpy.host.process.descriptions import is_running
+from ctdbpy.policy.comparison import Faults
 from ctdbpy.wire import events as wire
 from ctdbpy.wire.constants import RunState
 from ctdbpy.wire.controls import Control
@@ -122,6 +123,43 @@ def test_an_event_without_scripts_succeeds(tmp_path: Path) -> None:
     async def body(place: Place) -> None:
         assert await place.run("monitor") == EventOutcome(0, is_empty=True)
         assert place.runner.last_run("legacy", "monitor") == LastEventRun(0, ())
+
+    at(tmp_path, body)
+
+
+def test_a_check_goes_on_beyond_a_known_failure_and_ends_at_a_new_one(tmp_path):
+    for name, text in (("10.known", "false"), ("20.good", ""), ("30.new", "false"), ("40.last", "")):
+        script(tmp_path, f"{name}.script", text)
+
+    async def body(place):
+        plain = await place.run("monitor")
+        assert (plain.verdicts.failed, len(plain.verdicts.pending)) == ({"10.known"}, 3)
+        outcome = await place.run("monitor", known=Faults(failed=plain.verdicts.failed))
+        assert (outcome.verdicts.failed, outcome.verdicts.pending) == ({"10.known", "30.new"}, {"40.last"})
+        assert outcome.conditions[0].fact("script") == "30.new"
+
+    at(tmp_path, body)
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("later", ["true", "false"])
+def test_later_scripts_run_beside_one_that_is_known_to_hang(tmp_path, later):
+    gate = fifo(tmp_path / "gate")
+    script(tmp_path, "10.hangs.script", f"read line <{gate}")
+    script(tmp_path, "20.later.script", later)
+
+    async def body(place):
+        waited_for = []
+
+        def end_hang(verdicts):
+            waited_for.extend(verdicts.pending)
+            gate.write_text("\n")
+
+        outcome = await place.run("monitor", known=Faults(hung=frozenset({"10.hangs"})), on_waiting=end_hang)
+        if later == "true":
+            assert (outcome.status, waited_for, outcome.verdicts.pending) == (0, ["10.hangs"], set())
+        else:
+            assert (outcome.verdicts.failed, outcome.verdicts.pending) == ({"20.later"}, {"10.hangs"})
 
     at(tmp_path, body)
 

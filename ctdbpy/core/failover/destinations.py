@@ -1,0 +1,143 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Where the addresses of a node in trouble may go, and what they wait for if they stay.
+
+An address that could stay leaves only for a better node. That node need not be faultless.
+
+Source: docs/internals/allocation.md, "An address moves only to a better node".
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field, replace
+from functools import cache
+
+from ctdbpy.core.failover.allocation import AddressState
+from ctdbpy.core.failover.carrier_wait import CarrierWait
+from ctdbpy.core.failover.health_comparison import HealthComparison
+from ctdbpy.core.failover.moves import Survey
+from ctdbpy.core.quorum import format_ranges
+from ctdbpy.core.state import State
+from ctdbpy.policy import actions
+from ctdbpy.wire.constants import NodeFlag
+
+
+@dataclass(slots=True)
+class Troubles:
+    """What a survey has found out about the nodes that have addresses.
+
+    suspended: They keep their addresses: such a node resumes with them, or drops them itself.
+    without_carrier: They may be worse than the others only for a lost carrier.
+    unreachable: The addresses of these nodes whose interfaces are all down.
+    """
+
+    suspended: set[int] = field(default_factory=set)
+    without_carrier: set[int] = field(default_factory=set)
+    unreachable: set[str] = field(default_factory=set)
+
+
+@dataclass(eq=False, repr=False)
+class Destinations:
+    """Narrows one survey down to the moves that help clients. `flags` are those that it was made with."""
+
+    _state: State
+    _comparison: HealthComparison
+    _carrier_wait: CarrierWait
+    _troubles: Troubles
+    _flags: Mapping[int, NodeFlag]
+
+    def __post_init__(self) -> None:
+        #: By address: what it waits for, if it stays on a node in trouble.
+        self.waits: dict[str, str] = {}
+        self._chosen: dict[str, frozenset[int]] = {}
+        # Most addresses have the same nodes, and there may be thousands.
+        self._best = cache(self._select_best)
+        self._seems_better = cache(self._comparison.seems_better)
+
+    def restrict(self, survey: Survey) -> Survey:
+        """The same survey, in which each address is available only on the nodes that it may go to."""
+        self._chosen = {each.ip: self._best(each.available_on) for each in survey.addresses}
+        troubled = [each for each in survey.addresses if each.may_stay and each.pnn not in each.available_on]
+        leaving = [
+            self._with_candidates(each, survey.fallback.get(each.ip, frozenset())) for each in troubled
+        ]
+        for each in leaving:
+            self._chosen[each.ip] = self._best(each.available_on)
+
+        leaving = self._hold_back(leaving)
+        self._comparison.distrust_last_checks(self._troubles.without_carrier)
+        self._compare([each for each in leaving if self._needs_comparison(each)])
+
+        survey = survey.with_available(self._chosen)
+        return survey.pinned() if self._is_paused else survey
+
+    @property
+    def _is_paused(self) -> bool:
+        return not self._state.action_policy.allows(actions.MOVE_FOR_HEALTH)
+
+    def _needs_comparison(self, address: AddressState) -> bool:
+        """Any node that clients can reach is better than one that they cannot."""
+        is_unhealthy = address.pnn is not None and self._flags[address.pnn] == NodeFlag.UNHEALTHY
+        return is_unhealthy and address.ip not in self._troubles.unreachable
+
+    def _with_candidates(self, address: AddressState, fallback: frozenset[int]) -> AddressState:
+        """The address with all nodes that may be better than its own, whatever their flags."""
+        holder = address.pnn
+        assert holder is not None
+        nodes = address.available_on | (fallback - {holder})
+        if address.ip in self._troubles.unreachable:
+            return replace(address, available_on=nodes)
+        if self._needs_comparison(address):
+            return replace(
+                address, available_on=frozenset(each for each in nodes if self._seems_better(each, holder))
+            )
+        return address
+
+    def _select_best(self, pnns: frozenset[int]) -> frozenset[int]:
+        """The healthy ones of these nodes. Without any, those than which no other has fewer faults."""
+        healthy = frozenset(pnn for pnn in pnns if not self._flags[pnn])
+        return healthy or frozenset(
+            pnn for pnn in pnns if not any(self._seems_better(other, pnn) for other in pnns - {pnn})
+        )
+
+    def _hold_back(self, addresses: list[AddressState]) -> list[AddressState]:
+        """Keep the addresses that have nowhere to go, or that have to wait. Returns the others."""
+        leaving = []
+        for address in addresses:
+            if obstacle := self._find_obstacle(address):
+                self._keep(address, obstacle)
+            else:
+                leaving.append(address)
+
+        cut_off = [each for each in leaving if each.pnn in self._troubles.without_carrier]
+        delay_s = self._state.action_policy.delay_s(actions.MOVE_FOR_CARRIER)
+        for address in self._carrier_wait.select_waiting(cut_off):
+            self._keep(
+                address, f"node {address.pnn} to get its link back, for {delay_s:g} s (PauseTolerance)"
+            )
+        return [each for each in leaving if each.ip not in self.waits]
+
+    def _find_obstacle(self, address: AddressState) -> str:
+        if address.pnn in self._troubles.suspended:
+            return f"node {address.pnn}, which is suspended, to serve again or to drop it"
+        if self._is_paused:
+            return "the end of the cluster's pause"
+        if address.available_on:
+            return ""
+        if self._needs_comparison(address):
+            return f"a node that has fewer faults than node {address.pnn}, which is unhealthy"
+        return f"a node that can serve it, since node {address.pnn} cannot"
+
+    def _compare(self, addresses: list[AddressState]) -> None:
+        better = self._comparison.targets(addresses)
+        for address in addresses:
+            self._chosen[address.ip] = self._best(better[address.ip])
+            if not better[address.ip]:
+                nodes = format_ranges(sorted(address.available_on))
+                self._keep(
+                    address, f"a new check to show that node {nodes} is better than node {address.pnn}"
+                )
+
+    def _keep(self, address: AddressState, awaited: str) -> None:
+        self._chosen[address.ip] = frozenset()
+        self.waits[address.ip] = awaited
