@@ -15,6 +15,7 @@ from typing import Any, Final
 
 from ctdbpy.sim import runs, scenarios
 from ctdbpy.sim.faults.bad_nodes import KINDS
+from ctdbpy.sim.machine.services import STANDING_FAULTS
 
 #: At most this many failures are printed in full.
 SHOWN_MAX: Final = 10
@@ -52,6 +53,12 @@ def main() -> int:
     )
     parser.add_argument(
         "--bad", default="", choices=KINDS, help="the only fault: one node is bad in this way"
+    )
+    parser.add_argument(
+        "--standing",
+        default="",
+        choices=STANDING_FAULTS,
+        help="a fault of all nodes, beside which one node has to fail over; needs --addresses",
     )
     parser.add_argument(
         "--remote", type=int, default=0, help="nodes at another site, the last ones (default 0)"

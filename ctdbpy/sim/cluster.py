@@ -9,12 +9,16 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import cached_property
+from random import Random
 from typing import Final
 
 from ctdbpy.core.state import Quorum
 from ctdbpy.sim.faults.bad_nodes import BadNode
 from ctdbpy.sim.faults.injector import FaultInjector
+from ctdbpy.sim.faults.standing import TwoFaults
+from ctdbpy.sim.machine.monitor import SERVICE
 from ctdbpy.sim.machine.node import SimNode
+from ctdbpy.sim.machine.services import STANDING_FAULTS
 from ctdbpy.sim.testbed import Testbed
 from ctdbpy.wire.constants import RunState
 
@@ -26,6 +30,8 @@ SAMPLE_S: Final = 0.02
 CONVERGE_TIMEOUT_S: Final = 90.0
 #: The same with a node that has another cluster lock. Nodes compare their locks every 10 s.
 WRONG_LOCK_TIMEOUT_S: Final = 30.0
+#: Of the runs with a standing fault, the share in which it also stands during all other faults.
+STANDS_THROUGHOUT_SHARE: Final = 0.4
 
 
 class SimCluster(Testbed):
@@ -53,10 +59,18 @@ class SimCluster(Testbed):
         if self.has_second_path and not (self.has_odd_locks or self._is_nesting or self.network.remote):
             self.world.run(1.0)  # The leader may have yet to announce the end of the last recovery.
             self._one_path.expect(self.only_faults)
+        if self._does_fault_stand_throughout():
+            self.services.begin_standing(self.standing_fault)
         for _ in range(faults):
             self.world.run_to_fault(self.faults.duration_s(0.05, 1.5))
             self.start_clients()
             self.faults.inject_one()
+
+    def _does_fault_stand_throughout(self) -> bool:
+        # Within the service's script, a node that waits for a shared fault looks better than one that fails.
+        if not self.standing_fault or STANDING_FAULTS[self.standing_fault][0] == SERVICE:
+            return False
+        return Random(f"throughout {self.world.seed}").random() < STANDS_THROUGHOUT_SHARE
 
     def run_with_bad_node(self, kind: str) -> None:
         """Let one node be bad in one way (`bad_nodes.KINDS`) while clients work."""
@@ -72,6 +86,7 @@ class SimCluster(Testbed):
         """Repair everything. The cluster must converge, and every acknowledged change must be there."""
         self.world.log("peace")
         self._recovery_callbacks.clear()
+        self.services.end_standing()
         self.faults.heal()
         # Wait until the last fault has taken effect, and until pauses are over.
         self.world.run(1.0)
@@ -102,6 +117,8 @@ class SimCluster(Testbed):
             self.converge()
         for checker in self.checkers:
             checker.check_final_state()
+        if self.standing_fault:
+            TwoFaults(self, self.converge).compare()
 
     def _converge_with_wrong_lock(self, change: Callable[[SimNode], None]) -> None:
         """Give one node another lock.

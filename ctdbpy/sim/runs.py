@@ -10,6 +10,7 @@ from random import Random
 from typing import Any, Final
 
 from ctdbpy.sim.cluster import SimCluster
+from ctdbpy.sim.machine.services import STANDING_FAULTS
 from ctdbpy.wire.tunables import Tunables
 
 #: (number of nodes, weight) of the clusters. Most are small: these find nearly all bugs.
@@ -76,6 +77,8 @@ class RunSpec:
     arbiter: bool = False
     second_path: bool = False
     parts: bool = False
+    #: A fault of all nodes (`STANDING_FAULTS`), beside which one node has to fail over.
+    standing: str = ""
     pause_tolerance_s: int = 0
 
     @property
@@ -85,12 +88,13 @@ class RunSpec:
         chosen = f"--seed {self.seed} --nodes {self.nodes} --faults {self.faults}{only}"
         addresses = f" --addresses {self.addresses}" if self.addresses else ""
         bad = f" --bad {self.bad}" if self.bad else ""
+        standing = f" --standing {self.standing}" if self.standing else ""
         fencing = f" --{'' if self.fencing else 'no-'}fencing"
         remote = f" --remote {self.remote}" if self.remote else ""
         odd_locks = f" --{'' if self.odd_locks else 'no-'}odd-locks"
         switches = "".join(f" --{name.replace('_', '-')}" for name in _SWITCHES if getattr(self, name))
         tolerance = f" --pause-tolerance {self.pause_tolerance_s}" if self.pause_tolerance_s else ""
-        kinds = f"{fencing}{odd_locks}{bad}{remote}{switches}{tolerance}"
+        kinds = f"{fencing}{odd_locks}{bad}{standing}{remote}{switches}{tolerance}"
         return f"python -m ctdbpy.sim {chosen}{addresses}{kinds} --trace"
 
 
@@ -173,6 +177,7 @@ def mixed_spec(seed: int, faults: int = FAULTS, *, arbiter: bool = False) -> Run
         arbiter=arbiter,
         second_path=Random(f"second path {seed}").random() < SECOND_PATH_SHARE,
         parts=Random(f"parts {seed}").random() < PARTS_SHARE,
+        standing=Random(f"standing {seed}").choice(sorted(STANDING_FAULTS)),
         pause_tolerance_s=tolerance_s_of(seed),
     )
 

@@ -13,6 +13,7 @@ from ctdbpy.sim.checkers import database_histories, invariants
 from ctdbpy.sim.checkers.arbiter import OneVote
 from ctdbpy.sim.checkers.connections import NoHealthyClientCutOff
 from ctdbpy.sim.checkers.drains import DrainKeepsRecords
+from ctdbpy.sim.checkers.failover import SameFailover
 from ctdbpy.sim.checkers.fencing import (
     DiskOutageKeepsAddresses,
     FencedFirst,
@@ -116,6 +117,7 @@ class Testbed:
         arbiter: bool = False,
         second_path: bool = False,
         parts: bool = False,
+        standing: str = "",
         pause_tolerance_s: int = 0,
     ) -> None:
         """Create the machines, without starting them.
@@ -142,6 +144,7 @@ class Testbed:
             arbiter: The files name an arbiter. It votes while the main site has two nodes.
             second_path: The nodes of a site have a second network.
             parts: Nodes probe their parts, and one that is clearly worse is left out.
+            standing: A fault of all nodes, beside which one node has to fail over (`STANDING_FAULTS`).
             pause_tolerance_s: The tunable PauseTolerance. With one, the "off" of fence devices is trusted.
         """
         self.world = World(seed, slow_when_idle=everyday)
@@ -150,6 +153,7 @@ class Testbed:
         self.paths = SecondPaths(self.world, self.network)
         self.has_second_path = second_path
         self.probes_parts = parts
+        self.standing_fault = standing
         self.lock = SimClusterLock(self.world)
         self.lock.is_used_with_majority = self.has_odd_locks = odd_locks
         self.quorum = quorum or (Quorum.LOCK if nodes - remote + arbiter < 3 else Quorum.MAJORITY)
@@ -201,6 +205,7 @@ class Testbed:
         self._no_lost_writes = invariants.NoLostWrites(self.history)
         self._reads = LinearizableReads(self.history, self._no_lost_writes)
         self._one_path = OnePathSuffices(self.history)
+        self.same_failover = SameFailover(self.history)
         durable = invariants.DurableTransactions(self.history)
         self.checkers: tuple[Checker, ...] = (
             OneLmaster(self.history),
@@ -232,6 +237,7 @@ class Testbed:
             self.no_lost_pushes,
             self.exact_opens,
             self._drains,
+            self.same_failover,
             invariants.ClientsAnswered(self.history, self._clients),
             NoHealthyClientCutOff(self.history, self.services, {each.address for each in self._public}),
         )
@@ -343,6 +349,7 @@ class Testbed:
         node.on_addresses = partial(self._broadcast(Checker.on_addresses_changed), node)
         node.on_removal = self._broadcast(Checker.on_address_removal)
         node.check_service = self.services.check
+        node.cancel_check = self.services.cancel_check
         node.on_exit_report = lambda other: self._broadcast(Checker.on_exit_report)(node, self.nodes[other])
         node.on_boot = self._on_boot
         node.on_end = self.node_gone

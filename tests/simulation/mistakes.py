@@ -10,6 +10,8 @@ import pytest
 
 from ctdbpy.core.components import Components
 from ctdbpy.core.effects import JobKind, StartJob, UpdateGuard
+from ctdbpy.core.events import script_faults
+from ctdbpy.core.failover import health_comparison
 from ctdbpy.core.failover import takeover_run as run_of_addresses
 from ctdbpy.core.failover.addresses import LocalAddresses
 from ctdbpy.core.failover.allocation.tables import Assignment
@@ -48,6 +50,7 @@ from ctdbpy.core.recovery.rebuild import Rebuild
 from ctdbpy.core.recovery.run import Recovery
 from ctdbpy.core.state import Client as CoreClient
 from ctdbpy.core.state import Database, State
+from ctdbpy.policy.comparison import Faults
 from ctdbpy.sim.faults import intruders
 from ctdbpy.sim.machine.addresses import SimAddresses
 from ctdbpy.sim.machine.guards import SimGuard
@@ -294,8 +297,10 @@ def addresses_are_never_taken(patch: pytest.MonkeyPatch) -> None:
 def _one_step_is_not_checked(patch: pytest.MonkeyPatch, skipped: CheckResult) -> None:
     right = HealthComparison._check_until
 
-    async def ask(self: HealthComparison, pnns: frozenset[int], expected: tuple[CheckResult, ...]) -> object:
-        return dict.fromkeys(pnns, skipped) if skipped in expected else await right(self, pnns, expected)
+    async def ask(self, pnns, is_expected, presumed, faulty):
+        if presumed is skipped:
+            return dict.fromkeys(pnns, health_comparison._Checked(skipped))
+        return await right(self, pnns, is_expected, presumed, faulty)
 
     patch.setattr(HealthComparison, "_check_until", ask)
 
@@ -306,6 +311,14 @@ def an_old_good_result_counts(patch: pytest.MonkeyPatch) -> None:
 
 def an_old_bad_result_counts(patch: pytest.MonkeyPatch) -> None:
     _one_step_is_not_checked(patch, CheckResult.BAD)
+
+
+def only_a_faultless_node_is_better(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(Faults, "are_fewer_than", lambda _self, _other: False)
+
+
+def a_check_ends_at_a_known_fault(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(script_faults, "is_every_node_faulty", lambda _state: False)
 
 
 def unhealthy_nodes_keep_no_address(patch: pytest.MonkeyPatch) -> None:

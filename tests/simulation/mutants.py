@@ -66,6 +66,7 @@ class Mutant:
     opens: bool = False
     arbiter: bool = False
     second_path: bool = False
+    standing: str = ""
     pause_tolerance_s: int = 0
 
     def apply(self, patch: pytest.MonkeyPatch) -> None:
@@ -114,6 +115,7 @@ def hunt(mutant: Mutant) -> Verdict:
                     opens=mutant.opens,
                     arbiter=mutant.arbiter,
                     second_path=mutant.second_path,
+                    standing=mutant.standing,
                     pause_tolerance_s=mutant.pause_tolerance_s,
                 )
             except Violation as violation:
@@ -297,6 +299,20 @@ TABLE: tuple[Mutant, ...] = (
             mistakes.an_old_good_result_counts,
             mistakes.an_old_bad_result_counts,
             mistakes.unhealthy_nodes_keep_no_address,
+        )
+    ),
+    *(
+        Mutant(
+            patch.__name__.replace("_", " "),
+            patch,
+            ("SameFailover",),
+            ("revive",),
+            addresses=6,
+            standing=standing,
+        )
+        for patch, standing in (
+            (mistakes.only_a_faultless_node_is_better, "hangs_late"),
+            (mistakes.a_check_ends_at_a_known_fault, "fails_early"),
         )
     ),
     Mutant(

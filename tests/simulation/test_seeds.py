@@ -258,7 +258,13 @@ def test_clusters_of_all_kinds_survive_everyday_troubles(share: slice) -> None:
 @pytest.mark.parametrize("seed", FOUND_MIXED)
 def test_mixed_runs_that_found_a_mistake_pass(seed: int) -> None:
     _replay(
-        replace(runs.mixed_spec(seed, CAMPAIGN_FAULTS), pause_tolerance_s=0, second_path=False, parts=False)
+        replace(
+            runs.mixed_spec(seed, CAMPAIGN_FAULTS),
+            pause_tolerance_s=0,
+            second_path=False,
+            parts=False,
+            standing="",
+        )
     )
 
 

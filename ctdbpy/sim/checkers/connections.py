@@ -61,11 +61,7 @@ class NoHealthyClientCutOff(Checker):
         recent = [self._present, *(each for until_s, each in self._recent if until_s >= since_s)]
         if any(sum(address in carried for carried in each.values()) > 1 for each in recent):
             return True
-        worse_s = services.last_degraded_s(node.pnn)
-        if worse_s is not None and worse_s >= since_s:
-            return True
-        peers = [each for each in self.history.nodes if each is not node]
-        if node.part_failed_s >= since_s and any(each.parts_worked_s >= since_s for each in peers):
+        if self._is_worse(node, since_s):
             return True
         failed_s = services.failed_s.get(node.pnn, 0.0)
         if any(max(failed_s, since_s) <= end_s <= failed_s + UNSEEN_S for end_s in services.ends_s):
@@ -76,8 +72,16 @@ class NoHealthyClientCutOff(Checker):
         if leader.node.state.tunables.ip_alloc_algorithm == Algorithm.DETERMINISTIC:
             return True
         others = [each.pnn for each in self.history.nodes if each.is_up and each is not node]
-        # The same run may give this node the addresses that no node answers for.
-        answered = (each.host.reachable for each in self.history.nodes)
+        # The same run may give this node the addresses that no sound node answers for.
+        answered = (each.host.reachable for each in self.history.nodes if not self._is_worse(each, since_s))
         unserved = {each.address for each in node.public_addresses}.difference(node.host.assigned, *answered)
         most = max(len(each.get(node.pnn, ())) for each in recent) + len(unserved)
         return most > 1 and any(len(each.get(pnn, ())) < most for each in recent for pnn in others)
+
+    def _is_worse(self, node: SimNode, since_s: float) -> bool:
+        """Whether a node's service or a part of it has been worse than another node's since then."""
+        worse_s = self._services.last_degraded_s(node.pnn)
+        if worse_s is not None and worse_s >= since_s:
+            return True
+        peers = [each for each in self.history.nodes if each is not node]
+        return node.part_failed_s >= since_s and any(each.parts_worked_s >= since_s for each in peers)

@@ -57,6 +57,7 @@ class SimAddresses:
         self._wake_s: float | None = None
         self._is_notify_scheduled = False
         self._grace_until_s: float | None = None
+        self.has_carrier = True
 
     @property
     def reachable(self) -> frozenset[str]:
@@ -67,6 +68,11 @@ class SimAddresses:
     def in_use(self) -> frozenset[str]:
         """The addresses on the interface that are not silent."""
         return frozenset(self.assigned.keys() - (self._silent or ()))
+
+    def set_carrier(self, *, is_up: bool) -> None:
+        """The public interface loses its link, or gets it back. It keeps its addresses."""
+        self.has_carrier = is_up
+        self._changed()
 
     # -- the daemon ---------------------------------------------------------------------------------
 
@@ -153,7 +159,7 @@ class SimAddresses:
     def _notify_daemon(self) -> None:
         self._is_notify_scheduled = False
         addresses = tuple(inputs.HostAddress(*each, INTERFACE) for each in sorted(self.assigned.items()))
-        event = inputs.InterfacesChanged((inputs.LinkState(INTERFACE, True),), addresses)
+        event = inputs.InterfacesChanged((inputs.LinkState(INTERFACE, self.has_carrier),), addresses)
         self._node.post(event)
 
     # -- the lease --------------------------------------------------------------------------------------

@@ -12,7 +12,7 @@ from functools import partial
 from math import inf
 from random import Random
 
-from ctdbpy.core import inputs
+from ctdbpy.core import effects, inputs
 from ctdbpy.core.dispatch import HostPort, execute_effect
 from ctdbpy.core.effects import SendMessage
 from ctdbpy.core.node import Node
@@ -87,7 +87,8 @@ class SimNode(Machine):
         #: Called when the daemon has a public address removed.
         self.on_removal: Callable[[SimNode, str], None] = lambda _node, _address: None
         #: Runs the event `monitor` with this id. None: it succeeds at once.
-        self.check_service: Callable[[SimNode, int], None] | None = None
+        self.check_service: Callable[[SimNode, effects.RunEvent], None] | None = None
+        self.cancel_check: Callable[[SimNode], None] = lambda _node: None
         #: When the daemon last took a step while it was suspended, banned or stopped.
         self.out_of_service_s = -inf
         self.version = VERSION

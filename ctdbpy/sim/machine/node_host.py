@@ -152,14 +152,16 @@ class SimNodeHost:
     # -- event scripts and addresses --------------------------------------------------------------
 
     def run_event(self, effect: effects.RunEvent) -> None:
-        """The event `monitor` checks the simulated service. Every other event succeeds at once."""
+        """The event `monitor` checks the simulated service. Others cancel it, and succeed at once."""
+        self._node.cancel_check(self._node)
         if effect.name == "monitor" and self._node.check_service is not None:
-            self._node.check_service(self._node, effect.event_id)
+            self._node.check_service(self._node, effect)
         else:
             self._node.post(inputs.EventEnded(effect.event_id, 0))
 
     def stop_event(self, event_id: int) -> None:
-        """A simulated event runs to its end anyway."""
+        """Only the event `monitor` can still run."""
+        self._node.cancel_check(self._node)
 
     def run_notify_script(self, event: str, environment: tuple[tuple[str, str], ...]) -> None:
         """Nobody reads notifications of a simulation."""

@@ -1,0 +1,93 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""A fault of all nodes moves no address, and keeps none from a better node."""
+
+from __future__ import annotations
+
+import pytest
+
+from ctdbpy.sim.cluster import SimCluster
+from ctdbpy.sim.machine.services import STANDING_FAULTS
+from ctdbpy.wire.controls import Control
+
+pytestmark = pytest.mark.ci
+
+
+def beside(standing, for_s=30, **options):
+    """A cluster that has had this fault for some time, and the address of its last node."""
+    cluster = SimCluster(1, addresses=3, clients=0, **options)
+    cluster.boot()
+    cluster.world.run(5)
+    before = places(cluster)
+    cluster.services.begin_standing(standing)
+    cluster.world.run(for_s)
+    assert places(cluster) == before
+    return cluster, min(cluster.nodes[-1].host.reachable)
+
+
+def places(cluster):
+    return [each.host.reachable for each in cluster.nodes]
+
+
+def why(cluster, address):
+    (text,) = {
+        each.node.components.placement_reasons.report(address).entries[0].reason.text
+        for each in cluster.nodes
+    }
+    return text
+
+
+@pytest.mark.parametrize("standing", STANDING_FAULTS)
+def test_a_failed_service_loses_its_addresses_beside_a_standing_fault(standing):
+    cluster, address = beside(standing)
+    cluster.services.service_fails(cluster.nodes[-1])
+    cluster.world.run(6)
+    assert not places(cluster)[-1]
+    assert any(address in each for each in places(cluster))
+
+
+@pytest.mark.parametrize("standing", ["fails_late", "hangs_late"])
+def test_a_pulled_cable_waits_for_the_tolerance_alone_and_why_says_so(standing):
+    cluster, address = beside(standing, pause_tolerance_s=10)
+    cluster.services.set_carrier(cluster.nodes[-1], is_up=False)
+    cluster.world.run(9.5)
+    assert address in places(cluster)[-1]
+    assert why(cluster, address).endswith(
+        "; it waits for node 2 to get its link back, for 10 s (PauseTolerance)"
+    )
+    cluster.world.run(1)
+    assert not places(cluster)[-1]
+    assert "waits" not in why(cluster, address)
+
+
+def test_why_names_the_wait_for_a_better_node_only_while_it_lasts():
+    cluster, address = beside("fails_late")
+    reason, _, awaited = why(cluster, address).partition("; it waits for ")
+    assert awaited == "a node that has fewer faults than node 2, which is unhealthy"
+    cluster.services.end_standing()
+    cluster.converge()
+    cluster.world.run(1)
+    assert why(cluster, address) == reason
+
+
+def test_a_lost_node_leaves_its_addresses_to_the_least_faulty_one():
+    cluster, _ = beside("fails_early")
+    cluster.services.service_fails(cluster.nodes[1])
+    cluster.world.run(3)
+    taken = []
+    cluster.nodes[1].on_addresses = lambda: taken.extend(cluster.nodes[1].host.assigned)
+    cluster.kill(cluster.nodes[2])
+    cluster.world.run(5)
+    assert (len(places(cluster)[0]), taken) == (3, [])
+
+
+def test_the_first_node_to_meet_a_hang_of_all_is_not_taken_for_worse():
+    cluster = SimCluster(1, addresses=3, clients=0, parts=True)
+    cluster.boot()
+    cluster.world.run(30)
+    first, *others = cluster.nodes
+    for node in others:
+        cluster.send_control(node, Control.CHECK_HEALTH)
+    cluster.world.run(0.1)
+    cluster.services.begin_standing("hangs_late")
+    cluster.send_control(first, Control.CHECK_HEALTH)
+    assert not cluster.world.run_until(lambda: bool(first.node.state.own.flags), 40)
