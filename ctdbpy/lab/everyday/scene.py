@@ -117,6 +117,10 @@ class Scene(ExitStack):
         else:
             self.wait(Tunables().monitor_interval + 2)
 
+    def check_node(self) -> None:
+        """Return when `node` has run a health check, whatever its result."""
+        self._check_health(self.node)
+
     def last(self, duration_s: float = 0.0) -> None:
         """Let the event last for at least this time, and for two health checks."""
         until_s = time.monotonic() + duration_s

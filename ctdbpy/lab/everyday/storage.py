@@ -62,7 +62,7 @@ def full_share(scene: Scene) -> None:
 
 def share_unmounted(scene: Scene) -> None:
     """Its file system is unmounted on all nodes. It refuses writers, and opens again by itself."""
-    place = _add_archive(scene)
+    place = add_archive(scene)
     scene.run_everywhere(f"umount --lazy {place}")
     scene.last(SUSPECTED_S)
     if scene.bed.flavour == "ctdbpy":
@@ -73,7 +73,7 @@ def share_unmounted(scene: Scene) -> None:
 
 def share_read_only(scene: Scene) -> None:
     """Its file system becomes read-only on all nodes. It still admits readers."""
-    place = _add_archive(scene)
+    place = add_archive(scene)
     scene.run_everywhere(f"mount -i -o remount,bind,ro {place}; ! touch {place}/file")
     scene.last(5)
     for address in scene.bed.addresses:
@@ -91,7 +91,7 @@ def restart_with_read_only_share(scene: Scene) -> None:
 
 def share_hangs(scene: Scene) -> None:
     """Its FUSE process hangs on one node."""
-    place = _add_archive(scene)
+    place = add_archive(scene)
     pid = int(scene.run(f"pgrep --newest --full '^(bindfs|ceph-fuse) .*{place}'"))
     scene.undo_by(f"kill -CONT {pid} || true")
     scene.run(f"kill -STOP {pid}; ! timeout -s KILL 1 ls {place}")
@@ -100,7 +100,7 @@ def share_hangs(scene: Scene) -> None:
 
 def remount_in_turn(scene: Scene) -> None:
     """Its file system is unmounted for 2 s on one node after the other, to change an option."""
-    place = _add_archive(scene)
+    place = add_archive(scene)
     for host in scene.nodes:
         scene.run(f"umount --lazy {place}; sleep 2; {_mount_command(scene)}", host)
         scene.wait(1)
@@ -116,7 +116,7 @@ def share_renamed(scene: Scene) -> None:
     scene.last(5)
 
 
-def _add_archive(scene: Scene) -> str:
+def add_archive(scene: Scene) -> str:
     """Add a share that is the root of a mount of its own, and return its path."""
     place = f"/{scene.name}"
     scene.run(f"mkdir -m 777 /cluster{place}")

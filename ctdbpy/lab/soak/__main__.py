@@ -50,7 +50,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     kinds -= set() if nas_spec.can_stall else {Kind.STORAGE_STALL}
     kinds -= set() if stack and FILE_SYSTEMS[stack.fs].servers else {Kind.STORAGE_CUT}
     kinds -= set() if nas_spec.serves("nfs") else NFS_KINDS
-    kinds -= set() if args.flavour == "ctdbpy" else {Kind.HELPER_KILL, *AGENT_KINDS}
+    kinds -= set() if args.flavour == "ctdbpy" else {Kind.HELPER_KILL, Kind.STANDING, *AGENT_KINDS}
     kinds -= set() if args.flavour == "ctdbpy" and not args.domain else {Kind.DAMAGED_COPY}
     kinds -= set() if args.arbiter else ARBITER_KINDS
     if not kinds:

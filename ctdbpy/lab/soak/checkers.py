@@ -21,6 +21,8 @@ STANDSTILL_S: Final = 10.0
 _WAIT_MAX_S: Final = 3.0
 #: A Linux client that waits for a lock asks again within this time.
 NEXT_TRY_S: Final = 30.0
+#: A failover may take so much longer beside a standing fault: three checks may wait for a script that hangs.
+STANDING_MARGIN_S: Final = 10.0
 #: By field of `Size`: how much it may grow while one daemon runs.
 _GROWTH_MAX: Final = {
     "memory_kb": 8 << 10,
@@ -140,6 +142,17 @@ def false_verdicts(history: History) -> Iterator[Violation]:
             yield Violation(each.began_s, f"{text}, but {each.host} said: {each.text.splitlines()[0]}")
 
 
+def blocked_failovers(history: History) -> Iterator[Violation]:
+    """A standing fault of all nodes moves no address, and does not hold up the failover of one node."""
+    for each in history.failovers:
+        if each.moved:
+            yield Violation(each.at_s, f"{each.standing} alone has moved {', '.join(each.moved)}")
+        elif (
+            each.usual_s is None or each.beside_s is None or each.beside_s > each.usual_s + STANDING_MARGIN_S
+        ):
+            yield Violation(each.at_s, f"the failover after {each}")
+
+
 def leaks(history: History) -> Iterator[Violation]:
     """Nothing keeps growing while a daemon runs: its last sizes are not all far above its first ones."""
     for sizes in _grouped(history.sizes, lambda each: (each.host, each.started_s)):
@@ -162,6 +175,7 @@ CHECKERS: Final[dict[str, Callable[[History], Iterator[Violation]]]] = {
     "lost writes and commits": lost_writes,
     "an address on two hosts": two_hosts,
     "false verdicts": false_verdicts,
+    "blocked failovers": blocked_failovers,
     "leaks": leaks,
     "exits and tracebacks": crashes,
 }

@@ -200,6 +200,8 @@ class Injector:
                     shutil.rmtree(nas.lab.path(arbiter.HOST, arbiter.STATE), ignore_errors=True)
             case Kind.EVERYDAY:
                 self._cause_event(fault)
+            case Kind.STANDING:
+                raise AssertionError("a standing fault has a burst of its own")
 
     def undo_commands(self) -> None:
         """Try each of `to_undo`. Like any administrator, the soak repeats them until they succeed."""
@@ -208,10 +210,14 @@ class Injector:
             if done is not None and done.returncode == 0:
                 self.to_undo.discard((host, command))
 
+    def scene(self, host: str) -> SceneAmongFaults:
+        """Return a scene on this node, which leaves to `undo_commands` what it cannot undo itself."""
+        assert self._nas.bed, "only the test bed has scenes"
+        return SceneAmongFaults(self._nas.bed, host, self.hardware, self.to_undo)
+
     def _cause_event(self, fault: Fault) -> None:
-        assert self._nas.bed, "only the test bed has everyday events"
         try:
-            with SceneAmongFaults(self._nas.bed, fault.host, self.hardware, self.to_undo) as scene:
+            with self.scene(fault.host) as scene:
                 EVENTS[fault.event].cause(scene)
         except (OSError, LabError) as error:
             self.events.append(False)

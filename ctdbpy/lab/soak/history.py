@@ -122,6 +122,27 @@ class Crash:
     text: str
 
 
+@dataclass(frozen=True, slots=True)
+class Failover:
+    """How long the failover for one node's `fault` has taken, without and beside a `standing` one of all.
+
+    A time is None if there was no failover. `moved`: the addresses that the standing fault alone has moved.
+    """
+
+    at_s: float
+    fault: str
+    standing: str
+    moved: tuple[str, ...]
+    usual_s: float | None
+    beside_s: float | None
+
+    def __str__(self) -> str:
+        usual, beside = (
+            "never" if each is None else f"{each:.1f} s" for each in (self.usual_s, self.beside_s)
+        )
+        return f"{self.fault}: {usual}, and beside {self.standing} {beside}"
+
+
 @dataclass(slots=True)
 class Burst:
     """A burst: from its first fault, to the end of its last one, to a cluster that is whole again."""
@@ -160,6 +181,7 @@ class History:
     waits: list[Wait] = field(default_factory=list)
     read_backs: list[ReadBack] = field(default_factory=list)
     arp_rounds: list[ArpRound] = field(default_factory=list)
+    failovers: list[Failover] = field(default_factory=list)
     verdicts: list[Verdict] = field(default_factory=list)
     sizes: list[Size] = field(default_factory=list)
     crashes: list[Crash] = field(default_factory=list)

@@ -9,6 +9,7 @@ from collections.abc import Callable, Collection, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass
+from itertools import product
 from pathlib import Path
 from subprocess import CompletedProcess
 from typing import Final, TypeVar
@@ -18,11 +19,12 @@ from ctdbpy.lab import clock, unit
 from ctdbpy.lab.bed import SERVICES, Bed, boot_script
 from ctdbpy.lab.clients import smb
 from ctdbpy.lab.everyday import scene
-from ctdbpy.lab.everyday.table import InSoak, possible_events
+from ctdbpy.lab.everyday.table import EVENTS, InSoak, possible_events
 from ctdbpy.lab.lab import Lab
 from ctdbpy.lab.namespaces.state_dirs import BOOT_SCRIPT, DATABASE_DIR
 from ctdbpy.lab.services import DAEMON_OUTPUT, PASSWORD, RUN_DIRECTORIES, USER, Cluster, Samba
 from ctdbpy.lab.soak.history import Crash, Size
+from ctdbpy.lab.soak.plan import NodeFault, StandingFault
 from ctdbpy.lab.stack import Stack, StackSpec
 from ctdbpy.lab.stack.storage import FILE_SYSTEMS, CephFs, ClusterFileSystem
 from ctdbpy.wire.tunables import Tunables
@@ -174,6 +176,18 @@ class Nas:
         if self.bed is None or (tolerance_s is not None and tolerance_s < Tunables().pause_tolerance):
             return []
         return [each.name for each in possible_events(self.bed) if each.in_soak is not InSoak.NEVER]
+
+    @property
+    def fault_pairs(self) -> list[tuple[StandingFault, NodeFault]]:
+        """The standing faults that it can have, each with each fault of one node."""
+        if self.bed is None:
+            return []
+        standing, of_node = list(StandingFault), list(NodeFault)
+        if EVENTS["share-hangs"] not in possible_events(self.bed):
+            standing.remove(StandingFault.HUNG_SHARE)
+        if self.lab.layout.kernel:
+            of_node.remove(NodeFault.OWN_CHECK)  # The lab cannot have such a node check at once.
+        return list(product(standing, of_node))
 
     def start(self) -> None:
         """Set the cluster up in its lab, which is up. Raises `LabError`."""

@@ -60,6 +60,23 @@ class Kind(StrEnum):
     ARBITER_EMPTY_DISK = "arbiter-empty-disk"
     ARBITER_READ_ONLY = "arbiter-read-only"
     EVERYDAY = "everyday"
+    STANDING = "standing"
+
+
+class StandingFault(StrEnum):
+    """A fault that all nodes have for long, while their clients work."""
+
+    HUNG_SHARE = "hung-share"
+    FAILING_CHECK = "failing-check"
+
+
+class NodeFault(StrEnum):
+    """A fault of one node, whose addresses have to move also beside a standing fault."""
+
+    PULLED_CABLE = "pulled-cable"
+    DEAD_PORT = "dead-port"
+    POWER_LOSS = "power-loss"
+    OWN_CHECK = "own-check"
 
 
 ARBITER_KINDS: Final = frozenset(each for each in Kind if each.startswith("arbiter"))
@@ -108,6 +125,8 @@ SPARED_BURSTS: Final = 16
 AGENT_BURST, AGENT_FAILOVER_BURST = 3, 4
 #: For the same reason these have only everyday events, one after the other.
 EVERYDAY_BURSTS: Final = (6, 9, 13)
+#: These have a fault of one node twice, the second time beside a standing fault of all nodes.
+STANDING_BURSTS: Final = (2, 5, 8, 11)
 #: Durations, as multiples of the time after which a silent node is lost.
 _SHORT, _LONG = (0.3, 0.7), (1.05, 1.3, 2.0)
 #: The cluster takes so much longer to act on the failure of a part.
@@ -157,6 +176,7 @@ def plan_burst(
     events: the names from which `Kind.EVERYDAY` draws.
     """
     random = Random(f"{seed}/{number}")
+    kinds = set(kinds) - {Kind.STANDING}
     fault_kinds = set(kinds) - {Kind.EVERYDAY}
     if Kind.EVERYDAY in kinds and events and (number % SPARED_BURSTS in EVERYDAY_BURSTS or not fault_kinds):
         return _plan_events(random, hosts, events)
@@ -177,6 +197,27 @@ def plan_burst(
             Fault(kind, host, peer, round(duration_s, 1), delay_s, recovery, random.getrandbits(32), event)
         )
     return faults
+
+
+def plan_standing(
+    seed: int,
+    number: int,
+    hosts: Sequence[str],
+    kinds: Collection[Kind],
+    pairs: Sequence[tuple[StandingFault, NodeFault]],
+) -> tuple[StandingFault, NodeFault, str] | None:
+    """Return the two faults of a burst and the node of the second; None if `plan_burst` has its faults."""
+    if Kind.STANDING not in kinds or (len(kinds) > 1 and number % SPARED_BURSTS not in STANDING_BURSTS):
+        return None
+    random = Random(f"{seed}/{number}")
+    spared = hosts[(number - 1) // SPARED_BURSTS % len(hosts)]
+    host = random.choice([each for each in hosts if each != spared])
+    # The pairs take turns, so that a short soak has different ones.
+    ordered = Random(seed).sample(pairs, len(pairs))
+    turn = (
+        number if len(kinds) == 1 else sum(each % SPARED_BURSTS in STANDING_BURSTS for each in range(number))
+    )
+    return *ordered[turn % len(ordered)], host
 
 
 def is_everyday(faults: Sequence[Fault]) -> bool:

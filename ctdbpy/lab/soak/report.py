@@ -35,6 +35,8 @@ def results(soak: Soak) -> Iterator[tuple[str, str, bool | None]]:
         yield "administrators' commands", f"{sum(soak.commands)} of {len(soak.commands)} succeeded", None
     if soak.events:
         yield "everyday events among them", f"{len(soak.events)}; {sum(soak.events)} ran to their end", None
+    for failover in history.failovers:
+        yield "failover", str(failover), None
     if soak.fenced:
         yield "fenced nodes that the soak powered on", str(soak.fenced), None
     if times := [each.whole_s - each.healed_s for each in bursts if each.whole_s and each.healed_s]:

@@ -18,7 +18,17 @@ from ctdbpy.lab.soak.faults import Injector
 from ctdbpy.lab.soak.history import Burst, History, Level
 from ctdbpy.lab.soak.nas import Nas
 from ctdbpy.lab.soak.observers import Observers
-from ctdbpy.lab.soak.plan import Fault, Kind, is_everyday, plan_burst, undisturbed_hosts
+from ctdbpy.lab.soak.plan import (
+    Fault,
+    Kind,
+    NodeFault,
+    StandingFault,
+    is_everyday,
+    plan_burst,
+    plan_standing,
+    undisturbed_hosts,
+)
+from ctdbpy.lab.soak.standing import TwoFaults
 from ctdbpy.lab.soak.workloads import CONTESTED, Workloads
 from ctdbpy.lab.waiting import wait_until
 from ctdbpy.wire.tunables import Tunables
@@ -122,6 +132,11 @@ class Soak:
     def _inject(self, burst: Burst) -> None:
         """Cause the faults of a burst, and return when all hardware works again."""
         campaign, recoveries = self._campaign, len(self.history.recoveries_s)
+        if two := plan_standing(
+            campaign.seed, burst.number, self.nas.hosts, campaign.kinds, self.nas.fault_pairs
+        ):
+            self._inject_twice(burst, *two)
+            return
         faults = plan_burst(
             campaign.seed, burst.number, self.nas.hosts, campaign.kinds, self.nas.spec.lost_s, campaign.events
         )
@@ -159,6 +174,20 @@ class Soak:
                 raise
         self._injector.hardware.repeat_repairs()
         self._log("  the hardware works again")
+
+    def _inject_twice(self, burst: Burst, standing: StandingFault, fault: NodeFault, host: str) -> None:
+        """Time the failover of a node, and again beside a standing fault."""
+        with self._injector.scene(host) as scene:
+            two = TwoFaults(scene, self._injector.hardware, self._observers.hosts, self.workloads.is_usable)
+            burst.faults.append(f"{fault} {host}")
+            self._log(f"  {fault} {host}")
+            usual_s = two.time_failover(fault)
+            if self._wait_whole(Level.WARNING):
+                return
+            burst.faults += [standing, f"{fault} {host}"]
+            self._log(f"  {standing} on all nodes, and then {fault} {host}")
+            self.history.failovers.append(two.repeat_beside(standing, fault, usual_s))
+            self._log(f"    {self.history.failovers[-1]}")
 
     def _inject_in_turn(self, burst: Burst, events: list[Fault]) -> None:
         """Cause everyday events. Two at once could add up to a fault, so all clients work between them."""

@@ -12,6 +12,7 @@ from ctdbpy.lab.soak.history import (
     ArpRound,
     Burst,
     Crash,
+    Failover,
     History,
     Hold,
     Level,
@@ -76,6 +77,7 @@ OK = Verdict(100, 101, "n0", Level.OK, "OK", unusable=(A,))
 ERROR = Verdict(100, 101, "n0", Level.ERROR, "ERROR: no node serves")
 
 WRONG = {
+    "no failover": ("blocked failovers", History(failovers=[Failover(0, "cable", "hang", (), 11, None)])),
     "overlapping holds": ("two holders", held(FIRST, replace(SECOND, granted_s=4))),
     "a hold within a long one": (
         "two holders",
@@ -164,3 +166,18 @@ def test_a_pause_of_the_storage_excuses_only_the_initiators_own_timeout(client, 
     history = replace(reset(client, 15, "n0", "n1"), errors=[(15, client, error)])
     history.bursts[0].stalls_storage = True
     assert any(checkers.lost_sessions(history)) == is_violation
+
+
+@pytest.mark.parametrize(
+    ("moved", "usual_s", "beside_s", "is_violation"),
+    [
+        ((), 11, 15, False),
+        ((), 11, 22, True),
+        ((), 11, None, True),
+        ((), None, 11, True),
+        ((A,), 11, 11, True),
+    ],
+)
+def test_a_standing_fault_neither_moves_an_address_nor_holds_one_up(moved, usual_s, beside_s, is_violation):
+    history = History(failovers=[Failover(0, "pulled-cable", "hung-share", moved, usual_s, beside_s)])
+    assert complaints(history) == ({"blocked failovers"} if is_violation else set())

@@ -3,14 +3,20 @@
 
 from __future__ import annotations
 
+from itertools import product
+
 from ctdbpy.lab.everyday.table import EVENTS, InSoak
 from ctdbpy.lab.soak.plan import (
     AGENT_BURST,
     AGENT_FAILOVER_BURST,
     EVERYDAY_BURSTS,
     SPARED_BURSTS,
+    STANDING_BURSTS,
     Kind,
+    NodeFault,
+    StandingFault,
     plan_burst,
+    plan_standing,
     undisturbed_hosts,
 )
 
@@ -36,8 +42,18 @@ def test_each_burst_begins_with_a_fault_that_the_cluster_cannot_wait_out():
 
 def test_a_campaign_has_every_kind_of_fault_and_many_at_recoveries():
     faults = [fault for burst in bursts(range(1, 200), events=list(EVENTS)) for fault in burst]
-    assert {fault.kind for fault in faults} == set(Kind)
+    assert {fault.kind for fault in faults} == set(Kind) - {Kind.STANDING}
     assert sum(bool(fault.recovery) for fault in faults) > len(faults) / 3
+
+
+def test_each_standing_fault_meets_each_fault_of_a_node_before_a_pair_is_repeated():
+    pairs = list(product(StandingFault, NodeFault))
+    planned = {
+        number: plan_standing(7, number, HOSTS, set(Kind), pairs) for number in range(1, 2 * SPARED_BURSTS)
+    }
+    assert {number % SPARED_BURSTS for number, each in planned.items() if each} == set(STANDING_BURSTS)
+    assert sorted(each[:2] for each in planned.values() if each) == sorted(pairs)
+    assert plan_standing(7, STANDING_BURSTS[0], HOSTS, {Kind.POWER_LOSS}, pairs) is None
 
 
 def test_one_daemon_lives_until_the_blackout():
