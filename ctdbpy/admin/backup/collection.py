@@ -46,8 +46,8 @@ _LAST_TESTPARM: Final = Path("scripts/samba/smb.conf")
 _NFS: Final = ("/etc/exports", "/etc/exports.d/*.exports", "/etc/nfs.conf", "/etc/nfs.conf.d/*.conf")
 _DOMAIN: Final = ("/etc/krb5.conf", "/etc/krb5.conf.d/*", "/etc/nsswitch.conf")
 
-#: This include is no configuration: it lasts only while a file system is not mounted.
-_CLOSED_SHARES: Final = "/closed-shares/%R"
+#: These includes are no configuration: the node writes them for its present mounts and addresses.
+_TRANSIENT: Final = ("/closed-shares/%R", "/smb-channels/%i")
 #: Options of smb.conf that name a file with more configuration.
 _SAMBA_FILES: Final = frozenset({"include", "config file", "username map"})
 _SAMBA_KEYTAB: Final = "dedicated keytab file"
@@ -232,7 +232,7 @@ class _Collector:
                     shares.add(value)
                 elif name == _SAMBA_KEYTAB:
                     keytabs.add(value.rpartition(":")[2])
-                elif name in _SAMBA_FILES and value.startswith("/") and not value.endswith(_CLOSED_SHARES):
+                elif name in _SAMBA_FILES and value.startswith("/") and not value.endswith(_TRANSIENT):
                     # Macros depend on the client, user or host. So take all files that match.
                     yield _MACRO.sub("*", value)
 

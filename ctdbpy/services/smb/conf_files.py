@@ -31,6 +31,8 @@ CLUSTERING: Final = "clustering = yes"
 OVERRIDES_FILE: Final = "ctdbpy-continuous.conf"
 #: On the node's own disk, because smb.conf may be shared. Samba ignores an include that is missing.
 DEFAULTS_FILE: Final = Path("/run/ctdb/smb-defaults.conf")
+#: That file includes one of these, by the address that the client uses. They only set `interfaces`.
+CHANNELS_DIRECTORY: Final = DEFAULTS_FILE.with_name("smb-channels")
 _HEAD: Final = (
     "# Added by ctdbctl: defaults, which the lines below override.\n"
     f"[global]\n\tinclude = {DEFAULTS_FILE}\n\n"

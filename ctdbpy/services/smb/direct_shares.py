@@ -9,7 +9,6 @@ Source: Samba's source3/modules/vfs_ceph.c, vfs_ceph_new.c and vfs_fileid.c.
 
 from __future__ import annotations
 
-import re
 import signal
 import stat
 from collections.abc import Callable, Iterator, Mapping
@@ -22,9 +21,10 @@ from ctdbpy.config.schema.storage import CEPHFS
 from ctdbpy.errors import ServiceError
 from ctdbpy.services.facts.locations import CEPH_NEW, DirectLocation, Location
 from ctdbpy.services.facts.samba import CRASHING_SAMBA, find_colliding, find_twins
-from ctdbpy.services.runtime import checks, commands, directories
+from ctdbpy.services.runtime import checks, directories
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.state import StateFile
+from ctdbpy.services.smb import installation
 from ctdbpy.services.smb.smb_conf import SambaConfiguration
 from ctdbpy.services.storage import locations
 
@@ -123,7 +123,7 @@ def risks(configuration: SambaConfiguration) -> Iterator[Condition]:
         yield codes.SHARE_IDS_SPLIT(share=name, other=other, module=direct[name].module)
     if pair := find_colliding(direct):
         yield codes.DIRECT_FILE_IDS_COLLIDE(share=pair[0], other=pair[1])
-    if (name := first_with_ceph_new(configuration)) and samba_version() >= CRASHING_SAMBA:
+    if (name := first_with_ceph_new(configuration)) and installation.version() >= CRASHING_SAMBA:
         yield codes.CEPH_NEW_CRASHES_MDS(share=name)
 
 
@@ -141,12 +141,6 @@ def first_with_ceph_new(configuration: SambaConfiguration) -> str:
     return min(
         (name for name, e in configuration.direct_shares().items() if e.module == CEPH_NEW), default=""
     )
-
-
-def samba_version() -> tuple[int, ...]:
-    """The first two numbers of this node's Samba. Raises ServiceError."""
-    found = re.search(r"(\d+)\.(\d+)", commands.run(["smbd", "--version"], timeout_s=_TIMEOUT_S).output)
-    return tuple(map(int, found.groups())) if found else ()
 
 
 def _probe(shares: Mapping[str, DirectLocation]) -> tuple[str, dict[str, Finding]]:

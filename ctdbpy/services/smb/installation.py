@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Where this host's Samba has its files. Functions raise ServiceError."""
+"""The release of this host's Samba, and where it has its files. Functions raise ServiceError."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ import shutil
 from pathlib import Path
 from typing import Final
 
+from ctdbpy.errors import CheckError, ServiceError
 from ctdbpy.services.runtime import commands
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.state import StateFile
@@ -15,6 +16,8 @@ from ctdbpy.services.runtime.state import StateFile
 _TIMEOUT_S: Final = 20
 #: The output of `smbd -b`, with the time at which that smbd was installed.
 _STORED: Final = StateFile("samba/build", tuple[int, str])
+#: The same for its release.
+_VERSION: Final = StateFile("samba/version", tuple[int, list[int]])
 #: The outputs that this process knows, by the path of smbd.
 _builds: dict[str, str] = {}
 
@@ -41,6 +44,31 @@ def recall(event: ScriptEvent) -> None:
         _builds[smbd] = stored[1]
     else:
         _STORED.try_write(event, (installed_ns, _describe_build(smbd)))
+
+
+def version() -> tuple[int, ...]:
+    """The first two numbers of the release; none if smbd does not name them."""
+    found = re.search(r"(\d+)\.(\d+)", commands.run(["smbd", "--version"], timeout_s=_TIMEOUT_S).output)
+    return tuple(map(int, found.groups())) if found else ()
+
+
+def recall_version(event: ScriptEvent) -> tuple[int, ...]:
+    """Like `version`, for health checks: it starts smbd only once after each installation.
+
+    Raises CheckError.
+    """
+    smbd = shutil.which("smbd")
+    if smbd is None:
+        return ()
+    installed_ns = Path(smbd).stat().st_ctime_ns
+    stored = _VERSION.read(event)
+    if stored is None or stored[0] != installed_ns:
+        try:
+            stored = (installed_ns, list(version()))
+        except ServiceError as error:
+            raise CheckError(str(error)) from None
+        _VERSION.try_write(event, stored)
+    return tuple(stored[1])
 
 
 def _describe_build(smbd: str) -> str:

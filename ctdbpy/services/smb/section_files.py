@@ -231,8 +231,8 @@ class SectionFiles:
 
 
 def _files_for(path: str, main: Path) -> list[Path]:
-    """The files that a path with Samba's variables can mean, without smb.conf and our own files beside it."""
-    if not path.startswith("/"):
+    """The files that a path with Samba's variables can mean, without smb.conf and our own files."""
+    if not path.startswith("/") or Path(path).parent == conf_files.CHANNELS_DIRECTORY:
         return []
     known = {main, conf_files.original_of(main), main.with_name(conf_files.OVERRIDES_FILE)}
     known = {each.resolve() for each in known}

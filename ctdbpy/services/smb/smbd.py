@@ -260,7 +260,7 @@ def _check(event: ScriptEvent, smbd: Daemon, configuration: SambaConfiguration |
         ports = _ports(event, configuration)
     if configuration is not None:
         with checks.tolerate_check_errors(event):
-            defaults.write(event, configuration)
+            _update_defaults(event, smbd, configuration)
         event.conditions.extend(_check_handles(configuration))
         with checks.tolerate_check_errors(event):
             mount_guard.enforce_mounts(event, file_server)
@@ -276,6 +276,12 @@ def _check(event: ScriptEvent, smbd: Daemon, configuration: SambaConfiguration |
             checks.report_long_wait(event, lambda: codes.SERVER_HANGS(server="smbd"), watch, after_s=after_s),
         ):
             _check_negotiate(event, listeners, configuration)
+
+
+def _update_defaults(event: ScriptEvent, smbd: Daemon, configuration: SambaConfiguration) -> None:
+    if defaults.write(event, configuration):
+        with suppress(ServiceError):  # An smbd that does not run reads the file when it starts.
+            service_control.reload(event, smbd)
 
 
 def _check_alive(event: ScriptEvent, smbd: Daemon, ports: list[int]) -> dict[int, list[str]]:

@@ -21,7 +21,7 @@ from ctdbpy.services.nfs import managed_exports, overlap
 from ctdbpy.services.nfs.servers import ganesha_acls
 from ctdbpy.services.runtime.actions import script_options
 from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.smb import direct_shares
+from ctdbpy.services.smb import installation
 from ctdbpy.services.storage import cephfs_sessions, direct_directory, locations, shared_directory
 from ctdbpy.services.storage.cephfs_sessions import Sessions
 from ctdbpy.services.storage.shared_directory import MountedDirectory
@@ -114,7 +114,7 @@ class HostObserver:
         return ""
 
     def versions(self) -> tuple[tuple[int, ...], tuple[int, ...]]:
-        return direct_shares.samba_version(), cephfs_sessions.library_version()
+        return installation.version(), cephfs_sessions.library_version()
 
     @cached_property
     def _exports_by_hand(self) -> list[ConfiguredExport]:
