@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import pytest
 
+from ctdbpy.lab import wait_until
 from ctdbpy.lab.services import USER
 from ctdbpy.lab.stack import booted, domain
 from tests.cluster.sambas import NEWEST
@@ -97,6 +98,25 @@ def test_an_absent_disk_never_costs_the_other_shares(lab):
     assert rights(lab, "olga", "old") == "rw"
     host.shell(f"{UNDO}; ! grep closed-shares /etc/samba/smb.conf")
     assert rights(lab, "olga", "old") == "rw" and is_standalone(host)
+
+
+def test_undo_closes_the_web_ui_also_after_a_boot(lab):
+    (host,) = lab.nodes
+
+    def is_open():
+        return not lab.client.run(f"timeout 10 bash -c 'exec 3<>/dev/tcp/{host.public}/4380'").returncode
+
+    host.shell(f"{SERVE}; ctdbctl page --open; systemctl enable ctdbpy-api")
+    assert is_open()
+    assert "web UI" not in host.shell(f"{UNDO} 2>&1")
+    assert not is_open() and host.run("systemctl is-enabled ctdbpy-api").stdout == "disabled\n"
+
+    # A server that no unit has started.
+    host.shell(f"{SERVE}; ctdbctl page --close; systemctl stop ctdbpy-api")
+    host.shell(f"setsid -f ctdbpy-api --listen {host.public} >/dev/null 2>&1")
+    wait_until("the port is open", is_open, timeout_s=120, pause_s=1)
+    host.shell(UNDO)
+    assert not is_open()
 
 
 def test_committed_changes_count_although_the_node_hangs_and_undo_is_killed(lab):

@@ -30,6 +30,7 @@ from ctdbpy.services.runtime import event_scripts
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.smb import dcerpcd, setup, smbd, standalone
 from ctdbpy.services.smb.smb_conf import SambaConfiguration
+from ctdbpy.services.system import api_server
 
 #: Without its daemon, a reconciler that does not hang ends within this time.
 _RECONCILER_GRACE_S: Final = 5.0
@@ -91,6 +92,7 @@ def run(paths: Paths, undo: Undo) -> Done:
             warnings += give_back.leave_placeholders()
         finally:
             warnings += samba_daemons.start(event, scripts)
+            warnings += _end_web_ui(event)
     except OSError as error:
         raise ClientError(f"cannot go back: {error}; after the repair, repeat this command") from None
     whose = "the same" if undo.restores else "its own"
@@ -147,6 +149,15 @@ def _leave_host(paths: Paths, event: ScriptEvent) -> None:
     samba_daemons.return_to_systemd(event)
     smbd.forget_storage(event)
     host_steps.disable_at_boot()
+
+
+def _end_web_ui(event: ScriptEvent) -> list[str]:
+    """Returns warnings: a failure must not keep Samba from serving."""
+    try:
+        api_server.retire(event)
+    except CtdbpyError as error:
+        return [f"the web UI may still listen: {error}"]
+    return []
 
 
 def main() -> int:

@@ -47,7 +47,7 @@ def remove(cluster: Cluster, *, node: int, force: bool = False) -> Done:
             on_progress=lambda each: cluster.progress(f"it is drained: {each.text}"),
         )
         if errors := run_on_nodes(connection, [pnn], host.retire)[1]:
-            warnings.append(f"its daemon still starts at boot: {errors[pnn]}")
+            warnings.append(f"its daemon or its web UI may start at boot: {errors[pnn]}")
         connection.tell(Control.SHUTDOWN, destnode=pnn)
         cluster.until("its daemon has ended", lambda: pnn not in connected(cluster.nodes()) or None)
         cluster.generation()

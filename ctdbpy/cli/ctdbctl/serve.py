@@ -100,9 +100,8 @@ def _undo(session: Session, paths: Paths) -> None:
     if checked is None:
         session.done("nothing to undo: this host is no node")
         return
-    session.confirm(
-        "; ".join([*checked.risks, *checked.warnings, "all clients will be disconnected, and alerts end"])
-    )
+    effects = "all clients will be disconnected, and alerts and the web UI end"
+    session.confirm("; ".join([*checked.risks, *checked.warnings, effects]))
     session.progress("Samba serves by itself")
     session.show_result(serve_undo.run(paths, checked))
 

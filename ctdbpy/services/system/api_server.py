@@ -1,15 +1,21 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """Keeps `ctdbpy-api` running on this node while `ctdbctl page --open` is in force.
 
-The server reads that setting itself, and opens and closes its port. So this module only starts it. It does
-not enable the unit: nothing stays behind on a node after a close, or after the way back to an older release.
+The server reads that setting itself, and opens and closes its port. So this module only starts it, and
+stops it on a host that is no node any more. It does not enable the unit: nothing stays behind on a node after
+a close, or after the way back to an older release.
 """
 
 from __future__ import annotations
 
+import os
+import signal
 import socket
 import sys
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
+from ipaddress import ip_address
+from pathlib import Path
 from typing import Any, Final
 
 from ctdbpy.client.connection import Connection
@@ -34,6 +40,7 @@ PAGE_SOCKET: Final = "page.socket"
 START_TIMEOUT_S: Final = 60.0
 _POLL_INTERVAL_S: Final = 0.5
 _DAEMON_TIMEOUT_S: Final = 5.0
+_STOP_TIMEOUT_S: Final = 30.0
 _ALL_ADDRESSES: Final = ("0.0.0.0", "::")
 
 
@@ -96,6 +103,30 @@ def own_ports(event: ScriptEvent) -> set[int]:
         return set()
 
 
+def network_ports(daemon_socket: Path) -> set[int]:
+    """The TCP ports on which the server beside this daemon listens for other hosts. Raises OSError."""
+    pid = _pid_beside(daemon_socket)
+    listening = addresses.listening_endpoints(pid) if pid else []
+    return {port for address, port in listening if not ip_address(address).is_loopback}
+
+
+def retire(event: ScriptEvent) -> None:
+    """Stop the server, whichever way it was started, and do not start it at boot. Raises ServiceError."""
+    if service_control.is_systemd(event):
+        # A host may lack the unit. What counts is that no server is left.
+        commands.run(["systemctl", "disable", "--now", UNIT], timeout_s=_STOP_TIMEOUT_S, check=False)
+    try:
+        if pid := _server_pid(event):
+            with suppress(ProcessLookupError):
+                os.kill(pid, signal.SIGTERM)
+        for _ in attempts(_POLL_INTERVAL_S, _STOP_TIMEOUT_S):
+            if _server_pid(event) is None:
+                return
+    except OSError as error:
+        raise ServiceError(f"cannot stop {UNIT}: {error}") from None
+    raise ServiceError(f"cannot stop {UNIT}: it does not exit within {_STOP_TIMEOUT_S:g} s")
+
+
 def _wanted_port(event: ScriptEvent) -> int | None:
     """0 if it is closed. None if this node does not serve, because its copy may then have missed a close."""
     try:
@@ -124,11 +155,15 @@ def _endpoints(event: ScriptEvent) -> list[tuple[str, int]]:
 
 
 def _server_pid(event: ScriptEvent) -> int | None:
+    return _pid_beside(configured.daemon_socket(event))
+
+
+def _pid_beside(daemon_socket: Path) -> int | None:
     """The process behind the web UI's socket, whichever way it was started."""
     with socket.socket(socket.AF_UNIX) as probe:
         probe.settimeout(_DAEMON_TIMEOUT_S)
         try:
-            probe.connect(str(configured.daemon_socket(event).with_name(PAGE_SOCKET)))
+            probe.connect(str(daemon_socket.with_name(PAGE_SOCKET)))
         except (FileNotFoundError, ConnectionRefusedError):
             return None
         return peer_credentials(probe).pid
