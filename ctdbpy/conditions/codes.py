@@ -1835,6 +1835,13 @@ FIREWALL_BLOCKS: Final = _code(
     "A rule of this host's firewall blocks other nodes. The words name the rule, and a command that opens "
     "the port.",
 )
+WEB_UI_BLOCKED: Final = _code(
+    "web_ui_blocked",
+    _WARNING,
+    "the firewall of this host blocks the web UI's TCP port {port}: {rule}",
+    "ctdbpy-api listens on the network, but no other host can connect. The words name the rule, and a "
+    "command that opens the port.",
+)
 PAUSE_TOLERANCE_LOW: Final = _code(
     "pause_tolerance_low",
     _WARNING,

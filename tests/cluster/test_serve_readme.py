@@ -133,3 +133,24 @@ def test_a_server_goes_on_without_the_address_in_its_file():
         assert "does not have it" in host.run("ctdbctl serve --address 10.0.0.1 --yes").stderr
         host.shell(f"ctdbctl serve --address {host.private} --yes")
         assert host.private in host.shell("ctdbctl node list") and rights(lab, "nina", "docs") == "rw"
+
+
+def test_a_firewall_has_to_admit_only_the_ports_that_a_single_server_uses():
+    with fresh_host() as lab:
+        (host,) = lab.nodes
+        rules = """table inet filter { chain input { type filter hook input priority filter; policy drop;
+            ct state established,related accept; iifname "lo" accept; tcp dport { 22, 445 } accept; }; }
+        """
+        host.shell("nft -f -", stdin=rules)
+        assert "firewall" not in host.shell("ctdbctl serve /srv/docs --yes 2>&1; ctdbctl config check 2>&1")
+
+        host.shell("ctdbctl page --open")
+        connect = f"timeout 4 bash -c 'exec 3<>/dev/tcp/{host.public}/4380'"
+        report = " ".join(host.shell("ctdbctl config check 2>&1").split())
+        assert "blocks the web UI's TCP port 4380" in report and lab.client.run(connect).returncode
+        host.shell(report.partition("open it with '")[2].partition("'")[0])
+        lab.client.shell(connect)
+        assert "firewall" not in host.shell("ctdbctl config check 2>&1")
+
+        refusal = " ".join(host.run("ctdbctl node add n1=10.0.0.2 --yes").stderr.split())
+        assert "nothing was changed: the firewall of this host blocks TCP port 4379" in refusal

@@ -20,6 +20,7 @@ from ctdbpy.admin.backup.collection import collect_files
 from ctdbpy.admin.bootstrap import host_steps, nas_needs, second_addresses, setup
 from ctdbpy.admin.bootstrap.host_steps import CopiedFile
 from ctdbpy.admin.bootstrap.plan import HostReport, NewNode, missing_mounts
+from ctdbpy.admin.checks.network import firewall_problems
 from ctdbpy.admin.configuration import arbiter, edits
 from ctdbpy.admin.configuration.rollout import RolloutPlan
 from ctdbpy.admin.maintenance import drain, records
@@ -34,7 +35,7 @@ from ctdbpy.config.schema.cluster_file import ClusterFile, ClusterNode
 from ctdbpy.config.schema.nodes import PORT_DEFAULT
 from ctdbpy.config.yaml.reader import read_cluster
 from ctdbpy.daemon.files import own_address
-from ctdbpy.errors import ClientError, InvalidArgument, NotFound
+from ctdbpy.errors import ClientError, HostError, InvalidArgument, NotFound
 from ctdbpy.services.nas.entries import LOCK_FORWARDING, Service
 from ctdbpy.services.nas.kinds.target.kind import why_not_grow
 from ctdbpy.services.nfs.locking import nlm_forwarding
@@ -75,6 +76,7 @@ def prepare_new(
     _require_public_targets(cluster, file, new)
     if address := _address_towards(file, new.address):
         file = own_address.with_address(file, address)
+    _require_open_port(file, new, load(paths).port)
     own, ours, report = _look(cluster, file, new)
     if node and not report.is_unfinished:
         raise InvalidArgument(
@@ -179,6 +181,16 @@ def _require_public_targets(cluster: Cluster, file: ClusterFile, new: NewNode) -
     public = [each.address for each in file.addresses]
     if reason := why_not_grow(change.read(cluster).document, public):
         raise ClientError(f"cannot add {new.address}, nothing was changed: {reason}")
+
+
+def _require_open_port(file: ClusterFile, new: NewNode, port: int) -> None:
+    """A single server has not needed the nodes' port, so no command has checked its firewall."""
+    own, *others = (each.address for each in file.nodes if not each.deleted)
+    if others or is_local_address(new.address):
+        return
+    with suppress(HostError):  # As for `cluster init`, a firewall that cannot be read stops nothing.
+        if problems := firewall_problems(port, own, [new.address]):
+            raise ClientError(f"cannot add {new.address}, nothing was changed: " + "\n".join(problems))
 
 
 def _is_finished(node: ClusterNode) -> bool:

@@ -13,7 +13,7 @@ from typing import Final
 
 from ctdbpy.admin.checks import ceph_release, mount_options
 from ctdbpy.admin.checks.findings import Finding, Level, doubtful, finding, invalid, note
-from ctdbpy.admin.checks.network import firewall_problems, interface_of
+from ctdbpy.admin.checks.network import firewall_problems, interface_of, web_ui_blocks
 from ctdbpy.admin.checks.o2cb import check_ocfs2
 from ctdbpy.admin.checks.pacemaker import check_fencing_owner, is_stonith_enabled
 from ctdbpy.admin.checks.pause_tolerance import pause_warnings
@@ -46,6 +46,7 @@ from ctdbpy.config.yaml.reader import read_cluster_leniently
 from ctdbpy.errors import ConfigError, ProgramError
 from ctdbpy.host.interface_script import skipped_code_warnings
 from ctdbpy.programs import run_program
+from ctdbpy.services.system import api_server
 from ctdbpy.wire.script_reports import CONDITIONS_VARIABLE, TROUBLE_PREFIX, parse_output
 
 _SCRIPT_TIMEOUT_S: Final = 20.0
@@ -205,8 +206,21 @@ def _check_private_address(host: Host) -> Iterator[Finding]:
 @check(Host, Scope.CONFIG | Scope.INIT)
 def _check_firewall(host: Host) -> Iterator[Finding]:
     addresses = [node.address for node in host.configuration.nodes if not node.deleted]
+    if len(addresses) == 1:
+        return  # No peer needs the port. `node add` checks it for the second node.
     for problem in firewall_problems(host.configuration.port, host.private_address, addresses):
         yield finding(codes.FIREWALL_BLOCKS(problem=problem))
+
+
+@check(Host, Scope.CONFIG_IN_USE)
+def _check_web_ui_firewall(host: Host) -> Iterator[Finding]:
+    try:
+        ports = api_server.network_ports(host.configuration.paths.socket)
+    except OSError:
+        return  # Only root may ask the server, and `status` reports one that hangs.
+    for port in sorted(ports):
+        for rule in web_ui_blocks(port):
+            yield finding(codes.WEB_UI_BLOCKED(port=port, rule=rule))
 
 
 @check(Host, Scope.CONFIG)

@@ -7,7 +7,7 @@ import errno
 import ipaddress
 import socket
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import closing
+from contextlib import closing, contextmanager
 from dataclasses import dataclass
 from typing import Any, Final
 
@@ -24,6 +24,11 @@ OWN_TABLE: Final = "ctdbpy"
 _MANAGERS: Final = {
     "firewalld": "firewall-cmd --permanent --add-port={port}/tcp --add-port={port}/udp",
     "ufw": "ufw allow {port}",
+}
+#: The same for a port that needs only TCP.
+_MANAGERS_TCP: Final = {
+    "firewalld": "firewall-cmd --permanent --add-port={port}/tcp",
+    "ufw": "ufw allow {port}/tcp",
 }
 _FAMILIES: Final = ("ip", "ip6", "inet")
 _OTHER_TRANSPORTS: Final = ("icmp", "icmpv6", "igmp", "sctp", "dccp", "udplite", "esp", "ah")
@@ -88,8 +93,7 @@ def firewall_problems(
     """
     interface = own_address and interface_of(own_address)
     sources = [each for each in addresses if each != own_address] or [""]
-    try:
-        ruleset = nftables.list_ruleset(_FAMILIES, skip_table=OWN_TABLE)
+    with _reading_ruleset() as ruleset:
 
         def find(protocol: str, *, is_reply: bool) -> list[str]:
             packets = (Packet(protocol, port, interface, is_reply, each, own_address) for each in sources)
@@ -103,6 +107,19 @@ def firewall_problems(
             f"the firewall of this host blocks replies from TCP port {port}: {blocked}"
             for blocked in find("tcp", is_reply=True)
         ]
+
+
+def web_ui_blocks(port: int) -> list[str]:
+    """Find rules that keep all other hosts from this TCP port. Raises as `firewall_problems` does."""
+    with _reading_ruleset() as ruleset:
+        return list(blocking_rules(ruleset, Packet("tcp", port, is_of_node=False)))
+
+
+@contextmanager
+def _reading_ruleset() -> Iterator[list[Mapping[str, Any]]]:
+    """Yield the rules of the packet filter. Raises HostError, also if the block does not understand them."""
+    try:
+        yield nftables.list_ruleset(_FAMILIES, skip_table=OWN_TABLE)
     except (KeyError, TypeError, ValueError, AttributeError) as error:
         raise HostError(
             f"cannot inspect the firewall: the output of 'nft' has an unknown format: {error}"
@@ -136,6 +153,7 @@ class Packet:
     """The first packet of a new connection from another node. Interface and addresses are "" if unknown.
 
     is_reply: Instead, the answer from another node's port to a connection of this host.
+    is_of_node: False for the connection of an administrator's computer.
     """
 
     protocol: str
@@ -144,6 +162,7 @@ class Packet:
     is_reply: bool = False
     source: str = ""
     destination: str = ""
+    is_of_node: bool = True
 
     def has_family(self, family: str) -> bool:
         """Whether tables and matches of this nftables family may apply."""
@@ -300,15 +319,17 @@ def _contains(right: Any, value: int | str | _Address) -> bool | None:
 
 
 def _open_port_advice(chain: _Chain, packet: Packet) -> str:
-    for manager, command in _MANAGERS.items():
+    commands = _MANAGERS if packet.is_of_node else _MANAGERS_TCP
+    for manager, command in commands.items():
         if chain.table == manager or chain.name.startswith(f"{manager}-") or _is_managed_by(chain, manager):
             return f"'{command.format(port=packet.port)}'"
     # Any host can choose its source port, and would reach all ports of this one.
     state = " ct state established" if packet.is_reply else ""
     rule = f"{packet.protocol} {packet.port_field} {packet.port}{state} accept"
+    peers = "the nodes" if packet.is_of_node else "your administrators"
     return (
         f"'nft insert rule {chain.family} {chain.table} {chain.name} {rule}'; that admits all hosts until "
-        "the next boot, so then admit only the nodes in the firewall's configuration"
+        f"the next boot, so then admit only {peers} in the firewall's configuration"
     )
 
 
