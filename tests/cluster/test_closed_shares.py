@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import json
 import time
 from contextlib import closing, contextmanager
 
@@ -118,6 +119,21 @@ def test_unmounting_and_mounting_on_one_node_after_the_other_closes_only_those_s
             bed.lab.shell(host, "mount -a")
             time.sleep(DELAY_S / 2)
         wait(bed, "all are served", lambda: admissions(bed) == {True})
+
+
+def test_the_lists_show_no_size_for_what_is_closed(bed):
+    def sizes():
+        shares = json.loads(bed.ctl("--json share list", check=False))["shares"]
+        exports = json.loads(bed.ctl("--json export list", check=False))["exports"]
+        return {(each.get("share", "NFS"), each["path"]): each["size_bytes"] for each in shares + exports}
+
+    before = sizes()
+    closed = [("archive", ARCHIVE), ("scratch", SCRATCH), ("NFS", ARCHIVE)]
+    assert all(before[each] for each in closed)
+    everywhere(bed, f"umount -l {ARCHIVE} {SCRATCH}")
+    wait_for_status(bed, "smbd has closed 'archive', 'scratch'")
+    assert {each for each, size in sizes().items() if before[each] and not size} == set(closed)
+    assert f"archive: cannot reach its directory: '{ARCHIVE}' is not mounted" in bed.ctl("share list")
 
 
 def test_a_cluster_starts_without_a_share_and_still_moves_addresses_to_a_node_that_serves_more(bed):

@@ -36,17 +36,7 @@ def measure(cluster: Cluster, pnn: int, directories: Iterable[str]) -> dict[str,
         results = run_on_node(cluster.connection, pnn, space.measure, paths=paths) if paths else []
     except ClientError as error:
         return dict.fromkeys(paths, Usage(error=f"free space is unknown: {error}"))
-    return {
-        path: Usage(error=f"cannot reach its directory: {each['error']}")
-        if each["error"]
-        else Usage(
-            each["size_bytes"],
-            each["free_bytes"],
-            write_error=space.write_error(each),
-            is_full=each["used_percent"] == 100,
-        )
-        for path, each in zip(paths, results, strict=True)
-    }
+    return {path: _to_usage(each) for path, each in zip(paths, results, strict=True)}
 
 
 def parse_quota(text: str) -> int:
@@ -55,3 +45,17 @@ def parse_quota(text: str) -> int:
         return 0 if text.lower() in ("", "off") else parse_quantity(text, "bytes", multiple_of=1)
     except InvalidValue as error:
         raise InvalidArgument(f"cannot use the quota {text!r}: {error}") from None
+
+
+def _to_usage(measured: space.Space) -> Usage:
+    error = measured["error"]
+    if "unmounted" in measured:
+        error = space.describe_unmounted(measured["unmounted"])
+    if error:
+        return Usage(error=f"cannot reach its directory: {error}")
+    return Usage(
+        measured["size_bytes"],
+        measured["free_bytes"],
+        write_error=space.write_error(measured),
+        is_full=measured["used_percent"] == 100,
+    )

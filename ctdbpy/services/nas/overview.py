@@ -20,7 +20,7 @@ from ctdbpy.host.ip.netlink import Netlink
 from ctdbpy.services.runtime import directories
 from ctdbpy.services.runtime.actions import action, script_options
 from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.storage import space
+from ctdbpy.services.storage import expected_mounts, space
 
 _ROWS_MAX: Final = 20
 _DISK_TIMEOUT_S: Final = 1.0
@@ -71,8 +71,12 @@ def add_space(event: ScriptEvent, rows: list[Row]) -> None:
     """Measure the directories. A file system that hangs costs only its own rows their figures."""
     table = mounts.read_mounts()
     by_device: dict[str, list[Row]] = defaultdict(list)
-    for row in rows:
-        if row["directory"]:
+    measured = [row for row in rows if row["directory"]]
+    unmounted = expected_mounts.missing_mount_points(event, [row["directory"] for row in measured])
+    for row in measured:
+        if row["directory"] in unmounted:
+            row["error"] = space.describe_unmounted(unmounted[row["directory"]])
+        else:
             mount = mounts.containing_mount(row["directory"], table)
             by_device[mount.device if mount else ""].append(row)
     for device, group in by_device.items():

@@ -18,7 +18,7 @@ from ctdbpy.config.schema import mounts
 from ctdbpy.errors import CheckError, ServiceError
 from ctdbpy.services.facts.locations import is_within
 from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.runtime.state import Lifetime, StateFile
+from ctdbpy.services.runtime.state import Lifetime, Marker, StateFile
 from ctdbpy.services.storage.file_server import FileServer
 
 #: By mount point, `Mount.is_local`.
@@ -29,6 +29,8 @@ Unmounted = dict[str, Condition]
 #: For each service, where its last check has found shares. The daemon's storage driver reads it, too.
 REMEMBERED: Final = StateFile("{}.mounts", MountPoints, Lifetime.LASTING)
 OF_LUNS: Final = StateFile("lun-mounts", MountPoints, Lifetime.LASTING)
+#: For each service: its last event had the option that turns the checks off.
+SKIPPED: Final = Marker("shares/{}/skipped")
 
 
 def remembered(event: ScriptEvent, file_server: FileServer) -> MountPoints:
@@ -69,6 +71,23 @@ def find_unmounted(event: ScriptEvent, file_server: FileServer) -> Unmounted:
 def find_unmounted_luns(event: ScriptEvent, files: Collection[str]) -> Unmounted:
     """Those of these backing files that are not on their file systems."""
     return find_unmounted_paths(event, OF_LUNS, "the LUN", lambda: files)
+
+
+def missing_mount_points(event: ScriptEvent, paths: Collection[str]) -> dict[str, str]:
+    """For those of these paths that a server of this node keeps closed, the mount point that they lack.
+
+    It is for commands, which know neither a path's server nor that server's options.
+    """
+    found = {}
+    for script, service, memory in (
+        ("50.samba", "samba", REMEMBERED.of("samba")),
+        ("60.nfs", "nfs", REMEMBERED.of("nfs")),
+        ("70.iscsi", "iscsi", OF_LUNS),
+    ):
+        if event.is_enabled(script) and not SKIPPED.of(service).exists(event):
+            for path, reason in find_unmounted_paths(event, memory, "", lambda: paths).items():
+                found[path] = reason.fact("mount_point")
+    return found
 
 
 def find_unmounted_paths(

@@ -33,8 +33,6 @@ LOST_EVENT: Final = "storagelost"
 _STOPPED: Final = Marker("shares/{}/stopped")
 #: It was stopped for a dead mount.
 _STORAGE_LOST: Final = Marker("shares/{}/storagelost")
-#: The last event had the option that turns the checks off.
-_SKIPPED: Final = Marker("shares/{}/skipped")
 
 
 @dataclass(frozen=True, slots=True)
@@ -129,7 +127,7 @@ def on_mounts_changed(event: ScriptEvent, file_server: FileServer) -> None:
 
 def is_skipped(event: ScriptEvent, file_server: FileServer) -> bool:
     """Whether the checks are turned off. Events save that for the watcher, whose own options may be old."""
-    marker = _SKIPPED.of(file_server.service)
+    marker = expected_mounts.SKIPPED.of(file_server.service)
     if event.name == WATCH_EVENT:
         return marker.exists(event)
     if event.option_bool(file_server.skip_option, default=False):

@@ -15,7 +15,7 @@ from ctdbpy.services.runtime import configured, directories
 from ctdbpy.services.runtime.actions import action
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.state import StateFile
-from ctdbpy.services.storage import quotas
+from ctdbpy.services.storage import expected_mounts, quotas
 
 _TIMEOUT_S: Final = 5.0
 #: Asking starts a process on each node.
@@ -32,6 +32,7 @@ class Space(TypedDict):
     used_percent: of the blocks or of the inodes, whichever is more. It is 100 only if writes fail.
     is_on_root: it is on the root file system, as a mount point is while nothing is mounted.
     has_quota: the figures are those of the directory's quota, which is a tighter limit than the file system.
+    unmounted: the mount point that the directory lacks. The figures are then those of the disk below it.
     """
 
     size_bytes: int
@@ -42,6 +43,7 @@ class Space(TypedDict):
     error: str
     device: NotRequired[int]
     has_quota: NotRequired[bool]
+    unmounted: NotRequired[str]
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,7 +66,7 @@ def measure(event: ScriptEvent, *, paths: list[str]) -> list[Space]:
         results = directories.probe_in_child(paths, read_space, state=state_dir, timeout_s=_TIMEOUT_S)
     except TimeoutError as error:
         raise ServiceError(f"cannot reach '{directories.last_probed(state_dir)}': {error}") from None
-    return [
+    spaces = [
         Space(
             size_bytes=0,
             free_bytes=0,
@@ -77,6 +79,16 @@ def measure(event: ScriptEvent, *, paths: list[str]) -> list[Space]:
         else result
         for result in results
     ]
+    unmounted = expected_mounts.missing_mount_points(event, paths)
+    for path, space in zip(paths, spaces, strict=True):
+        if path in unmounted:
+            space["unmounted"] = unmounted[path]
+    return spaces
+
+
+def describe_unmounted(mount_point: str) -> str:
+    """Why a directory that lacks this mount has no figures."""
+    return f"'{mount_point}' is not mounted"
 
 
 def write_error(space: Space) -> str:
