@@ -8,7 +8,7 @@ import sys
 import pytest
 
 from ctdbpy.lab import wait_until
-from ctdbpy.lab.bed import EXPORT, INITIATOR, LUN_FILE, TARGET, Bed
+from ctdbpy.lab.bed import CLIENT_NETWORK, EXPORT, INITIATOR, LUN_FILE, TARGET, Bed
 from ctdbpy.lab.clients.nfs import MOUNTS, NfsHost
 from ctdbpy.lab.clients.nfs.lockers import Lockers
 from ctdbpy.lab.services import PASSWORD
@@ -55,6 +55,20 @@ def test_only_an_address_with_clients_moves_in_a_grace_period(bed):
         check(lockers)
         assert lockers.mounts["holder", 4, address].reclaims_s
         assert not logged(bed, "have not come")
+
+
+@pytest.mark.release
+def test_grants_on_an_exported_share_leave_the_nodes_own_file_alone_and_say_nothing_of_it(bed):
+    bed.ctl("share add both /cluster/both")
+    bed.ctl(f"export add /cluster/both '{CLIENT_NETWORK}(rw)'")
+    with NfsHost(bed.lab) as host:
+        mount = MOUNTS[3](host, bed.addresses[0], "/cluster/both")
+        bed.lab.wait_for("n0", "test -e /cluster/both/.ctdb-nfs-sentinel", timeout_s=LIMIT_S)
+        mount.unmount()
+    for command in ("grant both {} --dry-run", "grant both {} --include-closed", "revoke both {}"):
+        said = bed.lab.shell("n0", f"ctdbctl share {command.format(bed.user)} --yes 2>&1")
+        assert "sentinel" not in said
+        assert bed.lab.shell("n0", "stat -c %a /cluster/both/.ctdb-nfs-sentinel") == "600\n"
 
 
 @pytest.mark.release

@@ -20,6 +20,7 @@ from ctdbpy.services.access import file_attributes
 from ctdbpy.services.access.model import file_changes
 from ctdbpy.services.access.model.file_changes import FileChange, Place, TreeChange
 from ctdbpy.services.access.model.permissions import Permissions
+from ctdbpy.services.nfs import sentinel_locks
 from ctdbpy.services.storage.shared_directory import MARKER_PREFIX, OpenDirectory, Status
 
 __all__ = [
@@ -167,8 +168,8 @@ class _Walk:
             first = self._start[len(place)]
         names = sorted(name for name in folder.names() if name >= first)
         if self._writes and self._change and self._change.access is None:
-            return names  # The nodes' own probes may have inherited a grant.
-        return [name for name in names if not name.startswith(MARKER_PREFIX)]
+            return names  # The nodes' own files may have inherited a grant.
+        return [name for name in names if not (name.startswith(MARKER_PREFIX) or name == sentinel_locks.NAME)]
 
     def _obstacle(
         self, file: OpenDirectory, status: Status, before: Permissions, place: Place, above: _Above
