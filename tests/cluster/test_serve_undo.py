@@ -3,6 +3,8 @@
 
 from __future__ import annotations
 
+import json
+
 import pytest
 
 from ctdbpy.lab import wait_until
@@ -78,10 +80,16 @@ def test_one_undo_follows_a_serve_that_was_killed(lab, step, crash):
 def test_an_absent_disk_never_costs_the_other_shares(lab):
     (host,) = lab.nodes
     host.shell(f"mkdir /mnt/usb; printf '[usb]\\npath = /mnt/usb\\n' >>/etc/samba/smb.conf; {ABSENT_DISK}")
-    for option in ("--dry-run", ""):
-        refusal = host.run(f"{SERVE} {option}").stderr
-        assert "nothing was changed" in refusal and "'/mnt/usb'" in refusal
+    for refused in (
+        "ctdbctl serve /mnt/usb --yes",
+        f"touch /mnt/usb/in-use; {SERVE} --dry-run",
+        SERVE,
+        f"rm /mnt/usb/in-use; printf '[homes]\\npath = /mnt/usb\\n' >>/etc/samba/smb.conf; {SERVE}",
+    ):
+        refusal = host.run(refused).stderr
+        assert "nothing was changed" in refusal and "'/mnt/usb' is not mounted" in refusal
     assert rights(lab, "olga", "old") == "rw" and not host.path("/etc/ctdbpy/cluster.yaml").exists()
+    host.shell("sed -i '$d' /etc/samba/smb.conf")
 
     # The disk goes after the rehearsal, so the node closes its share.
     host.shell("mount -t tmpfs tmpfs /mnt/usb")
@@ -98,6 +106,27 @@ def test_an_absent_disk_never_costs_the_other_shares(lab):
     assert rights(lab, "olga", "old") == "rw"
     host.shell(f"{UNDO}; ! grep closed-shares /etc/samba/smb.conf")
     assert rights(lab, "olga", "old") == "rw" and is_standalone(host)
+
+
+def test_serve_closes_only_the_share_of_an_absent_disk_until_that_is_mounted(lab):
+    (host,) = lab.nodes
+
+    def size(command):
+        answer = json.loads(host.run(f"ctdbctl --json {command}").stdout)
+        rows = answer.get("overview", answer)["shares"]
+        return next(each["size_bytes"] for each in rows if each["share"] == "usb")
+
+    host.shell(f"install -d -m 777 /mnt/usb; {ABSENT_DISK}")
+    host.shell("printf '[usb]\\npath = /mnt/usb\\nread only = no\\n' >>/etc/samba/smb.conf")
+    for option in ("--dry-run", ""):
+        assert "'usb' will be closed for now" in host.shell(f"{SERVE} {option}")
+    assert (rights(lab, "olga", "old"), rights(lab, "olga", "usb")) == ("rw", "")
+    assert size("status") is size("share list") is None
+    assert host.shell("ls -A /mnt/usb") == ""
+
+    host.shell("mount -t tmpfs -o size=8M tmpfs /mnt/usb")
+    wait_until_served(lab, "olga", "usb")
+    assert size("status") == size("share list") == 8 << 20
 
 
 def test_undo_closes_the_web_ui_also_after_a_boot(lab):

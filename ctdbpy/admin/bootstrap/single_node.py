@@ -22,6 +22,7 @@ from ctdbpy.admin.nas import grants
 from ctdbpy.admin.nas.change import describe_left_out
 from ctdbpy.client.connection import Connection, NoDaemon
 from ctdbpy.client.nodes import Cluster
+from ctdbpy.conditions import codes
 from ctdbpy.config.configuration import load
 from ctdbpy.config.parsing.addresses import is_local_address
 from ctdbpy.config.paths import Paths
@@ -37,12 +38,12 @@ from ctdbpy.services.nas.kinds.share.model import HOMES
 from ctdbpy.services.runtime import checks
 from ctdbpy.services.runtime.actions import script_options
 from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.smb import password_sync, smbd
+from ctdbpy.services.smb import direct_shares, password_sync, smbd
 from ctdbpy.services.smb import setup as samba
 from ctdbpy.services.smb.installation import main_file
 from ctdbpy.services.smb.section_files import SectionFiles
 from ctdbpy.services.smb.smb_conf import SambaConfiguration
-from ctdbpy.services.storage import shared_directory
+from ctdbpy.services.storage import expected_mounts, shared_directory
 
 
 @dataclass(frozen=True, slots=True)
@@ -175,7 +176,9 @@ def _check_samba(
     shared_directory.allowed_folders().update(each.directory for each in directories if not each.is_parent)
     if folder is not None:
         with _collecting(obstacles):
-            _plan_share(found, configuration, replace(folder, path=os.path.realpath(folder.path)))
+            folder = replace(folder, path=os.path.realpath(folder.path))
+            _require_mounted(event, folder.path)
+            _plan_share(found, configuration, folder)
     with _collecting(obstacles):
         _rehearse_adoption(found, configuration)
     plan = survey.rehearse(event, [found.share] if found.share else [])
@@ -229,13 +232,17 @@ def _check_node(found: SingleNode, paths: Paths, address: str) -> None:
 def _rehearse_samba(found: SingleNode, event: ScriptEvent, configuration: SambaConfiguration) -> None:
     """A node's smbd starts only on conditions that a stand-alone one does not have."""
     try:
-        mount_points, warnings = smbd.rehearse_start(event, configuration)
+        rehearsal = smbd.rehearse_start(event, configuration)
     except ServiceError as error:
         raise ClientError(
             f"cannot serve, nothing was changed: {error}; repair that, or give the share 'available = no'"
         ) from None
     found.disconnects = True
-    found.warnings += map(str, warnings)
+    for condition in rehearsal.conditions:
+        if condition.code == codes.SHARE_CLOSED:
+            found.warnings.append(f"{condition.fact('names')} will be closed for now: {condition.root}")
+        else:
+            found.warnings.append(str(condition))
     if state := samba.own_state(configuration):
         found.notes.append(f"Samba restarts, and keeps its SIDs, {', '.join(state)}")
     elif _has_unused_homes(configuration):
@@ -252,7 +259,7 @@ def _rehearse_samba(found: SingleNode, event: ScriptEvent, configuration: SambaC
         )
     if samba_daemons.would_lose_netbios(event):
         found.side_effects.append("nmbd stops; 'ctdbctl script enable 48.netbios' starts it again")
-    for each in mount_points:
+    for each in rehearsal.mount_points:
         found.side_effects.append(f"if '{each}' is unmounted, its share is closed until it is mounted again")
 
 
@@ -263,6 +270,15 @@ def _has_unused_homes(configuration: SambaConfiguration) -> bool:
     homes = configuration.sections.get(HOMES, {})
     is_stock = homes.get("valid users", "").startswith("%S") and not configuration.text(HOMES, "path")
     return is_stock and not SectionFiles(main_file()).obstacle(HOMES, [HOMES])
+
+
+def _require_mounted(event: ScriptEvent, path: str) -> None:
+    """The folder would be made below an empty mount point, and its share be closed at once."""
+    if event.option_bool(direct_shares.SKIP_OPTION, default=False):
+        return
+    memory = expected_mounts.REMEMBERED.of("samba")
+    if reason := expected_mounts.find_unmounted_paths(event, memory, "the folder", lambda: [path]).get(path):
+        raise ClientError(f"cannot share {path!r}, nothing was changed: {reason}")
 
 
 def _plan_share(found: SingleNode, configuration: SambaConfiguration, folder: Folder) -> None:

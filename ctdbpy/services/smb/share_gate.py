@@ -58,10 +58,14 @@ class ShareGate:
     def should_stop(self, directories: Set[str]) -> bool:
         return False
 
+    def require_closable(self, directories: Set[str], main_file: Path) -> None:
+        """Raise ServiceError if `close` would, with this smb.conf. Changes nothing."""
+        self._require_no_homes(directories)
+        _require_one_file(self.configuration())
+        _require_own_disk(str(main_file))
+
     def close(self, directories: Set[str], *, new: Set[str]) -> None:
-        for name, directory in self._sections(directories).items():
-            if name.lower() == _HOMES and self._is_exposed(name, directory):
-                raise ServiceError("cannot close [homes] alone: each session has its own copy of it")
+        self._require_no_homes(directories)
         has_changed = self._refuse(directories)
         if has_changed or new:
             self._send("reload-config")
@@ -97,6 +101,11 @@ class ShareGate:
                 found[name] = share.directory
         return found
 
+    def _require_no_homes(self, directories: Set[str]) -> None:
+        for name, directory in self._sections(directories).items():
+            if name.lower() == _HOMES and self._is_exposed(name, directory):
+                raise ServiceError("cannot close [homes] alone: each session has its own copy of it")
+
     def _is_exposed(self, name: str, directory: str) -> bool:
         configuration = self.configuration()
         mount = mounts.mount_of(directory)
@@ -111,9 +120,7 @@ class ShareGate:
     def _refuse(self, directories: Set[str]) -> bool:
         """Have new connections to these shares refused, and to no others. Returns whether that is new."""
         configuration = self.configuration()
-        is_registry = configuration.value("global", "config backend") == "registry"
-        if is_registry or configuration.text("global", "config file"):
-            raise ServiceError("cannot close a share alone: smb.conf has 'config backend' or 'config file'")
+        _require_one_file(configuration)
         main, directory = _main_file(self.event), _directory(self.event)
 
         text = _format(configuration, self.names(directories)).encode()
@@ -176,7 +183,17 @@ def _directory(event: ScriptEvent) -> Path:
 def _main_file(event: ScriptEvent) -> Path:
     """Raises ServiceError if other nodes may read smb.conf, too."""
     path = configuration_cache.main_file(event)
-    mount = mounts.mount_of(path) if path else None
+    _require_own_disk(path)
+    return Path(path).resolve()
+
+
+def _require_own_disk(main_file: str) -> None:
+    mount = mounts.mount_of(main_file) if main_file else None
     if mount is None or not mount.is_disk:
         raise ServiceError("cannot close a share alone: smb.conf is not on a disk of this node")
-    return Path(path).resolve()
+
+
+def _require_one_file(configuration: SambaConfiguration) -> None:
+    is_registry = configuration.value("global", "config backend") == "registry"
+    if is_registry or configuration.text("global", "config file"):
+        raise ServiceError("cannot close a share alone: smb.conf has 'config backend' or 'config file'")

@@ -39,6 +39,7 @@ from ctdbpy.services.smb import (
     defaults,
     direct_shares,
     file_id_claims,
+    installation,
     probe,
     share_gate,
 )
@@ -89,15 +90,19 @@ def run(event: ScriptEvent) -> None:
             pass  # other events are ignored
 
 
-def rehearse_start(
-    event: ScriptEvent, configuration: SambaConfiguration
-) -> tuple[list[str], list[Condition]]:
-    """See `shares.rehearse`."""
+def rehearse_start(event: ScriptEvent, configuration: SambaConfiguration) -> shares.Rehearsal:
+    """See `shares.rehearse`. Also raises ServiceError if an absent disk would stop all of smbd."""
     gate = ShareGate(event, _smbd(event), lambda: configuration)
     file_server = replace(
         _file_server(event, _smbd(event)), shares=configuration.shares, gate=gate, direct_storage=tuple
     )
-    return shares.rehearse(event, file_server)
+    found = shares.rehearse(event, file_server)
+    if found.unmounted:
+        try:
+            gate.require_closable(found.unmounted.keys(), installation.main_file())
+        except ServiceError as error:
+            raise ServiceError(f"{found.unmounted[min(found.unmounted)]}; {error}") from None
+    return found
 
 
 def forget_storage(event: ScriptEvent) -> None:

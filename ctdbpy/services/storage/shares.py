@@ -44,18 +44,32 @@ _NEARLY_FULL_PERCENT: Final = 90
 _WRITABLE: Final = StateFile("{}.writable", set[str], Lifetime.LASTING)
 
 
+@dataclass(frozen=True, slots=True)
+class Rehearsal:
+    """What a node would find.
+
+    mount_points: those that are shares themselves. unmounted: the shares that it would close.
+    """
+
+    mount_points: list[str] = field(default_factory=list)
+    unmounted: Unmounted = field(default_factory=dict)
+    conditions: list[Condition] = field(default_factory=list)
+
+
 @dataclass(slots=True)
 class _Findings:
     """What one check has found.
 
     what: the name of a directory in messages. faults: by directory; a peer may do better.
     read_only: the directories that should be writable, and are not. usages: of those that clients can fill.
+    broken: why the file systems of some directories fail, although they are mounted.
     first_on_mount: by mount, and by whether its share is writable, a directory that stands for the others.
     """
 
     what: str
     unmounted: Unmounted
     faults: dict[str, Fault] = field(default_factory=dict)
+    broken: list[Condition] = field(default_factory=list)
     warnings: list[Condition] = field(default_factory=list)
     writable: set[str] = field(default_factory=set)
     read_only: list[str] = field(default_factory=list)
@@ -82,7 +96,13 @@ def check(
         with suppress(CheckError):
             availability.check(event, file_server.service, _directories(file_server.shares()), {}, {})
         return False
+    _check_directories(event, file_server, check_alive, after_s)
+    return True
 
+
+def _check_directories(
+    event: ScriptEvent, file_server: FileServer, check_alive: Callable[[], None], after_s: float
+) -> _Findings:
     all_shares = file_server.shares()
     shares, turn = share_probes.choose(event, file_server, all_shares)
 
@@ -107,7 +127,7 @@ def check(
     availability.check(
         event, file_server.service, _directories(all_shares), findings.unmounted, findings.faults
     )
-    return True
+    return findings
 
 
 def check_quotas(event: ScriptEvent, file_server: FileServer, paths: list[str]) -> None:
@@ -122,11 +142,11 @@ def check_quotas(event: ScriptEvent, file_server: FileServer, paths: list[str]) 
     _report_space(event, file_server.directory_label, usages)
 
 
-def rehearse(event: ScriptEvent, file_server: FileServer) -> tuple[list[str], list[Condition]]:
-    """Raise ServiceError if a share that works now would be closed, or has no storage.
+def rehearse(event: ScriptEvent, file_server: FileServer) -> Rehearsal:
+    """Check the directories as a node would, and leave the server and the node's state alone.
 
-    This leaves the server and the node's state alone. Returns the mount points that are shares
-    themselves, and the check's warnings.
+    Raises ServiceError if clients would lose files that they have now, or if a file system hangs or is
+    broken. A disk that is merely absent costs only its own shares.
     """
 
     def give_up(wait: Condition) -> None:
@@ -136,14 +156,17 @@ def rehearse(event: ScriptEvent, file_server: FileServer) -> tuple[list[str], li
         environ = {**event.environ, "CTDB_SOCKET": f"{scratch}/no-daemon"}
         event = replace(event, state=Path(scratch), environ=environ, conditions=[], report_wait=give_up)
         if mount_guard.is_skipped(event, file_server):
-            return [], []
-        check(event, file_server)
-        for condition in event.conditions:
-            if condition.code == codes.SHARE_CLOSED:
-                raise ServiceError(condition.root)
+            return Rehearsal()
+        findings = _check_directories(event, file_server, lambda: None, checks.REPORT_WAIT_AFTER_S)
         mount_points = expected_mounts.remembered(event, file_server)
+    if findings.broken:
+        raise ServiceError(findings.broken[0])
+    for directory, reason in findings.unmounted.items():
+        with suppress(OSError):
+            if os.listdir(directory):
+                raise ServiceError(f"{reason}, so the files that lie there now would not be served")
     roots = {os.path.realpath(share.directory) for share in file_server.shares()}
-    return sorted(roots.intersection(mount_points)), event.conditions
+    return Rehearsal(sorted(roots.intersection(mount_points)), findings.unmounted, event.conditions)
 
 
 def forget(event: ScriptEvent, file_server: FileServer) -> None:
@@ -167,7 +190,9 @@ def _evaluate(
         if share.directory in findings.unmounted:
             continue
         if isinstance(probe, OSError):
-            findings.faults[share.directory] = Fault(_unreachable(findings.what, share, str(probe.strerror)))
+            reason = _unreachable(findings.what, share, str(probe.strerror))
+            findings.faults[share.directory] = Fault(reason)
+            findings.broken.append(reason)
             # A link may lead to the broken mount, so it is unknown which one that is.
             findings.mount_points |= known
             continue

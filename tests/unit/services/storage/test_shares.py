@@ -197,12 +197,16 @@ def test_only_the_daemons_next_event_starts_a_server_that_was_killed_for_a_dead_
 
 
 def test_a_rehearsal_names_an_absent_disk_and_leaves_the_server_and_the_state_alone(tmp_path):
-    file_server = sharing_of(tmp_path)
-    assert shares.rehearse(event(tmp_path), file_server)[0] == []
-    (tmp_path / "fstab").write_text(f"LABEL=stick {tmp_path} ext4 nofail 0 0\n")
-    with pytest.raises(ServiceError, match=f"'{tmp_path}' is not mounted"):
+    disk = tmp_path / "disk"
+    disk.mkdir()
+    file_server = sharing_of(disk)
+    assert not shares.rehearse(event(tmp_path), file_server).unmounted
+    (tmp_path / "fstab").write_text(f"LABEL=stick {disk} ext4 nofail 0 0\n")
+    assert list(shares.rehearse(event(tmp_path), file_server).unmounted) == [str(disk)]
+    (disk / "in use").touch()
+    with pytest.raises(ServiceError, match=f"'{disk}' is not mounted.* would not be served"):
         shares.rehearse(event(tmp_path), file_server)
-    assert shares.rehearse(event(tmp_path, SKIP="yes"), file_server) == ([], [])
+    assert shares.rehearse(event(tmp_path, SKIP="yes"), file_server) == shares.Rehearsal()
     assert not file_server.stop.called and not (tmp_path / "state").exists()
 
 
