@@ -94,7 +94,7 @@ def test_an_absent_disk_never_costs_the_other_shares(lab):
     # The disk goes after the rehearsal, so the node closes its share.
     host.shell("mount -t tmpfs tmpfs /mnt/usb")
     host.shell(f"{SERVE} & until {STEPS['daemon']}; do sleep 0.1; done; umount /mnt/usb; wait $!")
-    host.wait_for("ctdbctl status | grep /mnt/usb")
+    host.wait_for("ctdbctl status | grep 'has closed.*usb'")
     assert rights(lab, "olga", "old") == "rw"
     host.shell(UNDO)
     assert rights(lab, "olga", "old") == "rw" and is_standalone(host)
@@ -102,7 +102,7 @@ def test_an_absent_disk_never_costs_the_other_shares(lab):
     assert "if '/mnt/usb' is unmounted" in host.shell(f"mount -t tmpfs tmpfs /mnt/usb; {SERVE}")
     lab.reset(host)
     lab.client.shell("ip neighbour flush all")  # The lab boots a host with a new MAC address.
-    host.wait_for("ctdbctl status | grep /mnt/usb")
+    host.wait_for("ctdbctl status | grep 'has closed.*usb'")
     assert rights(lab, "olga", "old") == "rw"
     host.shell(f"{UNDO}; ! grep closed-shares /etc/samba/smb.conf")
     assert rights(lab, "olga", "old") == "rw" and is_standalone(host)

@@ -66,7 +66,7 @@ def test_grants_on_an_exported_share_leave_the_nodes_own_file_alone_and_say_noth
         bed.lab.wait_for("n0", "test -e /cluster/both/.ctdb-nfs-sentinel", timeout_s=LIMIT_S)
         mount.unmount()
     for command in ("grant both {} --dry-run", "grant both {} --include-closed", "revoke both {}"):
-        said = bed.lab.shell("n0", f"ctdbctl share {command.format(bed.user)} --yes 2>&1")
+        said = bed.lab.shell("n0", f"ctdbctl share {command.format(bed.user)} 2>&1")
         assert "sentinel" not in said
         assert bed.lab.shell("n0", "stat -c %a /cluster/both/.ctdb-nfs-sentinel") == "600\n"
 
