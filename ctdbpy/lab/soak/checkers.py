@@ -85,7 +85,8 @@ def lost_sessions(history: History) -> Iterator[Violation]:
             continue
         clients = _undisturbed_clients(history, burst, burst.whole_s)
         for at_s, client, error in history.errors:
-            if burst.stalls_storage and "iSCSI" in client and error == "timed out":
+            is_iscsi_timeout = "iSCSI" in client and error == "timed out"
+            if is_iscsi_timeout and burst.stalls_storage and _is_storage_paused(history, at_s):
                 continue  # The initiator has given up by itself, as it would with any server.
             if client in clients and burst.began_s <= at_s <= burst.whole_s:
                 clients.remove(client)
@@ -202,6 +203,16 @@ def _undisturbed_clients(history: History, burst: Burst, until_s: float) -> set[
     if not disturbed:
         return set(history.progress)
     return {client for address, client in history.writers.items() if address not in disturbed}
+
+
+def _is_storage_paused(history: History, at_s: float) -> bool:
+    """Return whether the SMB writers of all addresses stand still at this moment. They write through.
+
+    When a pause ends, they may get their answers a little earlier than another client.
+    """
+    until_s = at_s - _WAIT_MAX_S
+    writers = (history.progress[name] for name in history.writers.values())
+    return not any(_between(each, until_s - STANDSTILL_S, until_s) for each in writers)
 
 
 def _stale_reads(history: History) -> Iterator[tuple[Hold, int, bool]]:

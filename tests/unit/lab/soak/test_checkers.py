@@ -181,3 +181,17 @@ def test_a_pause_of_the_storage_excuses_only_the_initiators_own_timeout(client, 
 def test_a_standing_fault_neither_moves_an_address_nor_holds_one_up(moved, usual_s, beside_s, is_violation):
     history = History(failovers=[Failover(0, "pulled-cable", "hung-share", moved, usual_s, beside_s)])
     assert complaints(history) == ({"blocked failovers"} if is_violation else set())
+
+
+@pytest.mark.parametrize(
+    ("timeout_s", "paused", "is_violation"),
+    [(80, (A, B), False), (91, (A, B), False), (45, (A, B), True), (100, (A, B), True), (80, (A,), True)],
+    ids=["in the pause", "as it ends", "before", "after", "while another address writes"],
+)
+def test_an_iscsi_timeout_is_excused_only_while_the_storage_is_paused(timeout_s, paused, is_violation):
+    history = replace(reset("iSCSI", 0, "n0", "n1"), errors=[(timeout_s, "iSCSI", "timed out")])
+    history.bursts[0] = replace(history.bursts[0], healed_s=190, whole_s=200, stalls_storage=True)
+    for writer in (A, B):
+        pause = range(50, 90) if writer in paused else ()
+        history.progress[writer] = [second for second in range(200) if second not in pause]
+    assert any(checkers.lost_sessions(history)) == is_violation
