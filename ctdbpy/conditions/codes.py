@@ -1914,11 +1914,10 @@ CEPH_FUSE_FEW_THREADS: Final = _code(
 CEPH_EVICTION_RESTARTS_MDS: Final = _code(
     "ceph_eviction_restarts_mds",
     _WARNING,
-    "a failover may have to restart the MDS, because an eviction can crash that of Ceph {release}; "
-    "Ceph 19.2.4 and 20.2.2 have the repair",
+    "a failover may have to restart the MDS, because an eviction can crash that of Ceph {release}",
     "This MDS crashes if it closes a session whose stat waits. If such a stat cannot end, the storage driver "
     "restarts the MDS first. All clients of the file system then wait until it is back.",
-    "upgrade the MDS to a release with Ceph's pull request 62630, such as 19.2.4 or 20.2.2",
+    "accept this risk; no release of Ceph 19 to 21 is known to have the whole repair, pull request 71274",
     subject="release",
     risk=Risk.POSSIBLE,
 )

@@ -77,7 +77,7 @@ def test_a_node_whose_stat_waits_for_itself_is_evicted_without_a_crash_of_the_md
 
 def test_the_status_names_the_release_of_an_mds_that_an_eviction_can_crash(bed):
     release = json.loads(bed.lab.shell("ceph", "ceph daemon mds.a version"))["version"]
-    words = f"that of Ceph {release}; Ceph 19.2.4 and 20.2.2 have the repair"
+    words = f"an eviction can crash that of Ceph {release}"
     bed.lab.wait_for("n1", f"ctdbctl status | tr -s ' \\n' ' ' | grep '{words}'", timeout_s=LIMIT_S)
     assert bed.ctl("status --check", "n1").startswith("OK")
 

@@ -13,15 +13,10 @@ import re
 from collections.abc import Callable
 from typing import Any, Final, NamedTuple
 
-#: By series: the first release with the fault, and the first with its repair. 17 and 18 have got none.
-#: Source: the release notes, for the pull requests 58843, 58842, 57494, and 62630 with its backports.
-_FAULTY: Final = {
-    17: ((17, 2, 8), (18,)),
-    18: ((18, 2, 5), (19,)),
-    19: ((19,), (19, 2, 4)),
-    20: ((20,), (20, 2, 2)),
-    21: ((21,), (21, 2)),
-}
+#: By series: the first release with the fault. Its repair takes the pull requests 62630, 68446 and 71274, and
+#: no release of these series is known to have the last one (71791 to 71793). Series 22 has all three.
+#: Source: the release notes up to 19.2.6 and 20.2.4. The fault came with 58843, 58842 and 57494.
+_FIRST_FAULTY: Final = {17: (17, 2, 8), 18: (18, 2, 5), 19: (19,), 20: (20,), 21: (21,)}
 _VERSION: Final = re.compile(r"(\d+)\.(\d+)\.(\d+)(-\d+.*)?")
 _STAT: Final = re.compile(r"client_request\(client\.(\d+):\d+ (?:getattr|lookup) ")
 #: The inode, and for a lookup the name in it. The time of the request follows.
@@ -42,11 +37,10 @@ def crashes_on_eviction(version: str) -> bool:
     if not (found := _VERSION.match(version)):
         return True
     number = tuple(map(int, found.groups()[:3]))
-    if number[0] not in _FAULTY:
+    if number[0] not in _FIRST_FAULTY:
         return False
-    first, repaired = _FAULTY[number[0]]
     # A vendor's build, such as 18.2.1-262, has later changes.
-    return number < repaired and (number >= first or found[4] is not None)
+    return number >= _FIRST_FAULTY[number[0]] or found[4] is not None
 
 
 def stats_in(dump: Any) -> list[Stat]:

@@ -32,9 +32,12 @@ def test_a_release_without_the_repair_and_an_unknown_one_can_crash(version):
     assert crashes_on_eviction(version)
 
 
-@pytest.mark.parametrize(
-    "version", ["16.2.15", "17.2.7", "18.2.4", "19.2.4", "19.2.10", "20.2.2", "21.2.0", "22.2.0"]
-)
+@pytest.mark.parametrize("version", ["19.2.4", "19.2.6", "20.2.2", "20.2.4", "21.2.0"])
+def test_a_release_with_only_a_part_of_the_repair_can_crash(version):
+    assert crashes_on_eviction(version)
+
+
+@pytest.mark.parametrize("version", ["16.2.15", "17.2.7", "18.2.4", "22.2.0"])
 def test_a_release_before_the_fault_or_with_its_repair_cannot(version):
     assert not crashes_on_eviction(version)
 
