@@ -1917,7 +1917,19 @@ CEPH_EVICTION_RESTARTS_MDS: Final = _code(
     "a failover may have to restart the MDS, because an eviction can crash that of Ceph {release}",
     "This MDS crashes if it closes a session whose stat waits. If such a stat cannot end, the storage driver "
     "restarts the MDS first. All clients of the file system then wait until it is back.",
-    "accept this risk; no release of Ceph 19 to 21 is known to have the whole repair, pull request 71274",
+    "accept this risk, or forbid the restart with restart_mds=no in 'storage driver'; no release of Ceph 19 "
+    "to 21 is known to have the whole repair",
+    subject="release",
+    risk=Risk.POSSIBLE,
+)
+CEPH_EVICTION_MAY_FAIL: Final = _code(
+    "ceph_eviction_may_fail",
+    _WARNING,
+    "a failover may have to wait for Ceph's own timeout, because an eviction can crash the MDS of Ceph "
+    "{release}, and the storage driver must not restart it",
+    "This MDS crashes if it closes a session whose stat waits. With restart_mds=no, the storage driver "
+    "leaves such a session to Ceph. The MDS can still crash when Ceph's own timeout closes the session.",
+    "accept this risk and keep a standby MDS, or remove restart_mds=no from 'storage driver'",
     subject="release",
     risk=Risk.POSSIBLE,
 )

@@ -138,7 +138,7 @@ RESTART_MDS: Final = Action(
     step="Ceph's MDS is restarted before an eviction that "
     "[would crash it](../troubleshooting/known-issues.md#cephfs)",
     evidence="the MDS has that fault, and a `stat` of the lost client waits for that client itself; or it "
-    "still waits 15 s before Ceph's own timeout",
+    "still waits 15 s before Ceph's own timeout. The driver's option `restart_mds=no` forbids this step",
     delay_s=2.0,
     end="the MDS or its standby serves again",
     look_alike="the `stat` waits for another client",

@@ -75,6 +75,30 @@ def test_a_node_whose_stat_waits_for_itself_is_evicted_without_a_crash_of_the_md
     assert "the MDS was restarted first" in logs and "waits for another client" not in logs
 
 
+def test_a_driver_that_must_not_restart_the_mds_leaves_such_a_session_to_ceph():
+    setting = "cephfs restart_mds=no"
+    with Bed(StackSpec(3, "4.25", "cephfs"), [], init_options=["--storage-driver", setting]) as bed:
+        lab, address = bed.lab, bed.holders()["n0"][0]
+        words = "the storage driver must not restart it"
+        lab.wait_for("n1", f"ctdbctl status | tr -s ' \\n' ' ' | grep '{words}'", timeout_s=LIMIT_S)
+
+        def logs():
+            return "".join(bed.cluster.log(host).read_text() for host in lab.nodes)
+
+        def mds_gids():
+            return list(
+                json.loads(lab.shell("ceph", "ceph fs dump -f json"))["filesystems"][0]["mdsmap"]["info"]
+            )
+
+        before = mds_gids()
+        lose_node_during_stat(bed, "n0", "getattr")
+        wait_until("the driver has refused", lambda: "restart_mds=no forbids" in logs(), timeout_s=LIMIT_S)
+        assert mds_gids() == before and not bed.storage.crashes()
+        wait_until("the address has moved", lambda: bed.host_of(address), timeout_s=LIMIT_S, pause_s=0.3)
+        print(f"crashes of the MDS at Ceph's own timeout: {bed.storage.crashes()}")
+        assert "the MDS was restarted first" not in logs()
+
+
 def test_the_status_names_the_release_of_an_mds_that_an_eviction_can_crash(bed):
     release = json.loads(bed.lab.shell("ceph", "ceph daemon mds.a version"))["version"]
     words = f"an eviction can crash that of Ceph {release}"

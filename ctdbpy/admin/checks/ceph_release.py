@@ -11,7 +11,7 @@ from typing import Final
 import ctdbpy
 from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition
-from ctdbpy.config.schema.storage import CEPHFS, driver_of
+from ctdbpy.config.schema.storage import CEPHFS, driver_of, may_restart_mds, options_of
 from ctdbpy.errors import ProgramError
 from ctdbpy.programs import run_program
 
@@ -30,4 +30,7 @@ def find_risks(setting: str | None) -> Iterator[Condition]:
     except ProgramError:
         return  # The daemon reports a driver that does not reach Ceph.
     for release in done.stdout.decode().split():
-        yield codes.CEPH_EVICTION_RESTARTS_MDS(release=release)
+        if may_restart_mds(options_of(setting)):
+            yield codes.CEPH_EVICTION_RESTARTS_MDS(release=release)
+        else:
+            yield codes.CEPH_EVICTION_MAY_FAIL(release=release)

@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.config.parsing.values import InvalidValue, ParseContext, read_command
+from ctdbpy.config.parsing.values import InvalidValue, ParseContext, read_boolean, read_command
 from ctdbpy.config.schema import mounts
 
 CEPHFS: Final = "cephfs"
@@ -22,6 +22,8 @@ GLUSTERFS: Final = "glusterfs"
 DLM: Final = "dlm"
 #: An administrator has decided against a driver.
 NONE: Final = "none"
+#: The option of the driver for CephFS that can forbid it to restart an MDS.
+RESTART_MDS: Final = "restart_mds"
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,11 +72,11 @@ FILE_SYSTEMS: Final[Mapping[str, FileSystem]] = {
         "CephFS",
         ("ceph", "fuse.ceph-fuse"),
         timeout_s=60,
-        options=("user", "conf", "keyring", "fs"),
+        options=("user", "conf", "keyring", "fs", RESTART_MDS),
         name_option="fs",
         evicts=True,
         summary="evicts the node, which also fences it; its options are user=NAME, conf=FILE, "
-        "keyring=FILE and fs=NAME",
+        f"keyring=FILE, fs=NAME, and {RESTART_MDS}=no, which forbids it to restart an MDS",
     ),
     GLUSTERFS: FileSystem(
         "GlusterFS",
@@ -116,6 +118,11 @@ def read_storage_driver(text: str, context: ParseContext) -> str:
     if len(options) < len(words) or not all(key in known and value for key, value in options.items()):
         listed = ", ".join(f"{key}=VALUE" for key in known)
         raise InvalidValue(f"'{name}' takes {f'{listed}, each at most once' if known else 'no options'}")
+    if RESTART_MDS in options:
+        try:
+            options[RESTART_MDS] = "yes" if read_boolean(options[RESTART_MDS], context) else "no"
+        except InvalidValue as error:
+            raise InvalidValue(f"for {RESTART_MDS}, {error}") from None
     return " ".join((name, *(f"{key}={value}" for key, value in options.items())))
 
 
@@ -132,6 +139,11 @@ def file_system_of(setting: str | None) -> FileSystem | None:
 def options_of(setting: str) -> dict[str, str]:
     """The options of a built-in driver."""
     return {key.lower(): value for key, _, value in (word.partition("=") for word in setting.split()[1:])}
+
+
+def may_restart_mds(options: Mapping[str, str]) -> bool:
+    """options: those of a setting that `read_storage_driver` has returned."""
+    return options.get(RESTART_MDS) != "no"
 
 
 def mounts_of(driver: str, table: Path = mounts.MOUNTS) -> list[mounts.Mount]:

@@ -25,7 +25,7 @@ from typing import Any, Final, NamedTuple
 from ctdbpy.conditions import codes
 from ctdbpy.config.parsing.addresses import is_local_address
 from ctdbpy.config.schema.mounts import Mount, read_mounts
-from ctdbpy.config.schema.storage import CEPHFS, mounts_of
+from ctdbpy.config.schema.storage import CEPHFS, RESTART_MDS, may_restart_mds, mounts_of
 from ctdbpy.core.effects import LostBoot
 from ctdbpy.daemon.helpers.storage_drivers import mds_stats
 from ctdbpy.daemon.helpers.storage_drivers.coverage import find_gap
@@ -84,7 +84,8 @@ _USERS: Final = ("ctdbpy", "admin")
 
 def create(options: Mapping[str, str], port: int, note_sessions: NoteSessions) -> CephFsDriver:
     """See `DriverModule`."""
-    return CephFsDriver(port, note_sessions, **options)
+    others = {name: value for name, value in options.items() if name != RESTART_MDS}
+    return CephFsDriver(port, note_sessions, **others, may_restart=may_restart_mds(options))
 
 
 def detect() -> tuple[str, Prepared]:
@@ -159,9 +160,12 @@ class CephFsDriver(EvictingDriver):
         conf: str = "",
         keyring: str = "",
         fs: str = "",
+        *,
+        may_restart: bool = True,
     ) -> None:
         """port: that of the daemons. note_sessions: see `own_sessions`. The others: the setting's options."""
         self._port = port
+        self._may_restart = may_restart
         self._note_sessions = note_sessions
         settings = _TIMEOUTS | ({"keyring": keyring} if keyring else {})
         self._connect = partial(CephClient, user.removeprefix("client."), conf, settings)
@@ -407,8 +411,10 @@ class CephFsDriver(EvictingDriver):
         Such a client's turn comes when its stat has ended, which often takes the eviction of another client.
         A stat that waits for its own client never ends, so the MDS is restarted first. It is also restarted
         for a stat that still waits at `until_s`. Raises HostError if this attempt has not come that far.
+
+        If the restart is forbidden, such a client is not evicted, because a crash would cost more.
         """
-        is_closed = True
+        is_closed, needs_restart = True, False
         for _ in attempts(_STAT_POLL_S, _STAT_WAIT_S):
             stats = self._dangerous_stats(sessions)
             old = {pair for pair in stats if pair[1].age_s >= actions.RESTART_MDS.delay_s}
@@ -416,15 +422,20 @@ class CephFsDriver(EvictingDriver):
             is_late = time.monotonic() >= until_s
             if is_late and not old:
                 waiting = set()  # A host that runs may never be without a request.
-            if (is_late and old) or any(self._waits_only_for(waiting, *pair) for pair in old):
+            needs_restart = bool(is_late and old) or any(self._waits_only_for(waiting, *pair) for pair in old)
+            if needs_restart and self._may_restart:
                 is_closed &= self._evict_in_restart(sessions, {rank for rank, _stat in stats})
                 return Eviction(is_closed, has_restarted=True)
             is_closed &= self._evict([each for each in sessions if each.client_id not in waiting])
             if not (sessions := [each for each in sessions if each.client_id in waiting]):
                 return Eviction(is_closed)
-        raise HostError(
-            f"client {next(iter(sessions)).client_id} has a request that waits for another client"
-        )
+        client = f"client {next(iter(sessions)).client_id}"
+        if needs_restart:
+            raise HostError(
+                f"{client} has a request with which its eviction can crash the MDS, and {RESTART_MDS}=no "
+                "forbids the restart that prevents that"
+            )
+        raise HostError(f"{client} has a request that waits for another client")
 
     def _dangerous_stats(self, sessions: Collection[Session]) -> list[tuple[Rank, mds_stats.Stat]]:
         """The stats of these sessions that wait at an MDS with the fault."""

@@ -23,6 +23,7 @@ _NODES = [ConfiguredNode(pnn, f"10.0.0.{pnn + 1}") for pnn in range(2)]
     [
         ("GlusterFS", "glusterfs"),
         ("CephFS   User=Nas\tfs=a", "cephfs user=Nas fs=a"),
+        ("cephfs Restart_MDS=False", "cephfs restart_mds=no"),
         ("None", "none"),
         ("/bin/true -X", "/bin/true -X"),
     ],
@@ -39,6 +40,7 @@ def test_case_and_blanks_do_not_matter(text, read):
         ("none fs=a", "no options"),
         ("cephfs user", "user=VALUE"),
         ("cephfs fs=a fs=b", "at most once"),
+        ("cephfs restart_mds=never", "for restart_mds, write true, yes, false or no"),
         ("/no/such/program", "not there"),
     ],
 )
