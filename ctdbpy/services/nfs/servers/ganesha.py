@@ -38,6 +38,7 @@ from ctdbpy.services.nfs.servers.counters import ReclaimCounts, StateCounts
 from ctdbpy.services.nfs.servers.ganesha_clients import TAKEOVER_ADDRESS, ClientList
 from ctdbpy.services.nfs.servers.ganesha_configuration import GaneshaConfiguration, with_port_default
 from ctdbpy.services.nfs.servers.ganesha_dbus import CallRefused, GaneshaBus
+from ctdbpy.services.nfs.servers.ganesha_loader import ExportLoader
 from ctdbpy.services.nfs.servers.ganesha_syntax import FALSE_WORDS
 from ctdbpy.services.runtime import commands, service_control
 from ctdbpy.services.runtime.event import ScriptEvent
@@ -386,10 +387,11 @@ class Ganesha(NfsServer):
             served = self._wait_for_export_ids(bus)
             if served is None:
                 return
+            loader = ExportLoader(bus, self.config_file)
             for number in self._ids_of(directories):
                 try:
                     if number not in served:
-                        bus.load_export(self.config_file, number, is_new=True)
+                        loader.load(number, is_new=True)
                 except CallRefused as error:
                     refusals.append(error)
         if refusals:
@@ -580,14 +582,12 @@ class Ganesha(NfsServer):
             ids = {number, second_id(number)} if has_root else {number}
             for each in ids & served:
                 yield changed[number], partial(bus.remove_export, each)
+        loader = ExportLoader(bus, self._exports_file)
         # An export would hide those that were added below its place before.
         for block in sorted(ganesha_exports.blocks(exports), key=lambda each: each.pseudo):
             is_new = block.id not in served
             if is_new or block.export["export_id"] in changed:
-                yield (
-                    block.export["path"],
-                    partial(bus.load_export, self._exports_file, block.id, is_new=is_new),
-                )
+                yield block.export["path"], partial(loader.load, block.id, is_new=is_new)
 
     def _restart_for_exports(self) -> None:
         """Its clients wait, and reclaim their locks. Raises ServiceError."""
