@@ -14,7 +14,8 @@ from __future__ import annotations
 
 import tempfile
 from collections import defaultdict
-from contextlib import ExitStack, suppress
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, suppress
 from functools import cached_property
 from pathlib import Path
 
@@ -37,23 +38,22 @@ class ExportLoader:
             # On a disk that is full or read-only, the whole file does the same, only more slowly.
             with suppress(OSError):
                 if text := self._texts.get(number):
-                    file = self._write_excerpt(stack, text)
+                    file = stack.enter_context(self._excerpt(text))
             self._bus.load_export(file, number, is_new=is_new)
 
     @cached_property
     def _texts(self) -> dict[int | None, str]:
-        """By id, the blocks EXPORT. Those that are not UTF-8 are left out, because reading has changed them."""
+        """By id, the blocks EXPORT. One that is not UTF-8 is left out, because reading has changed it."""
         text = GaneshaConfiguration(self._file).text
         found: dict[int | None, str] = defaultdict(str)
         for block in parse(text).named("export"):
             found[export_id(block)] += f"{text[block.start : block.end]}\n"
         return {number: each for number, each in found.items() if "\N{REPLACEMENT CHARACTER}" not in each}
 
-    def _write_excerpt(self, stack: ExitStack, text: str) -> Path:
-        """The file lasts as long as the stack. It lies beside the whole one, where SELinux admits the server."""
-        excerpt = stack.enter_context(
-            tempfile.NamedTemporaryFile(prefix=".ctdbpy-export.", dir=self._file.parent, buffering=0)  # noqa: SIM115
-        )
-        path = Path(excerpt.name)
-        path.write_text(text, encoding="utf-8")
-        return path
+    @contextmanager
+    def _excerpt(self, text: str) -> Iterator[Path]:
+        """A temporary file with this text. It lies beside the whole file, where the server may read."""
+        with tempfile.NamedTemporaryFile(prefix=".ctdbpy-export.", dir=self._file.parent) as temporary:
+            path = Path(temporary.name)
+            path.write_text(text, encoding="utf-8")
+            yield path
