@@ -108,9 +108,13 @@ def call(
         xid = int.from_bytes(os.urandom(4), "big")
         message = encode_call(xid, service, procedure, arguments, credential)
         with _connect(address, port, transport, source, _remaining_s(deadline_s)) as connection:
-            if transport == "tcp":
-                return _call_tcp(connection, xid, message, deadline_s)
-            return _call_udp(connection, xid, message, deadline_s)
+            if transport != "tcp":
+                return _call_udp(connection, xid, message, deadline_s)
+            result = _call_tcp(connection, xid, message, deadline_s)
+            if source is not None:
+                # A reset frees the privileged port at once. TIME_WAIT would allow only seven calls a second.
+                connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+            return result
     except TimeoutError:
         kind, reason = RpcTimeoutError, f"no answer within {timeout_s:g} s"
     except OSError as error:

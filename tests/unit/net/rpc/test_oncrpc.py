@@ -6,7 +6,7 @@ from __future__ import annotations
 import socket
 import threading
 from collections.abc import Callable, Iterator
-from contextlib import closing
+from contextlib import closing, suppress
 
 import pytest
 
@@ -215,3 +215,21 @@ def test_a_service_without_an_ipv6_port_is_reported(
         monkeypatch.setattr(oncrpc, "PORTMAPPER_PORT", mapper.socket.getsockname()[1])
         with pytest.raises(ServiceError, match=reason):
             oncrpc.null("::1", RpcService("status", oncrpc.STATUS, 1), "udp", timeout_s=LIMIT_S)
+
+
+@pytest.mark.root("CAP_NET_BIND_SERVICE")
+def test_more_calls_in_a_row_than_there_are_privileged_ports_succeed() -> None:
+    """A node makes three for the sentinel lock of each export with the FSAL CEPH or GLUSTER."""
+    count = 600
+    with socket.create_server((HERE, 0)) as listener:
+
+        def answer() -> None:
+            for _ in range(count):
+                with closing(listener.accept()[0]) as connection, suppress(ConnectionResetError):
+                    connection.sendall(record(accepted(connection.recv(1 << 16)[4:8])))
+                    connection.recv(1)  # As a real server, it leaves the close to its client.
+
+        threading.Thread(target=_quietly(answer), daemon=True).start()
+        service = RpcService("thing", 400100, 3, listener.getsockname()[1])
+        for _ in range(count):
+            oncrpc.call(HERE, service, 0, timeout_s=LIMIT_S, source="127.0.0.86")
