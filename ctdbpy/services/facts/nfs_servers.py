@@ -65,6 +65,7 @@ class NfsState(TypedDict):
     acl_faults: see `ganesha_acls.faults`. versions: of NFS. has_kerberos: it has keys, or can get them.
     keeps_unknown_users: with `Manage_Gids`, a user that the node does not know keeps the client's groups.
     manages_gids: the setting of the kernel's server. can_nest: the node runs a release after 0.4.
+    ceph_exports_max: how many exports it can have with the FSAL CEPH; 0 if only the cluster's limit applies.
     """
 
     is_ganesha: bool
@@ -85,6 +86,7 @@ class NfsState(TypedDict):
     keeps_unknown_users: bool
     manages_gids: bool | None
     can_nest: NotRequired[bool]
+    ceph_exports_max: NotRequired[int]
     refused: dict[str, str]
     managed: list[ManagedExport]
     by_hand: list[ConfiguredExport]

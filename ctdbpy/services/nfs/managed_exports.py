@@ -77,6 +77,7 @@ def inspect(event: ScriptEvent, *, cached: bool = False) -> NfsState:
         keeps_unknown_users=bool(ganesha and setup.keeps_unknown_users(ganesha, is_new=is_new)),
         manages_gids=server.manages_gids if isinstance(server, KernelServer) else None,
         can_nest=True,
+        ceph_exports_max=ganesha.ceph_exports_max if ganesha else 0,
         refused=_REFUSED.read(event) or {},
         managed=managed,
         by_hand=server.exports_by_hand() if is_installed else [],

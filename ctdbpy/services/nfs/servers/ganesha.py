@@ -299,6 +299,13 @@ class Ganesha(NfsServer):
     def crashes_on_gluster(self) -> bool:
         return "GLUSTER" in self.fsal_libraries and self.major_version in ganesha_risks.CRASHING_ON_GLUSTER
 
+    @property
+    def ceph_exports_max(self) -> int:
+        """See `NfsState`."""
+        if "CEPH" not in self.fsal_libraries:
+            return 0
+        return ganesha_risks.ceph_exports_max(self.major_version)
+
     def configuration_warnings(self) -> list[Condition]:
         configuration = self.configuration()
         return [

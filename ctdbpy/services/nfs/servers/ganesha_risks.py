@@ -20,6 +20,15 @@ CRASHING_ON_GLUSTER: Final = (5, 6)
 _MOVES: Final = "NFSv4 clients lose their locks when an address moves"
 
 
+def ceph_exports_max(major_version: int) -> int:
+    """How many exports this release can have with the FSAL CEPH; 0 if it needs no limit of its own.
+
+    These releases start a client of Ceph for each export, with 15 threads and 11 descriptors, and each one
+    takes longer than the last. Source: create_export() in FSAL_CEPH/main.c of 4.3 and 6.2.
+    """
+    return 200 if 0 < major_version <= 6 else 0
+
+
 def of_settings(configuration: GaneshaConfiguration, *, is_forwarding: bool) -> Iterator[Condition]:
     """is_forwarding: 61.nlm-forward is enabled."""
     if configuration.serves_v4:

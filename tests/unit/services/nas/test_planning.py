@@ -11,6 +11,7 @@ from dataclasses import replace
 import pytest
 
 from ctdbpy.errors import CtdbpyError
+from ctdbpy.services.facts.locations import Location
 from ctdbpy.services.nas import store
 from ctdbpy.services.nas.core.facts import DirectoryFacts, Facts, FileFacts
 from ctdbpy.services.nas.core.refusal import Refused
@@ -226,3 +227,22 @@ def test_the_slower_of_two_commands_that_add_one_share_is_refused():
     document = settled(replace(DOCS, fileid={"fileid:algorithm": "fsname"}))
     with pytest.raises(Refused, match="another command"):
         plan(document, DOCS)
+
+
+@pytest.mark.parametrize(
+    ("had", "most", "is_refused"),
+    [(1, 2, False), (2, 2, True), (3, 2, True), (3, 0, False), (3, None, False)],
+)
+def test_a_server_limits_new_exports_on_cephfs_but_no_change_of_old_ones(had, most, is_refused):
+    fsal = {"Name": "CEPH", "Path": "/old"}
+    old = [Export(f"/fs/{number}", ["*"], fsal=fsal) for number in range(had)]
+    server = {"is_installed": True, "is_ganesha": True, "fsals": ["CEPH"], "by_hand": [], "can_nest": True}
+    server["versions"] = [3, 4]
+    if most is not None:  # An older release does not report it.
+        server["ceph_exports_max"] = most
+    document, node = settled(*old), NODE | {"nfs": server}
+    on_ceph = DirectoryFacts("/fs", kind="cephfs", location=Location("cephfs", "nas", "/d"))
+    with pytest.raises(CtdbpyError, match="the most is 2") if is_refused else nullcontext():
+        plan(document, Export(PATH, ["*"]), directory=on_ceph, node=node)
+    plan(document, Export(PATH, ["*"]), node=node)
+    plan(document, replace(old[0], clients=["10.0.0.7"]), node=node)

@@ -23,7 +23,7 @@ from ctdbpy.services.nas.core.facts import DirectoryFacts
 from ctdbpy.services.nas.core.plan import Plan
 from ctdbpy.services.nas.core.refusal import blaming
 from ctdbpy.services.nas.core.steps import Operation
-from ctdbpy.services.nas.core.value import LOCK_FORWARDING, NFS
+from ctdbpy.services.nas.core.value import LOCK_FORWARDING, NFS, select
 from ctdbpy.services.nas.kinds.export import release_0_4, tree
 from ctdbpy.services.nas.kinds.export.model import CEPH, GLUSTER, VFS, Export
 from ctdbpy.services.nas.kinds.service import Service
@@ -51,6 +51,7 @@ def plan_exports(plan: Plan) -> None:
                 _require_possible(plan, export, states)
                 _require_locks(plan, export.path, unlocked)
                 plan.put(_plan_new(plan, export, states.values()))
+        _require_room_on_ceph(plan, states)
         _plan_servers(plan, new, states.values())
     for key, export in plan.wanted(Export).items():
         with blaming(key):
@@ -249,6 +250,21 @@ def _why_not_set(export: Export, old: Export | None, state: NfsState) -> str:
 
 
 # -- the servers ---------------------------------------------------------------------------------
+
+
+def _require_room_on_ceph(plan: Plan, states: _States) -> None:
+    """Refuse growth above a server's limit for the FSAL CEPH. A cluster that is above it can still change."""
+    before = {each.key: each for each in plan.document.values(Export)}
+    after = select(Export, {**before, **plan.changes})
+    had = sum(each.fsal_name == CEPH for each in before.values())
+    count = sum(each.fsal_name == CEPH for each in after.values())
+    for pnn, state in sorted(states.items()):
+        most = state.get("ceph_exports_max")
+        if most and count > max(most, had):
+            raise InvalidArgument(
+                f"cannot have {count} exports on CephFS: the most is {most} with the NFS-Ganesha of node "
+                f"{pnn}, which starts a client of Ceph for each; export a directory above them instead"
+            )
 
 
 def _plan_servers(plan: Plan, new: Collection[Export], states: Collection[NfsState]) -> None:
