@@ -19,7 +19,7 @@ from typing import Final
 from ctdbpy.errors import StoreError
 from ctdbpy.store import journal
 from ctdbpy.store.chains import are_empty, chain_starts
-from ctdbpy.store.disk_errors import is_transient, require_space, sync_path
+from ctdbpy.store.disk_errors import describe_disk_error, is_transient, require_space, sync_path
 from ctdbpy.store.reserves import is_on_tmpfs
 from ctdbpy.store.tdb import (
     CLEAR_IF_FIRST,
@@ -199,7 +199,19 @@ def _open_persistent(path: Path, name: str, flags: int, hash_size: int, now: dat
         with tdb:
             _rewrite(tdb, path, size_max)
         return Tdb.open(path, flags=flags, open_flags=os.O_RDWR)
-    return Tdb.open(path, hash_size=min(hash_size, size_max or hash_size), flags=flags)
+    return _create(path, min(hash_size, size_max or hash_size), flags)
+
+
+def _create(path: Path, hash_size: int, flags: int) -> Tdb:
+    """Create a persistent database's file. Raises StoreError."""
+    try:
+        return Tdb.open(path, hash_size=hash_size, flags=flags)
+    except StoreError as error:
+        reason = describe_disk_error(error, os.fspath(path))
+        # On a full disk libtdb leaves a part of the file, which the next attempt would take for damaged.
+        with suppress(OSError):
+            path.unlink()
+        raise StoreError(f"cannot make {os.fspath(path)!r}: {reason}") from error
 
 
 def _rewrite(tdb: Tdb, path: Path, hash_size: int) -> None:
@@ -292,7 +304,7 @@ class HealthDatabase:
         try:
             self._tdb = _open_persistent(path, _HEALTH_NAME, DISALLOW_NESTING, 0, datetime.now(UTC))
         except CorruptDatabase:
-            self._tdb = Tdb.open(path, flags=DISALLOW_NESTING)
+            self._tdb = _create(path, 0, DISALLOW_NESTING)
         # Most nodes never commit here. A power failure would leave the file blank, and a full disk has no
         # room for a new one. A disk that fails is no reason not to start.
         with suppress(OSError):

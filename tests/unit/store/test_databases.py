@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import os
+import resource
 from collections.abc import Callable
 from datetime import UTC, datetime
 from pathlib import Path
@@ -110,6 +111,19 @@ def test_errors_other_than_corruption_move_no_file(tmp_path: Path) -> None:
     with pytest.raises(OpenError, match="EISDIR"):
         open_database(tmp_path, "b.tdb", 0, PERSISTENT)
     assert sorted(os.listdir(tmp_path)) == ["a.tdb.0", "b.tdb.0"]
+
+
+def test_a_file_that_found_no_space_is_not_left_as_a_damaged_copy(tmp_path):
+    limits = resource.getrlimit(resource.RLIMIT_FSIZE)
+    resource.setrlimit(resource.RLIMIT_FSIZE, (100_000, limits[1]))
+    try:
+        for _attempt in range(2):
+            with pytest.raises(StoreError, match="cannot make"):
+                open_database(tmp_path, "a.tdb", 0, PERSISTENT)
+    finally:
+        resource.setrlimit(resource.RLIMIT_FSIZE, limits)
+    assert os.listdir(tmp_path) == []
+    open_database(tmp_path, "a.tdb", 0, PERSISTENT).close()
 
 
 def test_only_persistent_files_of_this_node_are_found(tmp_path: Path) -> None:
