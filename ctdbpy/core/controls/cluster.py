@@ -229,8 +229,8 @@ def _reclock_latency(components: Components, _request: ControlRequest, seconds: 
     return OK
 
 
-def _node_started(components: Components, _request: ControlRequest, _value: None) -> ControlReply:
-    components.connections.broadcast_all()
+def _node_started(components: Components, request: ControlRequest, _value: None) -> ControlReply:
+    components.connections.on_node_started(request.pnn)
     return OK
 
 

@@ -203,10 +203,20 @@ class TickleLists:
 
     # -- telling other nodes ------------------------------------------------------------------------
 
-    def broadcast_all(self) -> None:
-        """Send all lists to all nodes: one has just started and knows no connections yet."""
-        for entry in self._table.local.values():
-            self._send_list(entry)
+    def on_node_started(self, pnn: int) -> None:
+        """A node has just started and knows no connections yet. Send this node's lists to all nodes.
+
+        Also tell it the clients of addresses that no running node serves, such as its own before a power
+        loss. It may be the node that takes them.
+        """
+        state = self._state
+        serving = set(state.connected()) - {pnn}
+        for entry in self._table.entries.values():
+            if entry.is_local:
+                self._send_list(entry)
+            elif entry.pnn not in serving:
+                for connection in entry.connections:
+                    self._routing.send_noreply(pnn, Control.TCP_ADD, connection.pack())
 
     def link_up(self, pnn: int) -> None:
         """Send all lists to a node that has just connected: it has missed the changes meanwhile."""

@@ -198,6 +198,17 @@ def test_changed_lists_are_sent_at_intervals_and_all_lists_to_a_node_that_starts
     assert told(effects, Control.SET_TCP_TICKLE_LIST) == [(1, whole), (2, whole)]
 
 
+def test_a_node_that_starts_learns_of_the_clients_that_no_running_node_serves():
+    harness = member()
+    from_node(harness, Control.TCP_ADD, tcp(address=TWO).pack())
+    assert told(from_node(harness, Control.STARTUP, b"", pnn=2), Control.TCP_ADD) == [], "node 1 tells it"
+    effects = from_node(harness, Control.STARTUP, b"", pnn=1)
+    assert told(effects, Control.TCP_ADD) == [(1, tcp(address=TWO).pack())]
+    harness.give(LinkDown(1, "cut"))
+    effects = from_node(harness, Control.STARTUP, b"", pnn=2)
+    assert told(effects, Control.TCP_ADD) == [(2, tcp(address=TWO).pack())]
+
+
 def test_a_node_that_was_out_of_reach_learns_of_connections_made_meanwhile() -> None:
     harness = member()
     harness.give(LinkDown(2, "cut"))
