@@ -714,8 +714,7 @@ class DrainConnections:
 class AnnounceAddress:
     """Announce on the interface's network that the address is here: now, and twice again, 1.1 s apart.
 
-    connections: Clients (`src`) of the address (`dst`) that get a tickle each time. A new announcement of the
-    same address replaces the earlier one.
+    connections: Clients (`src`) of the address (`dst`) that get tickles until they have noticed.
     """
 
     address: str
@@ -725,7 +724,7 @@ class AnnounceAddress:
 
 @dataclass(frozen=True, slots=True)
 class StopAnnouncing:
-    """Stop what `AnnounceAddress` began."""
+    """Stop the announcements that `AnnounceAddress` began."""
 
     address: str
 

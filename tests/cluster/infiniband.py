@@ -37,7 +37,7 @@ def main() -> None:
     link = replace(link, hardware_address=CARD, broadcast=BROADCAST)
     announcer = Announcer()
     for address in ("10.9.0.3", "fd00::3"):
-        assert announcer.announce(0.0, pack_address(address), link, ()) == ""
+        assert announcer.announce(0.0, pack_address(address), link) == ""
     while True:
         try:
             print(os.read(tap, 2048).hex())

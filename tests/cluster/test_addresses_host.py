@@ -353,14 +353,104 @@ def test_after_a_tickle_the_client_notices_that_its_server_moved(
     stage: Stage, holder: Holder, address: str, prefix: int
 ) -> None:
     second = stage.hold("n1")
+    server, client, connection = _connected_client(stage, holder, address, prefix)
+    _remove_silently(holder, address)
+    assert server.hear() == "ECONNABORTED"
+    assert second.do("put", address, str(prefix), "pub0") == ""
+    second.say(f"announce {address} pub0 {connection}")
+    assert client.hear() == "ECONNRESET"
+
+
+def _connected_client(stage: Stage, holder: Holder, address: str, prefix: int) -> tuple[Talk, Talk, str]:
+    """Returns a server on n0, its waiting client, and their connection as the helper's lines name it."""
+    # Tickles need a route to the client, also when the public address is gone.
+    stage.run("n0", "ip addr add fd00:78::1/64 dev pub0 nodad")
+    stage.run("n1", "ip addr add fd00:78::2/64 dev pub0 nodad")
     server = stage.serve("n0")
     holder.take(address, prefix)
     client, port = stage.connect(server, address)
     local = stage.lab.address("c0") if prefix == 24 else "fd00:78::101"
+    return server, client, f"{address} {PORT} {local} {port}"
+
+
+def _remove_silently(holder: Holder, address: str) -> None:
+    if address == IPV6:
+        # Otherwise the kernel itself resets the client, because it sends from any IPv6 address.
+        assert holder.do("silence") == ""
     assert holder.do("remove", address) == ""
-    assert server.hear() == "ECONNABORTED"
+
+
+def _has_answered_a_tickle(stage: Stage) -> bool:
+    counters = stage.run("c0", "nstat -asz TcpOutSegs").split()
+    return int(counters[counters.index("TcpOutSegs") + 1]) > 2  # The handshake takes two.
+
+
+@pytest.mark.parametrize("next_host", ["n0", pytest.param("n1", marks=pytest.mark.release)])
+@pytest.mark.parametrize(
+    ("address", "prefix"), [(IPV4, 24), pytest.param(IPV6, 64, marks=pytest.mark.release)]
+)
+def test_a_client_that_the_next_daemon_does_not_know_is_reset_when_its_address_is_back(
+    stage: Stage, holder: Holder, address: str, prefix: int, next_host: str
+) -> None:
+    _server, client, _connection = _connected_client(stage, holder, address, prefix)
+    _remove_silently(holder, address)
+    holder.ours.shutdown(socket.SHUT_WR)
+    wait_until("the client was tickled", lambda: _has_answered_a_tickle(stage), timeout_s=LIMIT_S)
+    following = stage.hold(next_host)
+    assert address in stage.run("c0", "ss -Htn state established"), "it could not connect again yet"
+    following.take(address, prefix)
+    assert client.hear() == "ECONNRESET"
+    if next_host == "n1":
+        stage.lab.wait_for("n0", "! pgrep -f 'helpers[.]address_helper'", timeout_s=LIMIT_S / 2)
+
+
+@pytest.mark.release
+@pytest.mark.parametrize(("address", "prefix"), [(IPV4, 24), (IPV6, 64)])
+def test_a_helper_that_has_to_exit_resets_its_clients_without_their_address(
+    stage: Stage, holder: Holder, address: str, prefix: int
+) -> None:
+    _server, client, _connection = _connected_client(stage, holder, address, prefix)
+    _remove_silently(holder, address)
+    holder.ours.shutdown(socket.SHUT_WR)
+    wait_until("the client was tickled", lambda: _has_answered_a_tickle(stage), timeout_s=LIMIT_S)
+    stage.run("n0", f"kill -TERM {stage.run('n0', 'pgrep -nf address_helper')}")
+    stage.lab.wait_for("n0", "! pgrep -f 'helpers[.]address_helper'", timeout_s=LIMIT_S / 2)
+    assert client.hear() == "ECONNRESET"
+
+
+@pytest.mark.release
+@pytest.mark.parametrize(("address", "prefix"), [(IPV4, 24), (IPV6, 64)])
+def test_tickles_and_announcements_that_the_network_has_lost_are_repeated(
+    stage: Stage, holder: Holder, address: str, prefix: int
+) -> None:
+    second = stage.hold("n1")
+    _server, client, connection = _connected_client(stage, holder, address, prefix)
+    stage.lab.cut("n0", "public", manner="silent")
+    stage.lab.cut("c0", "public", manner="silent")
     assert second.do("put", address, str(prefix), "pub0") == ""
-    second.say(f"announce {address} pub0 {address} {PORT} {local} {port}")
+    second.say(f"announce {address} pub0 {connection}")
+    # The kernel keeps the first tickles while it asks for the client's hardware address, for 3 s.
+    time.sleep(8)
+    stage.lab.mend("c0")
+    assert client.hear() == "ECONNRESET"
+    holder.process.kill()
+    stage.run("n0", f"ip addr del {address}/{prefix} dev pub0")
+
+
+@pytest.mark.release
+@pytest.mark.parametrize("end", ["resume", f"remove 9 {IPV4}"])
+def test_a_client_whose_reset_was_dropped_by_a_silence_is_tickled_afterwards(
+    stage: Stage, holder: Holder, end: str
+) -> None:
+    server, client, _connection = _connected_client(stage, holder, IPV4, 24)
+    assert holder.do("silence") == ""
+    assert holder.do("probe", IPV4, "pub0") == "", "a second request, so that the first is quite done"
+    holder.say(f"kill {IPV4}")
+    assert server.hear() == "ECONNABORTED"
+    holder.say(end)
+    if end != "resume":
+        assert holder.done(9) == ""
+        stage.hold("n1").take(IPV4, 24)
     assert client.hear() == "ECONNRESET"
 
 

@@ -9,6 +9,9 @@ This process removes all its addresses as soon as the socket closes. When the le
 daemon cannot notice, it silences them: they stay assigned, but their packets are dropped until the daemon
 resumes them. If this process is paused too, the kernel silences them (`host.ip.dead_man_switch`).
 
+Clients whose connections have ended without a packet are tickled and reset (`host.ip.resets`). For that, a
+child of this process can outlive the daemon by about half a minute.
+
 Lines from the daemon                                   answers
 owner NAME                                              none: the first line; names this node in nftables
 put ID ADDRESS PREFIX INTERFACE                         `done ID`, or `done ID TEXT` with the error
@@ -52,7 +55,7 @@ import signal
 import socket
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Collection, Iterable, Iterator
 from contextlib import suppress
 from itertools import chain
 from typing import Final
@@ -60,12 +63,13 @@ from typing import Final
 from ctdbpy.errors import HostError
 from ctdbpy.host.atomics import load_acquire
 from ctdbpy.host.ip.addresses import HostAddresses, HostSnapshot
-from ctdbpy.host.ip.announcements import Announcer, Endpoints, format_address, pack_address
+from ctdbpy.host.ip.announcements import INTERVAL_S, REPEATS, Announcer, format_address, pack_address
 from ctdbpy.host.ip.connection_drain import ConnectionDrainer
 from ctdbpy.host.ip.connections import TcpSocket
 from ctdbpy.host.ip.dead_man_switch import DeadManSwitch
 from ctdbpy.host.ip.duplicate_ip import DuplicateIpDetector
 from ctdbpy.host.ip.foreign_changes import ForeignChangeWatch
+from ctdbpy.host.ip.resets import SUCCESSOR_FIRST_S, UNSERVED_MAX_S, ConnectionResets, Endpoints
 from ctdbpy.host.ip.silence import PausedProcesses, SilencePolicies, TakeoverListener
 from ctdbpy.host.ip.table_watch import RulesetEvents
 from ctdbpy.host.process.realtime import lock_memory, raise_priority
@@ -79,6 +83,10 @@ REPORT_RETRY_S: Final = 1.0
 UNSENT_BYTES_MAX: Final = 1 << 20
 #: At most this many connections are reported in one line.
 CONNECTIONS_PER_LINE: Final = 100
+#: If the daemon is dead or silent, another node usually has its addresses within this time.
+TAKEOVER_DELAY_S: Final = 0.3
+#: The longest time for which a process outlives the daemon, to reset clients.
+LINGER_MAX_S: Final = UNSERVED_MAX_S + REPEATS * INTERVAL_S
 #: The position of the lease's expiry time in the shared page.
 _HOLD_UNTIL_OFFSET: Final = 24
 _US_PER_S: Final = 1_000_000
@@ -132,6 +140,11 @@ class AddressServer:
         #: The interfaces that had no link at the last report.
         self._without_link: set[str] = set()
         self._announcer = Announcer()
+        self._resets = ConnectionResets(self._announcer.sender, self._announce_again)
+        #: Set while clients of a released address wait for a node to take it.
+        self._successors: TakeoverListener | None = None
+        #: The connections at the start of a silence. If a server resets one then, its RST is dropped.
+        self._silenced_connections: set[Endpoints] | None = None
         self._lease = AddressLease()
         self._dead_man = DeadManSwitch(self._log, _UNNAMED)
         self._policies = SilencePolicies(self._log)
@@ -165,7 +178,7 @@ class AddressServer:
                     poll.register(self._lease_eventfd, select.POLLIN)
                 event_mask = select.POLLIN | (select.POLLOUT if self._unsent else 0)
                 poll.register(self._connection, event_mask)
-                ready = [fd for fd, _events in poll.poll(self._wait_ms())]
+                ready = [fd for fd, _events in self._wait(poll, self._wait_ms())]
                 if self._lease_eventfd in ready:
                     os.eventfd_read(self._lease_eventfd)
                 if self._unsent:
@@ -184,28 +197,35 @@ class AddressServer:
                 now_s = time.monotonic()
                 for error in self._announcer.send_due(now_s):
                     self._log(error)
+                self._reset_clients(now_s)
                 self._check_duplicates(now_s)
                 if self._report_due_s is not None and self._report_due_s <= now_s:
                     self._report_snapshot()
                 self._update_packet_filter()
+                self._note_silenced_connections()
         finally:
             self._remove_all()
             self._paused.set(())
             self._dead_man.close()
-            self._finish_tickles()
+            self._finish_resets()
 
-    def _finish_tickles(self) -> None:
-        """Send the remaining tickles before exiting: no other node may know these clients."""
-        timer = select.poll()
-        while (due_s := self._announcer.deadline_s) is not None:
-            timer.poll(max(0.0, due_s - time.monotonic()) * 1000 + 1)
-            self._announcer.send_due(time.monotonic())
+    def _wait(self, poll: select.poll, timeout_ms: float | None) -> list[tuple[int, int]]:
+        """Poll, also for the sockets that are open only while clients have to be reset."""
+        listening = self._successors.sockets if self._successors is not None else ()
+        temporary = [*self._resets.sockets, *listening]
+        for each in temporary:
+            poll.register(each, select.POLLIN)
+        ready = poll.poll(timeout_ms)
+        for each in temporary:
+            poll.unregister(each)
+        return ready
 
     def _wait_ms(self) -> float | None:
         now_s = time.monotonic()
         probe_due_s = self._duplicates.deadline_s if self._duplicates is not None else None
         deadlines = (
             self._announcer.deadline_s,
+            self._resets.deadline_s(self._silent),
             self._report_due_s,
             self._dead_man.deadline_s,
             self._policies.deadline_s,
@@ -239,6 +259,7 @@ class AddressServer:
                 self._poll.unregister(each)
             self._listener.close()
             self._listener = None
+            self._tickle_lost_connections()
         # The lease may have expired again since the daemon sent its request.
         self._check_lease()
         self._update_packet_filter()
@@ -258,8 +279,8 @@ class AddressServer:
             self._dead_man.update(self._held, self._lease.remaining_s)
             return
         self._dead_man.update(self._held, 0.0)
-        if (taken := self._listener.find_takeover(self._held, self._own_macs())) is not None:
-            reason = f"another host has taken over {format_address(taken)}"
+        if taken := self._listener.find_takeovers(self._held, self._own_macs()):
+            reason = f"another host has taken over {format_address(taken[0])}"
         elif self._held and not self._dead_man.is_silent:
             reason = "they cannot be kept silent without nftables"
         else:
@@ -267,6 +288,8 @@ class AddressServer:
         self._send(f"silenced {reason}")
         self._remove_all()
         self._dead_man.update(self._held, 0.0)
+        for address in taken:
+            self._resets.on_served(time.monotonic(), address)
 
     def _follow_foreign_changes(self) -> None:
         changes = self._foreign.read()
@@ -285,7 +308,8 @@ class AddressServer:
         self._without_link = {link.name for link in snapshot.links.values() if not link.is_up}
         for address, interface in self._held.items():
             if interface in returned:
-                self._announce(address, interface, self._announcer.pending_tickles(address))
+                self._announce(address, interface, ())
+                self._resets.retry(time.monotonic(), address)
 
     def _own_macs(self) -> set[bytes]:
         try:
@@ -320,9 +344,8 @@ class AddressServer:
             except HostError as error:
                 self._log(str(error))
         self._policies.update((), is_silent=False)
-        if held and self._host.can_destroy:
-            # The daemon is dead or paused, so perhaps no other node knows of these clients: tickle them.
-            self._announcer.tickle_later(time.monotonic(), self._kill_orphaned_connections(*held))
+        # The daemon is dead or paused, so perhaps no other node knows of these clients: tickle them soon.
+        self._end_connections(held, TAKEOVER_DELAY_S)
 
     # -- requests of the daemon -----------------------------------------------------------------
 
@@ -375,7 +398,7 @@ class AddressServer:
             case "stop_announcing", [address]:
                 self._announcer.stop(pack_address(address))
             case "tickle", endpoints:
-                self._log(self._announcer.tickle(_parse_endpoints(endpoints)))
+                self._resets.tickle(time.monotonic(), _parse_endpoints(endpoints))
             case "kill", [address]:
                 self._kill_connections(pack_address(address))
             case "silence", [request_id]:
@@ -477,13 +500,13 @@ class AddressServer:
 
     def _finish_removals(self, removed: list[tuple[str, bytes]]) -> None:
         """Kill the connections of all removed addresses together, because that scans all sockets."""
-        if removed and self._host.can_destroy:
-            self._kill_orphaned_connections(*(address for _request_id, address in removed))
+        self._end_connections([address for _request_id, address in removed], SUCCESSOR_FIRST_S)
         for request_id, _address in removed:
             self._send(f"done {request_id}")
         removed.clear()
 
     def _announce(self, address: bytes, interface: str, connections: tuple[Endpoints, ...]) -> None:
+        self._resets.tickle(time.monotonic(), connections)
         if self._listener is not None:
             # Announcements would bypass the packet filter and break the silence.
             return
@@ -492,7 +515,12 @@ class AddressServer:
         except HostError as error:
             self._log(str(error))
         else:
-            self._log(self._announcer.announce(time.monotonic(), address, link, connections))
+            self._log(self._announcer.announce(time.monotonic(), address, link))
+
+    def _announce_again(self, address: bytes) -> None:
+        if address in self._held:
+            with suppress(HostError):
+                self._announcer.announce_once(address, self._host.link(self._held[address]))
 
     def _kill_connections(self, *addresses: bytes) -> list[TcpSocket]:
         try:
@@ -501,20 +529,96 @@ class AddressServer:
             self._log(str(error))
             return []
 
-    def _kill_orphaned_connections(self, *addresses: bytes) -> tuple[Endpoints, ...]:
-        """Kill the connections of removed addresses. Clients get no RST; the next node tickles them."""
-        killed = tuple(
-            Endpoints(each.address, each.port, each.client, each.client_port)
-            for each in self._kill_connections(*addresses)
-            if each.client_waits
-        )
+    # -- clients whose connections have ended -------------------------------------------------------
+
+    def _end_connections(self, removed: Collection[bytes], tickle_delay_s: float) -> None:
+        """Kill the connections of removed addresses. Clients get no RST until they can connect again."""
+        if not removed:
+            return
+        ended = _with_waiting_clients(self._kill_connections(*removed)) if self._host.can_destroy else set()
+        if self._silenced_connections:
+            ended |= {each for each in self._silenced_connections if each.server in removed}
+            self._silenced_connections -= ended
+        self._resets.on_released(time.monotonic(), removed, ended, tickle_delay_s)
+        if self._resets.unserved and self._successors is None:
+            self._successors = TakeoverListener()
+        killed = sorted(ended)
         for first in range(0, len(killed), CONNECTIONS_PER_LINE):
             words = (
                 f"{format_address(server)} {port} {format_address(client)} {client_port}"
                 for server, port, client, client_port in killed[first : first + CONNECTIONS_PER_LINE]
             )
             self._send(f"ended {' '.join(words)}")
-        return killed
+
+    @property
+    def _silent(self) -> Collection[bytes]:
+        return self._held if self._listener is not None else ()
+
+    def _note_silenced_connections(self) -> None:
+        if self._listener is not None and self._silenced_connections is None:
+            self._silenced_connections = self._connections()
+
+    def _tickle_lost_connections(self) -> None:
+        """A silence is over. Tickle the clients whose connections have ended in it."""
+        before, self._silenced_connections = self._silenced_connections, None
+        if before:
+            self._resets.tickle(time.monotonic(), before - self._connections())
+
+    def _connections(self) -> set[Endpoints]:
+        try:
+            return _with_waiting_clients(self._host.list_connections(self._held))
+        except HostError as error:
+            self._log(str(error))
+            return set()
+
+    def _reset_clients(self, now_s: float) -> None:
+        if self._successors is not None:
+            unserved = set(self._resets.unserved)
+            taken = self._successors.find_takeovers(unserved, self._own_macs())
+            for address in {*taken, *filter(self._is_on_host, unserved)}:
+                self._resets.on_served(now_s, address)
+            if not self._resets.unserved:
+                self._successors.close()
+                self._successors = None
+        self._resets.read_answers(self._is_on_host)
+        for error in self._resets.send_due(now_s, self._silent):
+            self._log(error)
+
+    def _is_on_host(self, address: bytes) -> bool:
+        """The helper of a later daemon may have put it, too."""
+        if self._host.drain_events():
+            self._report_soon()
+        with suppress(HostError):
+            self._host.snapshot()
+        return self._host.has_address(address)
+
+    def _finish_resets(self) -> None:
+        """Leave a process behind that resets the remaining clients: no other node may know them.
+
+        After SIGTERM, as when the host shuts down, it does not wait for a node to take their addresses.
+        """
+        if not self._resets.is_settled and _detach():
+            self._connection.close()
+            self._linger()
+
+    def _linger(self) -> None:
+        signalled, wakeup = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
+        signal.set_wakeup_fd(wakeup)
+        signal.signal(signal.SIGTERM, lambda _number, _frame: None)
+        poll = select.poll()
+        poll.register(signalled, select.POLLIN)
+        poll.register(self._host, select.POLLIN)
+        until_s = time.monotonic() + LINGER_MAX_S
+        while not self._resets.is_settled and (now_s := time.monotonic()) < until_s:
+            due_s = min(self._resets.deadline_s(()) or now_s, until_s)
+            ready = [fd for fd, _events in self._wait(poll, max(0.0, due_s - now_s) * 1000 + 1)]
+            now_s = time.monotonic()
+            if signalled in ready:
+                poll.unregister(signalled)
+                self._resets.stop_waiting(now_s)
+                until_s = min(until_s, now_s + REPEATS * INTERVAL_S)
+            self._host.drain_events()
+            self._reset_clients(now_s)
 
     # -- reports to the daemon --------------------------------------------------------------------
 
@@ -571,6 +675,34 @@ def _parse_endpoints(words: list[str]) -> Iterator[Endpoints]:
     for number in range(0, len(words) - 3, 4):
         server, server_port, client, client_port = words[number : number + 4]
         yield Endpoints(pack_address(server), int(server_port), pack_address(client), int(client_port))
+
+
+def _detach() -> bool:
+    """Fork. Returns whether this is the process that goes on.
+
+    A daemon that exits waits for its helper, and then kills the helper's process group.
+    """
+    try:
+        pid = os.fork()
+    except OSError:
+        return True
+    # Both processes do this, because either may run first.
+    with suppress(OSError):
+        os.setpgid(pid, pid)
+    if pid == 0:
+        # A program that reads the daemon's output must not have to wait for this process.
+        with open(os.devnull, "wb") as nothing:
+            os.dup2(nothing.fileno(), sys.stdout.fileno())
+            os.dup2(nothing.fileno(), sys.stderr.fileno())
+    return pid == 0
+
+
+def _with_waiting_clients(sockets: Iterable[TcpSocket]) -> set[Endpoints]:
+    return {
+        Endpoints(each.address, each.port, each.client, each.client_port)
+        for each in sockets
+        if each.client_waits
+    }
 
 
 def _now_us() -> int:

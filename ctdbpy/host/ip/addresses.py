@@ -74,9 +74,11 @@ class HostAddresses:
         """Readable when something has changed; call `drain_events` then."""
         return self._events.fileno()
 
-    def drain_events(self) -> None:
-        """Read the kernel's events. If there are any, the last snapshot is out of date."""
-        self._is_stale |= netlink.drain(self._events)
+    def drain_events(self) -> bool:
+        """Read the kernel's events. Returns whether there were any; the last snapshot is out of date then."""
+        has_changed = netlink.drain(self._events)
+        self._is_stale |= has_changed
+        return has_changed
 
     def snapshot(self) -> HostSnapshot:
         """Return the state as of the last `drain_events`. Raises HostError."""
@@ -239,6 +241,13 @@ class HostAddresses:
             else:
                 self._delete(each)
         return not is_elsewhere
+
+    def list_connections(self, addresses: Collection[bytes]) -> list[TcpSocket]:
+        """Return the TCP connections at these addresses. Raises HostError."""
+        try:
+            return connections.list_sockets(self._diag, addresses)
+        except OSError as error:
+            raise HostError(f"cannot list the host's connections: {error.strerror}") from error
 
     def kill_connections(self, addresses: Collection[bytes], sender: RawSender | None) -> list[TcpSocket]:
         """Kill the TCP connections at these addresses, and return them. Raises HostError.

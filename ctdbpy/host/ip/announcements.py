@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Announces public addresses: neighbours learn where an address is now, and its clients get tickle ACKs.
+"""Announces public addresses: neighbours learn where an address is now.
 
 IPv4 uses gratuitous ARP (request and reply), IPv6 unsolicited neighbour advertisements. Each is sent three
 times: networks lose packets, switches are slow to learn, and this host may not be ready when the first
@@ -14,10 +14,9 @@ import ctypes
 import os
 import socket
 import struct
-from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Final, NamedTuple
+from typing import Final
 
 from ctdbpy.host.ip import raw_packets
 from ctdbpy.host.ip.connections import RawSender
@@ -26,10 +25,6 @@ from ctdbpy.host.ip.raw_packets import ArpKind
 
 REPEATS: Final = 3
 INTERVAL_S: Final = 1.1
-#: After an address has left this node, another one usually has it within this time.
-TAKEOVER_DELAY_S: Final = 0.3
-#: The key for clients of addresses that have left this host.
-_RELEASED: Final = b""
 
 #: struct sockaddr_ll, up to its hardware address.
 _LINK_ADDRESS: Final = struct.Struct("=HHiHBB")
@@ -40,20 +35,9 @@ _libc: Final = ctypes.CDLL(None, use_errno=True)
 _HARDWARE_BYTES: Final = {raw_packets.ETHERNET: 6, raw_packets.INFINIBAND: 20}
 
 
-class Endpoints(NamedTuple):
-    """A connection: a public address with its port, and the client with its port."""
-
-    server: bytes
-    server_port: int
-    client: bytes
-    client_port: int
-
-
 @dataclass(slots=True)
 class _Announcement:
-    #: None if the address has left this host. Then only its clients are tickled.
-    link: Link | None
-    connections: tuple[Endpoints, ...]
+    link: Link
     due_s: float
     remaining: int = REPEATS
 
@@ -84,19 +68,19 @@ class Announcer:
         """When the next announcement is due; None if there is none."""
         return min((each.due_s for each in self._running.values()), default=None)
 
-    def announce(self, now_s: float, address: bytes, link: Link, connections: tuple[Endpoints, ...]) -> str:
+    def announce(self, now_s: float, address: bytes, link: Link) -> str:
         """Announce an address now and two more times. Returns the error this time, or ""."""
         if self.sender is None:
             missing, self._unreported_error = self._unreported_error, ""
             return missing
-        announcement = _Announcement(link, connections, now_s)
+        announcement = _Announcement(link, now_s)
         self._running[address] = announcement
         return self._send(now_s, address, announcement)
 
-    def pending_tickles(self, address: bytes) -> tuple[Endpoints, ...]:
-        """The connections of the address's running announcement, which a new one would replace."""
-        running = self._running.get(address)
-        return running.connections if running else ()
+    def announce_once(self, address: bytes, link: Link) -> None:
+        """Announce an address one more time."""
+        if self.sender is not None:
+            self._notify_neighbours(address, link)
 
     def send_arp_probe(self, address: bytes, link: Link) -> None:
         """Probe whether another host has an IPv4 address, if the link allows it."""
@@ -105,11 +89,6 @@ class Announcer:
             probe = raw_packets.arp_probe(own_mac, address, hardware)
             with suppress(OSError):
                 self._send_frame(probe, link, raw_packets.ETHERTYPE_ARP, link.broadcast)
-
-    def tickle_later(self, now_s: float, connections: tuple[Endpoints, ...]) -> None:
-        """Tickle an address's clients three times, beginning when another node may have the address."""
-        if self.sender is not None and connections:
-            self._running[_RELEASED] = _Announcement(None, connections, now_s + TAKEOVER_DELAY_S)
 
     def stop(self, address: bytes) -> None:
         """Stop announcing an address."""
@@ -120,26 +99,12 @@ class Announcer:
         due = [(address, each) for address, each in self._running.items() if each.due_s <= now_s]
         return [error for address, each in due if (error := self._send(now_s, address, each))]
 
-    def tickle(self, connections: Iterable[Endpoints]) -> str:
-        """Send tickle ACKs to these clients. Returns the last error, or ""."""
-        failure = ""
-        if self.sender is None:
-            return failure
-        for each in connections:
-            try:
-                self.sender.send(raw_packets.tickle(*each), each.client)
-            except OSError as error:
-                client = format_address(each.client)
-                failure = f"cannot tickle client '{client}' port {each.client_port}: {error.strerror}"
-        return failure
-
     def _send(self, now_s: float, address: bytes, announcement: _Announcement) -> str:
         announcement.remaining -= 1
         announcement.due_s = now_s + INTERVAL_S
         if announcement.remaining <= 0:
             self._running.pop(address, None)
-        failure = "" if announcement.link is None else self._notify_neighbours(address, announcement.link)
-        return self.tickle(announcement.connections) or failure
+        return self._notify_neighbours(address, announcement.link)
 
     def _notify_neighbours(self, address: bytes, link: Link) -> str:
         own_mac, hardware = link.hardware_address, link.hardware

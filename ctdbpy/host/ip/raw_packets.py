@@ -50,6 +50,7 @@ class ArpKind(IntEnum):
 class TcpFlag(IntFlag):
     """The flags of TCP segments that are used here."""
 
+    FIN = 0x01
     RST = 0x04
     ACK = 0x10
 

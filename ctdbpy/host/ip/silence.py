@@ -71,8 +71,9 @@ class TakeoverListener:
         for each in self.sockets:
             each.close()
 
-    def find_takeover(self, held: Collection[bytes], own_macs: Collection[bytes]) -> bytes | None:
-        """Return one of the `held` addresses that a foreign MAC address has announced, or None."""
+    def find_takeovers(self, addresses: Collection[bytes], own_macs: Collection[bytes]) -> list[bytes]:
+        """Return those of the addresses that a foreign MAC address has announced."""
+        found = []
         for each in self.sockets:
             for _ in range(_PACKETS_MAX):
                 try:
@@ -80,9 +81,9 @@ class TakeoverListener:
                 except OSError:
                     break
                 address = _announced_address(kind, packet)
-                if address in held and mac not in own_macs:
-                    return address
-        return None
+                if address in addresses and mac not in own_macs:
+                    found.append(address)
+        return found
 
 
 class PausedProcesses:

@@ -45,7 +45,7 @@ def take_address(_state: AgentState, *, address: str) -> None:
     link = _link_for(address)
     lifetime = ["valid_lft", str(_ADDRESS_LIFETIME_S), "preferred_lft", str(_ADDRESS_LIFETIME_S)]
     _run_ip("add", address, link.name, *lifetime)
-    Announcer().announce(time.monotonic(), pack_address(address.partition("/")[0]), link, ())
+    Announcer().announce(time.monotonic(), pack_address(address.partition("/")[0]), link)
 
 
 def release_address(_state: AgentState, *, address: str) -> None:
