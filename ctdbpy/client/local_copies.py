@@ -10,20 +10,20 @@ from typing import Final
 
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.nodes import Cluster
+from ctdbpy.client.presence import local_path
 from ctdbpy.errors import ClientError, StoreError
 from ctdbpy.store.tdb import Tdb
-from ctdbpy.wire.controls import Control
-from ctdbpy.wire.records import RecordHeader, db_id_of
+from ctdbpy.wire.records import RecordHeader
 
 _LOCK_TIMEOUT_S: Final = 2.0
 
 
 def read(connection: Connection, name: str) -> dict[bytes, bytes]:
-    """All values by key; none if this node lacks the database. Raises ClientError.
+    """All values by key; none if the database does not exist. Raises ClientError.
 
     This closes the file, which drops all locks that the process has on it.
     """
-    path = connection.try_ask(Control.GETDBPATH, db_id_of(name))
+    path = local_path(connection, name)
     if path is None:
         return {}
     read = partial(_read_between_commits, path)

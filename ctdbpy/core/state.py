@@ -321,6 +321,8 @@ class State:
         self.quorum_change_blocker = ""
         self.clients: dict[int, Client] = {}
         self.databases: dict[int, Database] = {}
+        #: By id: why a persistent database that has a file is not attached.
+        self.unopened_databases: dict[int, str] = {}
         #: Counter: increased when a database is attached or detached.
         self.attaches = 0
         #: What this node says about its persistent databases: the text of a `records.rosters.DataStatus`.

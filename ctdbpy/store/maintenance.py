@@ -19,11 +19,19 @@ from ctdbpy.wire.records import RecordHeader
 _open_lock = threading.Lock()
 
 
-def read_maintenance(path: Path, address: str) -> Maintenance | None:
-    """The record of the node with this private address. None if there is none, or if it cannot be read."""
+def fetch_maintenance(path: Path, address: str) -> Maintenance | None:
+    """The record of the node with this private address; None if it has no valid one. Raises StoreError."""
+    with _open_lock, Tdb.open(path, flags=NOLOCK, open_flags=os.O_RDONLY) as tdb:
+        value = (tdb.fetch(record_key(address)) or b"")[RecordHeader.SIZE :]
     try:
-        with _open_lock, Tdb.open(path, flags=NOLOCK, open_flags=os.O_RDONLY) as tdb:
-            value = (tdb.fetch(record_key(address)) or b"")[RecordHeader.SIZE :]
         return Maintenance.unpack(value) if value else None
-    except (StoreError, ProtocolError):
+    except ProtocolError:
+        return None
+
+
+def read_maintenance(path: Path, address: str) -> Maintenance | None:
+    """As `fetch_maintenance`, but also None if the file is missing or cannot be read."""
+    try:
+        return fetch_maintenance(path, address)
+    except StoreError:
         return None

@@ -126,6 +126,26 @@ def test_maintenance_ends_however_the_node_returns(site):
     assert [site.view("n0", pnn) for pnn in (1, 2)] == [(0, None)] * 2
 
 
+@pytest.mark.release
+def test_a_node_whose_disk_was_full_at_the_first_drain_serves_after_resume_and_a_reboot():
+    with Lab(nodes=3, clients=0) as lab:
+        lab.power_off("n2")
+        lab.limit_disk("n2", 100)
+        lab.power_on("n2")
+        site = Site(lab)
+        lab.shell("n2", "! head -c 200M /dev/zero >/var/lib/ctdb/filler")
+        lab.ctdbctl("n0", "node", "drain", "2", "--yes", "--force", timeout_s=180)
+        assert site.view("n0", 2)[0] & NodeFlag.STOPPED
+        assert site.view("n0", 2)[1]
+        lab.shell("n2", "rm /var/lib/ctdb/filler")
+        site.run("n2", "node resume 2")
+        assert site.view("n0", 2) == (0, None)
+        site.cluster.kill("n2")
+        site.start(2)
+        site.cluster.wait_healthy()
+        assert "corrupted" not in lab.shell("n2", "ls /var/lib/ctdb/persistent")
+
+
 @pytest.mark.long
 def test_a_node_with_a_new_disk_stays_in_maintenance(site):
     site.run("n0", "node drain 1 --yes --reason", "new disk")

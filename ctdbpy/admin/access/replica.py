@@ -13,6 +13,7 @@ from typing import Final
 
 from ctdbpy.client.connection import Connection, answer_of
 from ctdbpy.client.nodes import Cluster, active, connected
+from ctdbpy.client.presence import Unreadable
 from ctdbpy.services.runtime.node_actions import run_on_nodes
 from ctdbpy.services.system.api_database import DATABASE, GRANT_PREFIX, export_grants, read_local_copy
 from ctdbpy.wire.codecs import U64
@@ -46,7 +47,10 @@ def update_replica(connection: Connection, previous: Replica) -> Replica:
         if previous.is_local and connection.try_ask(control, db_id) == previous.seqnum:
             return previous
         return Replica(read_local_copy(connection), is_current=True, is_local=True)
-    local = Replica(read_local_copy(connection))
+    try:
+        local = Replica(read_local_copy(connection))
+    except Unreadable:
+        local = Replica()  # It is older than any other, so the grants are fetched.
     newest = local if local.seqnum >= previous.seqnum else Replica(previous.records)
     replies = connection.controls(control, db_id, nodes=sources, timeout_s=_PEER_TIMEOUT_S)
     if not sources or len(replies) < len(sources):

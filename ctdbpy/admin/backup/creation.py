@@ -23,7 +23,10 @@ from ctdbpy.client.backups import write_backup_to
 from ctdbpy.client.connection import Connection, NoDaemon
 from ctdbpy.errors import CtdbpyError
 from ctdbpy.services.system.backup_series import BackupSeries, create_backup_file
+from ctdbpy.store.databases import persistent_files
 from ctdbpy.wire.constants import DbFlag
+from ctdbpy.wire.controls import Control
+from ctdbpy.wire.records import db_id_of
 
 SECRETS_MEMBER: Final = "secrets.tar.gz.gpg"
 #: Samba's secrets in cluster databases: the machine account's password, and those of local users.
@@ -98,8 +101,9 @@ def read_databases(
 
     The copies are unnamed files in `scratch`, or in memory if they contain secrets. Raises OSError.
     """
-    parts, missing = [], []
-    for database in sorted(databases.list_databases(connection, connection.pnn), key=lambda each: each.name):
+    attached = databases.list_databases(connection, connection.pnn)
+    parts, missing = [], _unopened_databases(connection, attached)
+    for database in sorted(attached, key=lambda each: each.name):
         is_secret = database.name in SECRET_DATABASES
         if database.is_volatile or (is_secret and not secrets):
             continue
@@ -118,6 +122,17 @@ def read_databases(
         file.flush()
         parts.append(DatabasePart(database.name, database.flags, written.records, file))
     return parts, missing
+
+
+def _unopened_databases(connection: Connection, attached: list[databases.Database]) -> list[str]:
+    """For each persistent database whose file the daemon could not open, the reason. Raises OSError."""
+    persistent = [each for each in attached if each.flags & DbFlag.PERSISTENT]
+    if not persistent:
+        return []
+    directory = Path(connection.ask(Control.GETDBPATH, persistent[0].db_id)).parent
+    names = persistent_files(directory, connection.pnn).keys() - {each.name for each in persistent}
+    problems = {name: connection.try_ask(Control.DB_GET_HEALTH, db_id_of(name)) for name in sorted(names)}
+    return [f"database '{name}': {problem}" for name, problem in problems.items() if problem]
 
 
 def _anonymous_file(scratch: Path, *, in_memory: bool) -> IO[bytes]:

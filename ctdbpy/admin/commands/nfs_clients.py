@@ -10,11 +10,11 @@ from ctdbpy.admin.commands.serving import PEER_TIMEOUT_S
 from ctdbpy.admin.commands.targets import nodes_of
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.nodes import connected
+from ctdbpy.client.presence import may_exist
 from ctdbpy.services.nfs import holders
 from ctdbpy.services.nfs.handover import database
 from ctdbpy.services.runtime.node_actions import run_on_nodes
 from ctdbpy.wire.controls import Control
-from ctdbpy.wire.records import db_id_of
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,7 +41,7 @@ def collect(
     connection: Connection, client: str = "", node: int | None = None, path: str = ""
 ) -> tuple[list[NfsClient], list[str]]:
     """The clients, and warnings about nodes that cannot tell."""
-    if all(each.db_id != db_id_of(database.NAME) for each in connection.ask(Control.GET_DBMAP).entries):
+    if not may_exist(connection, database.NAME):
         return [], []
     pnns = [pnn for pnn in connected(nodes_of(connection)) if node in (None, pnn)]
     alive = connection.controls(Control.PING, nodes=pnns, timeout_s=PEER_TIMEOUT_S)

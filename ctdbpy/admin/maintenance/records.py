@@ -11,11 +11,11 @@ from contextlib import contextmanager, suppress
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.maintenance import OUT_OF_SERVICE, find_record
 from ctdbpy.client.nodes import Cluster, active
+from ctdbpy.client.presence import may_exist
 from ctdbpy.errors import ClientError
 from ctdbpy.wire.constants import UNKNOWN_PNN
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.maintenance import DATABASE
-from ctdbpy.wire.records import db_id_of
 
 
 def begin(connection: Connection, pnn: int, reason: str, by: str) -> None:
@@ -59,7 +59,7 @@ def draining(connection: Connection, pnn: int, *, force: bool) -> Iterator[None]
 
 def end(connection: Connection, pnn: int) -> None:
     """Delete a node's record, unless the node is still stopped or disabled. Raises ClientError."""
-    if not _has_database(connection):
+    if not may_exist(connection, DATABASE):
         return
     node = connection.ask(Control.GET_NODEMAP, destnode=pnn).nodes[pnn]
     if node.flags & OUT_OF_SERVICE:
@@ -77,16 +77,12 @@ def delete(connection: Connection, pnn: int) -> None:
     from ctdbpy.services.runtime.node_actions import run_on_node
     from ctdbpy.services.system import maintenance
 
-    if _has_database(connection):
+    if may_exist(connection, DATABASE):
         _on_active_node(
             connection,
             f"end the maintenance of node {pnn}",
             lambda writer: run_on_node(connection, writer, maintenance.end, node=pnn),
         )
-
-
-def _has_database(connection: Connection) -> bool:
-    return any(each.db_id == db_id_of(DATABASE) for each in connection.ask(Control.GET_DBMAP).entries)
 
 
 def _on_active_node(connection: Connection, what: str, write: Callable[[int], None]) -> None:

@@ -126,8 +126,9 @@ def _set_healthy(components: Components, _request: ControlRequest, database: Dat
     return OK
 
 
-def _get_health(_components: Components, _request: ControlRequest, database: Database) -> ControlReply:
-    return ControlReply(data=encode_reply(Control.DB_GET_HEALTH, database.unhealthy or None))
+def _get_health(components: Components, _request: ControlRequest, db_id: int) -> ControlReply:
+    problem = components.state.unopened_databases.get(db_id) or attached_database(components, db_id).unhealthy
+    return ControlReply(data=encode_reply(Control.DB_GET_HEALTH, problem or None))
 
 
 # -- sequence numbers -----------------------------------------------------------------------------
@@ -263,7 +264,7 @@ HANDLERS: dict[Control, Handler] = {
     Control.SET_DB_READONLY: with_database(_set_mode(DbFlag.READONLY)),
     Control.SET_DB_STICKY: with_database(_set_mode(DbFlag.STICKY)),
     Control.DB_SET_HEALTHY: with_database(_set_healthy),
-    Control.DB_GET_HEALTH: with_database(_get_health),
+    Control.DB_GET_HEALTH: _get_health,
     Control.ENABLE_SEQNUM: with_database(_enable_seqnum),
     Control.UPDATE_SEQNUM: with_database(_update_seqnum),
     Control.GET_DB_SEQNUM: with_database(_get_seqnum),

@@ -74,6 +74,7 @@ class Attaches:
         self._state.records.attach(db_id, name, flags)
         database = Database(db_id, name, flags)
         self._state.databases[db_id] = database
+        self._state.unopened_databases.pop(db_id, None)
         self._state.attaches += 1
         # During a recovery the generation is the new one already. This empty copy must not have it before the
         # recovery has filled it: if the recovery fails, it would look current.
@@ -88,7 +89,7 @@ class Attaches:
 
         A corrupt one is replaced by an empty one that is marked unhealthy. Clients may not use it until a
         recovery brings the records of another node, or an administrator declares it healthy. A database that
-        cannot be opened at all is skipped.
+        cannot be opened at all is skipped, and DB_GET_HEALTH tells why.
         """
         state = self._state
         for stored in state.config.databases:
@@ -103,6 +104,7 @@ class Attaches:
                     # If the file was corrupt, it has been moved away by now, and this creates a new one.
                     database = self.attach(stored.name, DbFlag.PERSISTENT)
                 except StoreError:
+                    state.unopened_databases[db_id_of(stored.name)] = unhealthy
                     continue
             if unhealthy:
                 database.unhealthy = unhealthy

@@ -13,10 +13,9 @@ from dataclasses import dataclass, field
 from typing import Final, Self
 
 from ctdbpy.client.connection import Connection
+from ctdbpy.client.presence import local_path
 from ctdbpy.services.runtime import commands
 from ctdbpy.services.smb.standalone import fetch_database
-from ctdbpy.wire.controls import Control
-from ctdbpy.wire.records import db_id_of
 
 _TIMEOUT_S: Final = 30
 _USER: Final = re.compile(
@@ -53,7 +52,7 @@ class SambaAccounts:
     def read(cls, connection: Connection) -> Self:
         """This creates no database in a cluster that has none. Raises CtdbpyError."""
         found = cls()
-        if shutil.which("pdbedit") and connection.try_ask(Control.GETDBPATH, db_id_of("passdb.tdb")):
+        if shutil.which("pdbedit") and local_path(connection, "passdb.tdb"):
             listed = commands.run(["pdbedit", "--list", "--verbose"], timeout_s=_TIMEOUT_S).output
             for each in _USER.finditer(listed):
                 if "U" in each["flags"]:

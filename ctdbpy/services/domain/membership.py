@@ -10,6 +10,7 @@ from typing import Final, NotRequired, TypedDict
 
 from ctdbpy.client import databases
 from ctdbpy.client.connection import Connection
+from ctdbpy.client.presence import local_path
 from ctdbpy.client.transactions import Transaction
 from ctdbpy.errors import ServiceError
 from ctdbpy.services.runtime import configured
@@ -88,10 +89,9 @@ def connect(event: ScriptEvent) -> Connection:
 def read(event: ScriptEvent) -> Membership | None:
     """This node's copy of the record. None if `domain join` was not used. Raises CtdbpyError."""
     with connect(event) as connection:
-        try:
-            database = databases.find_database(connection, _DATABASE)
-        except databases.Unknown:
+        if local_path(connection, _DATABASE) is None:
             return None
+        database = databases.find_database(connection, _DATABASE)
         with databases.read_locked(connection, database) as tdb:
             return _parse((tdb.fetch(_KEY) or b"")[RecordHeader.SIZE :])
 

@@ -15,7 +15,8 @@ from pathlib import Path
 from typing import Final
 
 from ctdbpy.client.connection import Connection
-from ctdbpy.client.databases import attach, list_databases
+from ctdbpy.client.databases import attach, find_database
+from ctdbpy.client.presence import local_path
 from ctdbpy.client.transactions import Transaction
 from ctdbpy.errors import ServiceError
 from ctdbpy.host.files.atomic import rename_durably
@@ -157,12 +158,7 @@ def _read(file: Path) -> dict[bytes, bytes]:
 
 def fetch_database(connection: Connection, name: str) -> dict[bytes, bytes]:
     """With a connection, this is a `DatabaseReader`."""
-    for database in list_databases(connection, connection.pnn):
-        if database.name == name:
-            with Transaction(connection, database, readonly=True) as transaction:
-                return {
-                    key: value
-                    for key, value in transaction.fetch_all().items()
-                    if value and key != SEQNUM_KEY
-                }
-    return {}
+    if local_path(connection, name) is None:
+        return {}
+    with Transaction(connection, find_database(connection, name), readonly=True) as transaction:
+        return {key: value for key, value in transaction.fetch_all().items() if value and key != SEQNUM_KEY}

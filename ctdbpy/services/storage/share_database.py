@@ -3,10 +3,12 @@
 
 from __future__ import annotations
 
+from pathlib import Path
 from typing import Final
 
-from ctdbpy.client.connection import Connection
+from ctdbpy.client.connection import Connection, NoDaemon
 from ctdbpy.client.databases import attach, read_locked
+from ctdbpy.client.presence import may_exist
 from ctdbpy.client.transactions import Transaction
 from ctdbpy.services.runtime import configured
 from ctdbpy.services.runtime.event import ScriptEvent
@@ -26,9 +28,18 @@ def transaction(connection: Connection) -> Transaction:
 def fetch(event: ScriptEvent, *keys: bytes) -> dict[bytes, bytes]:
     """Values from this node's copy, b"" if missing. Does not create the database. Raises CtdbpyError."""
     paths = configured.paths(event)
-    if not any(paths.persistent.glob(f"{DATABASE}.*")):
+    if not any(paths.persistent.glob(f"{DATABASE}.*")) and not _may_exist_elsewhere(paths.socket):
         return dict.fromkeys(keys, b"")
     with Connection(paths.socket, timeout_s=_READ_TIMEOUT_S) as connection:
         database = attach(connection, DATABASE, DbFlag.PERSISTENT)
         with read_locked(connection, database) as tdb:
             return {key: bytes(tdb.fetch(key) or b"")[RecordHeader.SIZE :] for key in keys}
+
+
+def _may_exist_elsewhere(socket: Path) -> bool:
+    """Without a daemon, the disk is all that this host knows."""
+    try:
+        with Connection(socket, timeout_s=_READ_TIMEOUT_S) as connection:
+            return may_exist(connection, DATABASE)
+    except NoDaemon:
+        return False

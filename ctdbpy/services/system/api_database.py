@@ -47,7 +47,7 @@ def parse_port_setting(records: Mapping[bytes, bytes]) -> PortSetting:
 
 
 def read_local_copy(connection: Connection) -> dict[bytes, bytes]:
-    """All values by key; none if this node lacks the database. Raises ClientError."""
+    """All values by key; none if the database does not exist. Raises ClientError."""
     return local_copies.read(connection, DATABASE)
 
 

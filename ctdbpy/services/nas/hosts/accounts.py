@@ -11,6 +11,7 @@ from contextlib import AbstractContextManager, suppress
 from dataclasses import dataclass
 from typing import Final
 
+from ctdbpy.client.presence import local_path
 from ctdbpy.services.clients.smbstatus import SmbStatus
 from ctdbpy.services.nas import account_notices, store
 from ctdbpy.services.nas.core.ports import Drift
@@ -19,8 +20,6 @@ from ctdbpy.services.nas.hosts import account_files
 from ctdbpy.services.runtime import commands
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.smb import passwords, smbd
-from ctdbpy.wire.controls import Control
-from ctdbpy.wire.records import db_id_of
 
 _TIMEOUT_S: Final = 10
 
@@ -71,7 +70,7 @@ class HostAccounts:
 def smb_users(event: ScriptEvent) -> dict[str, bool]:
     """See `passwords.users`. This creates none of Samba's databases in a cluster that has none."""
     with store.connect(event) as connection:
-        exists = connection.try_ask(Control.GETDBPATH, db_id_of("passdb.tdb"))
+        exists = local_path(connection, "passdb.tdb") is not None
     if not exists or not shutil.which("pdbedit"):
         return {}
     return passwords.users()
