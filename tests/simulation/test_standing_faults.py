@@ -91,3 +91,16 @@ def test_the_first_node_to_meet_a_hang_of_all_is_not_taken_for_worse():
     cluster.services.begin_standing("hangs_late")
     cluster.send_control(first, Control.CHECK_HEALTH)
     assert not cluster.world.run_until(lambda: bool(first.node.state.own.flags), 40)
+
+
+def test_the_last_node_to_see_the_end_of_a_hang_is_not_taken_for_worse():
+    cluster = SimCluster(1, addresses=3, clients=0, parts=True)
+    cluster.boot()
+    cluster.world.run(30)
+    first = cluster.nodes[0]
+    cluster.services.begin_standing("hangs_late")
+    cluster.send_control(first, Control.CHECK_HEALTH)
+    # Its check has timed out, and those of the others still wait.
+    cluster.world.run(first.node.state.tunables.script_timeout + 0.5)
+    cluster.services.end_standing()
+    assert not cluster.world.run_until(lambda: bool(first.node.state.own.flags), 20)

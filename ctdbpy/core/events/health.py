@@ -199,14 +199,17 @@ class HealthMonitor:
         self.wake(state.now_s)
 
     def _follow_hangs_elsewhere(self) -> None:
-        """When a check begins to hang on another node, only a new one shows that it does not hang here."""
+        """When a hang begins or ends on another node, only a new check shows whether this node differs."""
         state = self._state
         hangs = {(pnn, script) for pnn in state.linked for script in state.faults_of(pnn).hung}
-        if hangs - self._hangs_elsewhere and state.runstate is RunState.RUNNING:
-            self.reports.forget_pass()
-            if not self._is_busy:
-                self._due_s = state.now_s
+        begun, ended = hangs - self._hangs_elsewhere, self._hangs_elsewhere - hangs
         self._hangs_elsewhere = hangs
+        if state.runstate is not RunState.RUNNING:
+            return
+        if begun:
+            self.reports.forget_pass()
+        if (begun or (ended and self._script_faults.hung)) and not self._is_busy:
+            self._due_s = state.now_s
 
     @property
     def deadline_s(self) -> float | None:
