@@ -15,6 +15,7 @@ from typing import Final
 from ctdbpy.admin.configuration.check import check_configuration
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.nodes import Cluster, connected
+from ctdbpy.client.presence import Unreadable
 from ctdbpy.client.risks import RiskFiles
 from ctdbpy.conditions import codes, encoding
 from ctdbpy.conditions.condition import Condition
@@ -85,13 +86,22 @@ def _find(event: ScriptEvent, connection: Connection) -> list[Condition]:
         # The status has what the nodes' health checks report.
         found = [each.condition for each in findings if not each.reporters]
         found += location_agreement.check(connection, _served_directories(event))
-        if records := read_local_copy(connection):
-            from ctdbpy.admin.access import expiry  # It loads OpenSSL.
-
-            found += expiry.find_expiring(records, expiry.site_certificates(), datetime.now(UTC))
+        found += _find_expiring(connection)
     except CtdbpyError as error:
         return [codes.CHECK_FAILED(error=error)]
     return found
+
+
+def _find_expiring(connection: Connection) -> list[Condition]:
+    try:
+        records = read_local_copy(connection)
+    except Unreadable as error:
+        return [codes.CHECK_FAILED(error=error)]
+    if not records:
+        return []
+    from ctdbpy.admin.access import expiry  # It loads OpenSSL.
+
+    return list(expiry.find_expiring(records, expiry.site_certificates(), datetime.now(UTC)))
 
 
 def _served_directories(event: ScriptEvent) -> set[str]:

@@ -174,10 +174,16 @@ def _is_empty(tdb: Tdb) -> bool:
 
 def _open_persistent(path: Path, name: str, flags: int, hash_size: int, now: datetime) -> Tdb:
     size_max = next((size for end, size in _HASH_SIZES_MAX.items() if name.endswith(end)), None)
+    hash_size = min(hash_size, size_max or hash_size)
+
+    def put_aside(reason: Exception) -> CorruptDatabase:
+        _require_room(path, hash_size, str(reason))
+        return _rename_corrupt(path, name, str(reason), now)
+
     try:
         journal.replay(os.fspath(path))
     except journal.DamagedJournal as error:
-        raise _rename_corrupt(path, name, str(error), now) from error
+        raise put_aside(error) from error
     if path.exists():
         # No O_CREAT: with it, libtdb overwrites a file that it does not recognise.
         try:
@@ -186,20 +192,31 @@ def _open_persistent(path: Path, name: str, flags: int, hash_size: int, now: dat
             # After any other error (permission, memory, already open) the file stays where it is.
             if error.errno not in _BAD_CONTENT:
                 raise
-            raise _rename_corrupt(path, name, str(error), now) from error
+            raise put_aside(error) from error
         try:
             tdb.check()
         except StoreError as error:
             tdb.close()
             if is_transient(error):
                 raise
-            raise _rename_corrupt(path, name, str(error), now) from error
+            raise put_aside(error) from error
         if size_max is None or tdb.hash_size <= size_max:
             return tdb
         with tdb:
             _rewrite(tdb, path, size_max)
         return Tdb.open(path, flags=flags, open_flags=os.O_RDWR)
-    return _create(path, min(hash_size, size_max or hash_size), flags)
+    return _create(path, hash_size, flags)
+
+
+def _require_room(corrupt: Path, hash_size: int, reason: str) -> None:
+    """A corrupt file stays until another can take its place: a start knows a database only by its file."""
+    trial = corrupt.with_name(f".{corrupt.name}.new")
+    try:
+        _create(trial, hash_size, NOSYNC).close()
+    except StoreError as error:
+        raise StoreError(f"{os.fspath(corrupt)!r} is corrupt ({reason}), and {error}") from error
+    with suppress(OSError):
+        trial.unlink()
 
 
 def _create(path: Path, hash_size: int, flags: int) -> Tdb:

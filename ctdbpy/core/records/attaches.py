@@ -6,6 +6,7 @@ Source: docs/reference 7.6.
 
 from __future__ import annotations
 
+from ctdbpy.conditions import codes
 from ctdbpy.core.effects import LogLevel, SetHealth
 from ctdbpy.core.records.serving import EarlyServing
 from ctdbpy.core.state import Database, State
@@ -74,7 +75,9 @@ class Attaches:
         self._state.records.attach(db_id, name, flags)
         database = Database(db_id, name, flags)
         self._state.databases[db_id] = database
-        self._state.unopened_databases.pop(db_id, None)
+        # If its file was corrupt, this one is new and empty.
+        database.unhealthy = self._state.unopened_databases.pop(db_id, "")
+        self._state.set_warning(f"unopened {name}", None)
         self._state.attaches += 1
         # During a recovery the generation is the new one already. This empty copy must not have it before the
         # recovery has filled it: if the recovery fails, it would look current.
@@ -89,7 +92,7 @@ class Attaches:
 
         A corrupt one is replaced by an empty one that is marked unhealthy. Clients may not use it until a
         recovery brings the records of another node, or an administrator declares it healthy. A database that
-        cannot be opened at all is skipped, and DB_GET_HEALTH tells why.
+        cannot be opened at all is skipped, and a warning and DB_GET_HEALTH tell why.
         """
         state = self._state
         for stored in state.config.databases:
@@ -105,6 +108,8 @@ class Attaches:
                     database = self.attach(stored.name, DbFlag.PERSISTENT)
                 except StoreError:
                     state.unopened_databases[db_id_of(stored.name)] = unhealthy
+                    damage = codes.DATABASE_DAMAGED(database=stored.name, node=state.pnn, why=unhealthy)
+                    state.set_warning(f"unopened {stored.name}", damage, is_urgent=True)
                     continue
             if unhealthy:
                 database.unhealthy = unhealthy

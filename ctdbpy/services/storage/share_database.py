@@ -8,7 +8,7 @@ from typing import Final
 
 from ctdbpy.client.connection import Connection, NoDaemon
 from ctdbpy.client.databases import attach, read_locked
-from ctdbpy.client.presence import may_exist
+from ctdbpy.client.presence import local_path
 from ctdbpy.client.transactions import Transaction
 from ctdbpy.services.runtime import configured
 from ctdbpy.services.runtime.event import ScriptEvent
@@ -28,7 +28,7 @@ def transaction(connection: Connection) -> Transaction:
 def fetch(event: ScriptEvent, *keys: bytes) -> dict[bytes, bytes]:
     """Values from this node's copy, b"" if missing. Does not create the database. Raises CtdbpyError."""
     paths = configured.paths(event)
-    if not any(paths.persistent.glob(f"{DATABASE}.*")) and not _may_exist_elsewhere(paths.socket):
+    if not any(paths.persistent.glob(f"{DATABASE}.*")) and not _exists(paths.socket):
         return dict.fromkeys(keys, b"")
     with Connection(paths.socket, timeout_s=_READ_TIMEOUT_S) as connection:
         database = attach(connection, DATABASE, DbFlag.PERSISTENT)
@@ -36,10 +36,10 @@ def fetch(event: ScriptEvent, *keys: bytes) -> dict[bytes, bytes]:
             return {key: bytes(tdb.fetch(key) or b"")[RecordHeader.SIZE :] for key in keys}
 
 
-def _may_exist_elsewhere(socket: Path) -> bool:
-    """Without a daemon, the disk is all that this host knows."""
+def _exists(socket: Path) -> bool:
+    """Without a daemon, the disk is all that this host knows. Raises ClientError, as `local_path`."""
     try:
         with Connection(socket, timeout_s=_READ_TIMEOUT_S) as connection:
-            return may_exist(connection, DATABASE)
+            return local_path(connection, DATABASE) is not None
     except NoDaemon:
         return False

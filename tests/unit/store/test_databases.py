@@ -6,6 +6,7 @@ from __future__ import annotations
 import os
 import resource
 from collections.abc import Callable
+from contextlib import contextmanager
 from datetime import UTC, datetime
 from pathlib import Path
 
@@ -113,17 +114,33 @@ def test_errors_other_than_corruption_move_no_file(tmp_path: Path) -> None:
     assert sorted(os.listdir(tmp_path)) == ["a.tdb.0", "b.tdb.0"]
 
 
-def test_a_file_that_found_no_space_is_not_left_as_a_damaged_copy(tmp_path):
+@contextmanager
+def full_disk():
     limits = resource.getrlimit(resource.RLIMIT_FSIZE)
     resource.setrlimit(resource.RLIMIT_FSIZE, (100_000, limits[1]))
     try:
-        for _attempt in range(2):
-            with pytest.raises(StoreError, match="cannot make"):
-                open_database(tmp_path, "a.tdb", 0, PERSISTENT)
+        yield
     finally:
         resource.setrlimit(resource.RLIMIT_FSIZE, limits)
+
+
+def test_a_file_that_found_no_space_is_not_left_as_a_damaged_copy(tmp_path):
+    for _attempt in range(2):
+        with full_disk(), pytest.raises(StoreError, match="cannot make"):
+            open_database(tmp_path, "a.tdb", 0, PERSISTENT)
     assert os.listdir(tmp_path) == []
     open_database(tmp_path, "a.tdb", 0, PERSISTENT).close()
+
+
+def test_a_corrupt_file_stays_while_there_is_no_space_for_a_new_one(tmp_path):
+    path = tmp_path / "a.tdb.0"
+    path.write_bytes(b"x" * 5000)
+    with full_disk(), pytest.raises(StoreError, match=r"is corrupt .* cannot make"):
+        open_database(tmp_path, "a.tdb", 0, PERSISTENT)
+    assert os.listdir(tmp_path) == [path.name]
+    with pytest.raises(CorruptDatabase) as caught:
+        open_database(tmp_path, "a.tdb", 0, PERSISTENT)
+    assert list(tmp_path.iterdir()) == [Path(caught.value.moved_to)]
 
 
 def test_only_persistent_files_of_this_node_are_found(tmp_path: Path) -> None:

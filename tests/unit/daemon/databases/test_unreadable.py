@@ -17,6 +17,7 @@ from ctdbpy.services.smb.standalone import fetch_database
 from ctdbpy.wire.constants import DbFlag, NodeFlag
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.maintenance import DATABASE
+from tests.unit.daemon.databases.test_damaged_files import warns
 from tests.unit.daemon.databases.test_records import commit
 
 pytestmark = pytest.mark.release
@@ -80,3 +81,8 @@ def test_a_database_whose_file_cannot_be_opened_is_not_empty_and_a_backup_names_
         assert_refused(connection, "Is a directory")
         _parts, missing = read_databases(connection, tmp_path, stack, secrets=False, progress=silent)
         assert [each.split(":")[0] for each in missing] == [f"database '{DATABASE}'"]
+        assert warns(daemon, "database_damaged")
+        # What the node then opens may be a new, empty file.
+        path.with_name(f".{path.name}.journal").rmdir()
+        with pytest.raises(ClientError, match="it is unhealthy"):
+            connection.attach(DATABASE, DbFlag.PERSISTENT)
