@@ -597,7 +597,7 @@ class AddressServer:
 
         After SIGTERM, as when the host shuts down, it does not wait for a node to take their addresses.
         """
-        if not self._resets.is_settled and _detach():
+        if not self._resets.is_settled(self._is_on_host) and _detach():
             self._connection.close()
             self._linger()
 
@@ -609,7 +609,7 @@ class AddressServer:
         poll.register(signalled, select.POLLIN)
         poll.register(self._host, select.POLLIN)
         until_s = time.monotonic() + LINGER_MAX_S
-        while not self._resets.is_settled and (now_s := time.monotonic()) < until_s:
+        while not self._resets.is_settled(self._is_on_host) and (now_s := time.monotonic()) < until_s:
             due_s = min(self._resets.deadline_s(()) or now_s, until_s)
             ready = [fd for fd, _events in self._wait(poll, max(0.0, due_s - now_s) * 1000 + 1)]
             now_s = time.monotonic()

@@ -104,12 +104,16 @@ class ConnectionResets:
         """The addresses for which `on_served` is awaited."""
         return [address for address, each in self._addresses.items() if not each.is_served]
 
-    @property
-    def is_settled(self) -> bool:
-        """True if all clients have been reset, unless the network has lost several packets in a row."""
+    def is_settled(self, is_on_host: Callable[[bytes], bool]) -> bool:
+        """True if no client is known to wait.
+
+        If another host has the address, the answers go there. Then a few rounds of tickles have to do.
+        """
         return all(
-            each.wait_until_s is None and each.rounds >= REPEATS and not each.queue and not each.error
-            for each in self._addresses.values()
+            each.is_served
+            and each.rounds >= REPEATS
+            and not (each.queue or each.error or is_on_host(address))
+            for address, each in self._addresses.items()
         )
 
     def deadline_s(self, silent: Collection[bytes]) -> float | None:
