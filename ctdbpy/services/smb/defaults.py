@@ -64,9 +64,7 @@ def warnings(event: ScriptEvent, configuration: SambaConfiguration) -> Iterator[
     """Whether smbd offers no channel at all, or channels that a failover does not reset."""
     if not addresses.public(event) or configuration.value("global", _MULTICHANNEL) != "yes":
         return
-    named = _named_interfaces(configuration)
-    others = named.difference(addresses.public_of_cluster(event))
-    if not named or not others <= {"lo", "127.0.0.1", "::1"}:
+    if not _has_only_public(event, _named_interfaces(configuration)):
         advice = f"set '{_NO_MULTICHANNEL}'"
         if _offers_public_address(event):
             advice += ", or name only the public addresses in 'interfaces'"
@@ -74,7 +72,7 @@ def warnings(event: ScriptEvent, configuration: SambaConfiguration) -> Iterator[
             "SMB multichannel offers this node's own addresses, and after a power loss clients wait for a "
             f"timeout on those channels: {advice}"
         )
-    elif not others and not _offers_public_address(event):
+    elif not _offers_public_address(event):
         yield (
             "SMB multichannel offers no address, because this Samba leaves out the public ones, and Linux "
             f"clients get an error when they reconnect: set '{_NO_MULTICHANNEL}'"
@@ -93,10 +91,7 @@ def _channel_settings(event: ScriptEvent, configuration: SambaConfiguration) -> 
 
     # No `interfaces` here: if the administrator turns multichannel on, smbd needs addresses to offer.
     named = _named_interfaces(configuration)
-    if named:
-        is_off = named.issubset(addresses.public_of_cluster(event))
-    else:
-        is_off = not has_meaning
+    is_off = _has_only_public(event, named) if named else not has_meaning
     return [_NO_MULTICHANNEL] if is_off else []
 
 
@@ -108,6 +103,11 @@ def _named_interfaces(configuration: SambaConfiguration) -> set[str]:
     """The names and addresses in `interfaces`, without their prefixes and options."""
     words = split_list(configuration.text("global", "interfaces"))
     return {each.partition(";")[0].partition("/")[0] for each in words}
+
+
+def _has_only_public(event: ScriptEvent, named: set[str]) -> bool:
+    """No client can use the loopback, so that does not count."""
+    return bool(named) and named <= {*addresses.public_of_cluster(event), "lo", "127.0.0.1", "::1"}
 
 
 def _format_interfaces(offered: Sequence[str]) -> str:
