@@ -108,6 +108,13 @@ def test_an_absent_disk_never_costs_the_other_shares(lab):
     assert rights(lab, "olga", "old") == "rw" and is_standalone(host)
 
 
+def test_serve_makes_no_folder_on_an_absent_disk_that_fstab_does_not_know(lab):
+    (host,) = lab.nodes
+    host.shell("mkdir /mnt/pool; printf '[pool]\\npath = /mnt/pool/data\\n' >>/etc/samba/smb.conf")
+    assert "is its file system mounted?" in host.run("ctdbctl serve /mnt/pool/new --yes").stderr
+    assert host.shell("ls -A /mnt/pool") == ""
+
+
 def test_serve_closes_only_the_share_of_an_absent_disk_until_that_is_mounted(lab):
     (host,) = lab.nodes
 

@@ -169,15 +169,16 @@ def _check_samba(
 ) -> None:
     """Check Samba, its shares and accounts, and the new folder."""
     configuration = samba.read_configuration()
+    bare: set[str] = set()
     if configuration.value("global", "clustering") != "yes":
         with _collecting(obstacles):
-            _rehearse_samba(found, event, configuration)
+            bare = _rehearse_samba(found, event, configuration)
     directories = filter(None, map(configuration.directory_of, adoption.file_shares(configuration)))
     shared_directory.allowed_folders().update(each.directory for each in directories if not each.is_parent)
     if folder is not None:
         with _collecting(obstacles):
             folder = replace(folder, path=os.path.realpath(folder.path))
-            _require_mounted(event, folder.path)
+            _require_mounted(event, folder.path, bare)
             _plan_share(found, configuration, folder)
     with _collecting(obstacles):
         _rehearse_adoption(found, configuration)
@@ -229,8 +230,11 @@ def _check_node(found: SingleNode, paths: Paths, address: str) -> None:
         found.notes.append(f"ctdbpyd and its servers restart, and the node gets the address {wanted}")
 
 
-def _rehearse_samba(found: SingleNode, event: ScriptEvent, configuration: SambaConfiguration) -> None:
-    """A node's smbd starts only on conditions that a stand-alone one does not have."""
+def _rehearse_samba(found: SingleNode, event: ScriptEvent, configuration: SambaConfiguration) -> set[str]:
+    """A node's smbd starts only on conditions that a stand-alone one does not have.
+
+    Returns the empty directories on which a share's file system seems to be missing.
+    """
     try:
         rehearsal = smbd.rehearse_start(event, configuration)
     except ServiceError as error:
@@ -261,6 +265,7 @@ def _rehearse_samba(found: SingleNode, event: ScriptEvent, configuration: SambaC
         found.side_effects.append("nmbd stops; 'ctdbctl script enable 48.netbios' starts it again")
     for each in rehearsal.mount_points:
         found.side_effects.append(f"if '{each}' is unmounted, its share is closed until it is mounted again")
+    return rehearsal.bare
 
 
 def _has_unused_homes(configuration: SambaConfiguration) -> bool:
@@ -272,13 +277,18 @@ def _has_unused_homes(configuration: SambaConfiguration) -> bool:
     return is_stock and not SectionFiles(main_file()).obstacle(HOMES, [HOMES])
 
 
-def _require_mounted(event: ScriptEvent, path: str) -> None:
+def _require_mounted(event: ScriptEvent, path: str, bare: set[str]) -> None:
     """The folder would be made below an empty mount point, and its share be closed at once."""
     if event.option_bool(direct_shares.SKIP_OPTION, default=False):
         return
     memory = expected_mounts.REMEMBERED.of("samba")
     if reason := expected_mounts.find_unmounted_paths(event, memory, "the folder", lambda: [path]).get(path):
         raise ClientError(f"cannot share {path!r}, nothing was changed: {reason}")
+    if directory := next(filter(Path(path).is_relative_to, bare), None):
+        raise ClientError(
+            f"cannot share {path!r}, nothing was changed: {directory!r} is empty, and lacks the folder of "
+            "another share; is its file system mounted?"
+        )
 
 
 def _plan_share(found: SingleNode, configuration: SambaConfiguration, folder: Folder) -> None:

@@ -49,11 +49,13 @@ class Rehearsal:
     """What a node would find.
 
     mount_points: those that are shares themselves. unmounted: the shares that it would close.
+    bare: empty directories above shares, on which a file system seems to be missing.
     """
 
     mount_points: list[str] = field(default_factory=list)
     unmounted: Unmounted = field(default_factory=dict)
     conditions: list[Condition] = field(default_factory=list)
+    bare: set[str] = field(default_factory=set)
 
 
 @dataclass(slots=True)
@@ -62,7 +64,7 @@ class _Findings:
 
     what: the name of a directory in messages. faults: by directory; a peer may do better.
     read_only: the directories that should be writable, and are not. usages: of those that clients can fill.
-    broken: why the file systems of some directories fail, although they are mounted.
+    broken: why the file systems of some directories fail, although they are mounted. bare: see `Rehearsal`.
     first_on_mount: by mount, and by whether its share is writable, a directory that stands for the others.
     """
 
@@ -70,6 +72,7 @@ class _Findings:
     unmounted: Unmounted
     faults: dict[str, Fault] = field(default_factory=dict)
     broken: list[Condition] = field(default_factory=list)
+    bare: set[str] = field(default_factory=set)
     warnings: list[Condition] = field(default_factory=list)
     writable: set[str] = field(default_factory=set)
     read_only: list[str] = field(default_factory=list)
@@ -166,7 +169,8 @@ def rehearse(event: ScriptEvent, file_server: FileServer) -> Rehearsal:
             if os.listdir(directory):
                 raise ServiceError(f"{reason}, so the files that lie there now would not be served")
     roots = {os.path.realpath(share.directory) for share in file_server.shares()}
-    return Rehearsal(sorted(roots.intersection(mount_points)), findings.unmounted, event.conditions)
+    shared_mounts = sorted(roots.intersection(mount_points))
+    return Rehearsal(shared_mounts, findings.unmounted, event.conditions, findings.bare)
 
 
 def forget(event: ScriptEvent, file_server: FileServer) -> None:
@@ -209,6 +213,7 @@ def _evaluate_share(findings: _Findings, share: Share, probe: Probe, mount: moun
     if probe.missing_reason and looks_unmounted:
         error = f"'{probe.nearest}' is empty; is its file system mounted?"
         findings.faults[share.directory] = Fault(_unreachable(findings.what, share, error))
+        findings.bare.add(probe.nearest)
     elif probe.missing_reason and not share.is_parent:
         findings.warnings.append(_unreachable(findings.what, share, probe.missing_reason))
     elif not probe.space["is_read_only"]:
