@@ -117,7 +117,7 @@ class Components:
             self.events,
             self.flags.change_own,
             lambda: self.addresses.is_releasing,
-            lambda is_healthy: self.addresses.relapses.on_checked(is_healthy),
+            lambda faults: self.addresses.relapses.on_checked(faults),
             lambda: bool(self.addresses.table.entries),
         )
         self.absence = AbsenceEvents(state, self.runner, self.events, self.health.require_check)

@@ -225,14 +225,24 @@ class ScriptsRun:
         if isinstance(child, int):
             return False
         while idle_samples < IDLE_SAMPLES:
-            if asyncio.get_running_loop().time() >= self._deadline_s:
+            began_s = asyncio.get_running_loop().time()
+            if began_s >= self._deadline_s:
                 return False
             with suppress(TimeoutError):
                 async with asyncio.timeout(SAMPLE_INTERVAL_S):
                     await child.wait()
                 return False
-            idle_samples += not _is_busy(child)
+            idle_samples += not self._excuse_if_busy(child, began_s)
             self.idle_s += SAMPLE_INTERVAL_S
+        return True
+
+    def _excuse_if_busy(self, child: Child, since_s: float) -> bool:
+        """If a script is busy, move the deadline by the time since its last sample, and return True."""
+        if not _is_busy(child):
+            return False
+        spent_s = asyncio.get_running_loop().time() - since_s
+        self._deadline_s = min(self._deadline_s + spent_s, self._latest_s)
+        self._on_busy()
         return True
 
     async def _finish(self, started: _Started) -> ScriptResult:
@@ -279,10 +289,8 @@ class ScriptsRun:
                 async with asyncio.timeout_at(min(began_s + SAMPLE_INTERVAL_S, self._deadline_s)):
                     return await child.wait()
             except TimeoutError:
-                is_sample = self._deadline_s > began_s
-                if is_sample and _is_busy(child):
-                    self._deadline_s = min(self._deadline_s + loop.time() - began_s, self._latest_s)
-                    self._on_busy()
+                if self._deadline_s > began_s:
+                    self._excuse_if_busy(child, began_s)
                 if loop.time() >= self._deadline_s:
                     raise
 

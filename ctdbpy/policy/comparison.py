@@ -31,6 +31,10 @@ class Faults:
     def __bool__(self) -> bool:
         return bool(self.failed or self.hung)
 
+    def are_within(self, other: Faults) -> bool:
+        """Whether the other faults include all of these."""
+        return self.failed <= other.failed and self.hung <= other.hung
+
     def are_fewer_than(self, other: Faults) -> bool:
         """Whether the other node has all these faults, and a further one.
 

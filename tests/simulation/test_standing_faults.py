@@ -6,6 +6,7 @@ from __future__ import annotations
 import pytest
 
 from ctdbpy.sim.cluster import SimCluster
+from ctdbpy.sim.machine.monitor import LATE, SERVICE, Outcome
 from ctdbpy.sim.machine.services import STANDING_FAULTS
 from ctdbpy.wire.controls import Control
 
@@ -26,6 +27,12 @@ def beside(standing, for_s=30, **options):
 
 def places(cluster):
     return [each.host.reachable for each in cluster.nodes]
+
+
+def override(cluster, outcome_of):
+    """Let outcome_of(node, script) decide what a script does, unless it returns None."""
+    usual = cluster.services._outcome_of
+    cluster.services._outcome_of = lambda node, script: outcome_of(node, script) or usual(node, script)
 
 
 def why(cluster, address):
@@ -104,3 +111,51 @@ def test_the_last_node_to_see_the_end_of_a_hang_is_not_taken_for_worse():
     cluster.world.run(first.node.state.tunables.script_timeout + 0.5)
     cluster.services.end_standing()
     assert not cluster.world.run_until(lambda: bool(first.node.state.own.flags), 20)
+
+
+@pytest.mark.parametrize("has_hung", [False, True])
+def test_a_node_whose_script_is_slow_takes_the_addresses_of_a_failed_one(has_hung):
+    cluster = SimCluster(1, addresses=3, clients=0)
+    cluster.boot()
+    *slow, failing = cluster.nodes
+    began_s = {}
+
+    def outcome_of(node, script):
+        if script != LATE or node is failing:
+            return None
+        run = node.pnn, cluster.services._monitors[node.pnn].event_id
+        return (
+            Outcome.WAITS if cluster.world.now_s < began_s.setdefault(run, cluster.world.now_s) + 20 else None
+        )
+
+    override(cluster, outcome_of)
+    if has_hung:
+        for node in slow:
+            cluster.send_control(node, Control.CHECK_HEALTH)
+        cluster.world.run(13)
+    cluster.services.service_fails(failing)
+    assert cluster.world.run_until(lambda: not failing.host.reachable, 30)
+
+
+@pytest.mark.parametrize("standing", ["fails_early", "hangs_late"])
+def test_an_address_that_fails_each_check_comes_to_rest_beside_a_standing_fault(standing):
+    cluster, address = beside(standing)
+
+    def outcome_of(node, script):
+        if script != SERVICE or address not in node.host.assigned:
+            return None
+        cluster.services._degraded_s[node.pnn] = cluster.world.now_s
+        return Outcome.FAILS
+
+    override(cluster, outcome_of)
+    cluster.world.run(75)
+    before = places(cluster)
+    assert not cluster.world.run_until(lambda: places(cluster) != before, 45)
+
+
+def test_a_failure_of_a_script_that_hangs_again_moves_nothing():
+    cluster, _ = beside("hangs_within")
+    before, node = places(cluster), cluster.nodes[-1]
+    failures = iter([Outcome.FAILS])
+    override(cluster, lambda each, script: each is node and script == SERVICE and next(failures, None))
+    assert not cluster.world.run_until(lambda: places(cluster) != before, 45)

@@ -61,7 +61,7 @@ class HealthMonitor:
     """Runs `startup` and `monitor`, and sets this node's flag UNHEALTHY.
 
     change_flags(add, remove, reason): sets and clears flags of this node.
-    on_checked(is_healthy): a `monitor` event has decided on this node's health.
+    on_checked(faults): a `monitor` event has found these faults of scripts.
     knows_addresses(): public addresses are configured on this node.
     """
 
@@ -71,7 +71,7 @@ class HealthMonitor:
     _events: Events
     _change_flags: Callable[[NodeFlag, NodeFlag, Condition], bool]
     _is_releasing: Callable[[], bool]
-    _on_checked: Callable[[bool], None]
+    _on_checked: Callable[[Faults], None]
     _knows_addresses: Callable[[], bool]
 
     def __post_init__(self) -> None:
@@ -97,8 +97,8 @@ class HealthMonitor:
         #: The result that `check_faults` has promised.
         self._faults_request: Promise[CheckedFaults] | None = None
         self._script_faults = Faults()
-        #: Each script that hangs on another node, with that node, and the profiles that say so.
-        self._hangs_elsewhere: set[tuple[int, str]] = set()
+        #: The faults of the other nodes, and the profiles that say so.
+        self._elsewhere: dict[int, Faults] = {}
         self._profile_changes = 0
         #: The check that is running began before that request.
         self._is_outdated = False
@@ -137,8 +137,12 @@ class HealthMonitor:
 
     def on_waiting(self, verdicts: ScriptVerdicts) -> None:
         """The running check waits only for scripts that are known to hang."""
-        if not self._is_outdated:
-            self._set_script_faults(script_faults.updated(self._script_faults, verdicts))
+        if self._is_outdated:
+            return
+        self._set_script_faults(script_faults.updated(self._script_faults, verdicts))
+        # If such a script has failed last time, only its end shows whether it still does.
+        if not self._script_faults.failed & verdicts.pending:
+            self._on_checked(self._script_faults)
             self._resolve_faults_request(self._flagged_result, is_complete=True)
 
     def require_check(self, reason: Condition) -> None:
@@ -195,21 +199,22 @@ class HealthMonitor:
                 self._due_s = state.now_s
         if state.profile_changes != self._profile_changes:
             self._profile_changes = state.profile_changes
-            self._follow_hangs_elsewhere()
+            self._follow_faults_elsewhere()
         self.wake(state.now_s)
 
-    def _follow_hangs_elsewhere(self) -> None:
-        """When a hang begins or ends on another node, only a new check shows whether this node differs."""
-        state = self._state
-        hangs = {(pnn, script) for pnn in state.linked for script in state.faults_of(pnn).hung}
-        begun, ended = hangs - self._hangs_elsewhere, self._hangs_elsewhere - hangs
-        self._hangs_elsewhere = hangs
+    def _follow_faults_elsewhere(self) -> None:
+        """When a fault begins or a hang ends elsewhere, only a new check shows whether this node differs."""
+        state, before = self._state, self._elsewhere
+        self._elsewhere = {pnn: state.faults_of(pnn) for pnn in state.linked}
         if state.runstate is not RunState.RUNNING:
             return
-        if begun:
-            self.reports.forget_pass()
-        if (begun or (ended and self._script_faults.hung)) and not self._is_busy:
-            self._due_s = state.now_s
+        for pnn, faults in self._elsewhere.items():
+            earlier = before.get(pnn, Faults())
+            if faults.hung - earlier.hung:
+                self.reports.forget_pass()
+            may_be_over = (earlier.hung - faults.hung) & self._script_faults.hung
+            if (may_be_over or not faults.are_within(earlier)) and not self._is_busy:
+                self._due_s = state.now_s
 
     @property
     def deadline_s(self) -> float | None:
@@ -318,7 +323,7 @@ class HealthMonitor:
             run = SrvidMessage(state.pnn, 0)
             state.send_message(BROADCAST_CONNECTED, SRVID_TAKEOVER_RUN, run.pack())
         if result.is_good is not bool(state.own.flags & NodeFlag.UNHEALTHY):
-            self._on_checked(result.is_good)
+            self._on_checked(self._script_faults)
         # The wait for a known hang has taken the place of the interval for the other scripts.
         has_waited = bool(known.hung & result.verdicts.hung)
         self._due_s = state.now_s + (CANCELLED_RETRY_S if has_waited else self._interval_s)

@@ -4,8 +4,9 @@
 Nodes run `monitor` at different moments, so their flags may differ although they share a fault. The leader
 therefore has the nodes checked (CHECK_HEALTH, or CHECK_FAULTS beside a known fault):
 
-1. The nodes that could take an address, and have had fewer faults. A node qualifies only if its new check
-   passes, or finds no fault that the unhealthy node lacks. So a fault of all nodes keeps no address back.
+1. The nodes that could take an address, and are healthy or have had fewer faults. A node qualifies only if
+   its new check passes, or finds no fault that the unhealthy node lacks. So a fault of all nodes keeps no
+   address back.
 2. Then the unhealthy nodes that have addresses. A node loses them only if its new check fails, and finds more
    than that of the target. This step is skipped for a node that has only just failed, if the checks of step 1
    have passed and took no longer than usual.
@@ -20,7 +21,7 @@ Source: docs/decisions/027.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import product, starmap
 from typing import Final
@@ -107,8 +108,8 @@ class HealthComparison:
         self._procedure: Procedure[None] | None = None
         #: By pnn: when the node became unhealthy, if no node has recovered and no comparison has begun since.
         self._failed_s: dict[int, float] = {}
-        #: Each unhealthy node, a node that seems better, and whether that one is faultless.
-        self._ranking: set[tuple[int, int, bool]] = set()
+        #: Each unhealthy node with each node that seems better.
+        self._ranking: set[tuple[int, int]] = set()
         self._ranked_faults: list[Faults] | None = None
 
     def flags_changed(self, old: Sequence[NodeFlag], new: Sequence[NodeFlag]) -> None:
@@ -131,9 +132,7 @@ class HealthComparison:
         if faults == self._ranked_faults:
             return
         pairs = product(unhealthy, state.active())
-        ranking = {
-            (one, other, state.is_faultless(other)) for one, other in pairs if self.seems_better(other, one)
-        }
+        ranking = {(one, other) for one, other in pairs if self.seems_better(other, one)}
         # After a change of flags, a run is due anyway.
         if ranking != self._ranking and self._ranked_faults is not None:
             self._discard()
@@ -141,10 +140,15 @@ class HealthComparison:
         self._ranking, self._ranked_faults = ranking, faults
 
     def seems_better(self, pnn: int, unhealthy: int) -> bool:
-        """Whether a node is better than an unhealthy one, according to their last checks."""
+        """Whether a node may be better than an unhealthy one, according to their last checks.
+
+        A healthy node always may: a script that seems to hang there can be merely slow.
+        """
         state = self._state
         faults = state.faults_of(pnn)
-        return state.is_faultless(pnn) or (bool(faults) and faults.are_fewer_than(state.faults_of(unhealthy)))
+        return not state.nodes[pnn].flags or (
+            bool(faults) and faults.are_fewer_than(state.faults_of(unhealthy))
+        )
 
     def distrust_last_checks(self, pnns: Iterable[int]) -> None:
         """These nodes may have failed for a fault that is over already. A comparison checks them again."""
@@ -229,15 +233,20 @@ class HealthComparison:
         def is_better(checked: _Checked) -> bool:
             return any(checked.is_better_than(state.faults_of(pnn)) for pnn in current.sources)
 
-        faulty = {pnn for pnn in current.targets if state.faults_of(pnn)}
-        return await self._check_until(current.targets, is_better, CheckResult.GOOD, faulty)
+        def names_faults(pnn: int, last: _Checked) -> bool:
+            # A script of a healthy node may be merely slow. Only CHECK_HEALTH lets it run to its end.
+            may_be_slow = last.is_complete and last.result is CheckResult.UNKNOWN
+            return bool(state.faults_of(pnn)) and not may_be_slow
+
+        return await self._check_until(current.targets, is_better, CheckResult.GOOD, names_faults)
 
     async def _check_sources(self, current: _Round, *, needs_faults: bool) -> dict[int, _Checked]:
         def is_bad(checked: _Checked) -> bool:
             return checked.result is CheckResult.BAD
 
-        faulty = current.sources if needs_faults else ()
-        return await self._check_until(current.sources, is_bad, CheckResult.BAD, faulty)
+        return await self._check_until(
+            current.sources, is_bad, CheckResult.BAD, lambda _pnn, _last: needs_faults
+        )
 
     async def _have_parts_decided(self, current: _Round) -> bool:
         def reports(pnns: frozenset[int]) -> list[Report]:
@@ -256,11 +265,12 @@ class HealthComparison:
         pnns: frozenset[int],
         is_expected: Callable[[_Checked], bool],
         presumed: CheckResult,
-        faulty: Container[int],
+        names_faults: Callable[[int, _Checked], bool],
     ) -> dict[int, _Checked]:
         """Have these nodes checked until at least one gives an expected result. Returns those results.
 
-        presumed: the result of a node that cannot be asked. faulty: the nodes that are to name their faults.
+        presumed: the result of a node that cannot be asked.
+        names_faults(pnn, its last result): whether to ask that node with CHECK_FAULTS.
         """
         results: dict[int, _Checked] = {}
         enough: Promise[None] = Promise()
@@ -268,10 +278,10 @@ class HealthComparison:
         async def poll(pnn: int) -> None:
             checked = _Checked(presumed)
             if self._state.has_feature(pnn, HEALTH_CHECKS):
-                checked = await self._check(pnn, names_faults=pnn in faulty)
+                checked = await self._check(pnn, names_faults=names_faults(pnn, checked))
             while not is_expected(checked):
                 await self._runner.sleep(RETRY_S)
-                checked = await self._check(pnn, names_faults=pnn in faulty)
+                checked = await self._check(pnn, names_faults=names_faults(pnn, checked))
                 if checked.has_passed:
                     checked = replace(checked, result=CheckResult.DELAYED)
             results[pnn] = checked

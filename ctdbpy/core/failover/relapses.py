@@ -5,6 +5,8 @@ A node without such an address always looks healthier than the node that has it.
 this node fails its first check with the address, and passes its first check without it. After repeated
 relapses this node leaves the address to the node that has it, which may be unhealthy.
 
+Here a check passes if it finds only standing faults: those that began without a new address.
+
 Source: docs/internals/addresses.md.
 """
 
@@ -18,6 +20,7 @@ from ctdbpy.conditions import codes
 from ctdbpy.core.effects import LogLevel
 from ctdbpy.core.failover.table import AddressEntry, AddressTable, name_addresses
 from ctdbpy.core.state import State
+from ctdbpy.policy.comparison import Faults
 from ctdbpy.wire.constants import NodeFlag
 
 #: One relapse may be chance.
@@ -53,21 +56,24 @@ class Relapses:
         self._passed_with: frozenset[str] | None = None
         #: While checks fail: the addresses that arrived just before, and were there at each of these checks.
         self._failed_with: frozenset[str] = frozenset()
+        self._standing = Faults()
         self._last_inputs: tuple[int, ...] = ()
         #: The addresses that this node refuses now.
         self.refused: frozenset[str] = frozenset()
 
-    def on_checked(self, is_healthy: bool) -> None:
-        """A `monitor` event has decided on this node's health."""
+    def on_checked(self, faults: Faults) -> None:
+        """A `monitor` event has found these faults."""
         held = frozenset(self._table.local)
         self._last_inputs = ()
-        if not is_healthy:
+        if not faults.are_within(self._standing):
             arrived = self._failed_with if self._passed_with is None else held - self._passed_with
             self._failed_with, self._passed_with = arrived & held, None
+            if not self._failed_with:
+                self._standing, self._passed_with = faults, held
             return
         for address in self._failed_with - held:
             self._count_relapse(self._suspects.setdefault(address, _Suspect()))
-        self._failed_with, self._passed_with = frozenset(), held
+        self._standing, self._failed_with, self._passed_with = faults, frozenset(), held
         for address, suspect in list(self._suspects.items()):
             entry = self._table.find(address)
             if entry is None or entry.is_local:
@@ -107,13 +113,19 @@ class Relapses:
 
     def _watch_holder(self, entry: AddressEntry, suspect: _Suspect) -> None:
         state = self._state
-        holder = None if self._holder_flags(entry) else entry.pnn
+        holder = entry.pnn if self._is_served_well(entry) else None
         if holder != suspect.holder:
             suspect.holder, suspect.holder_since_s = holder, state.now_s
         elif (
             holder is not None and state.now_s - suspect.holder_since_s > 2 * state.tunables.monitor_interval
         ):
             suspect.was_served_well = True
+
+    def _is_served_well(self, entry: AddressEntry) -> bool:
+        flags, faults = self._holder_flags(entry), self._state.faults_of(entry.pnn)
+        return not flags or (
+            flags == NodeFlag.UNHEALTHY and bool(faults) and faults.are_within(self._standing)
+        )
 
     def _is_refused(self, address: str) -> bool:
         """An address is never refused if its node is lost or out of service, or if no node has it."""

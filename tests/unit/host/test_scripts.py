@@ -35,6 +35,7 @@ def run(
     *arguments: str,
     timeout_s: float = LIMIT_S,
     goes_on: bool = False,
+    may_hang: tuple[str, ...] = (),
 ) -> tuple[int, list[ScriptResult]]:
     """Run a directory's scripts.
 
@@ -47,7 +48,7 @@ def run(
         try:
             scripts = list_scripts(directory)
             summary = await scripts_run.run(
-                scripts, arguments, timeout_s=timeout_s, continue_on_error=goes_on
+                scripts, arguments, timeout_s=timeout_s, continue_on_error=goes_on, may_hang=may_hang
             )
             assert [child.is_running for child in scripts_run.hung] == [True] * len(scripts_run.hung)
         finally:
@@ -288,6 +289,7 @@ def test_time_in_which_a_script_is_busy_does_not_count_towards_its_timeout(tmp_p
     # The loop is runnable all the time, like a script on a host that has no CPU left for it.
     script(tmp_path, "10.slow.script", "while [ $SECONDS -lt 2 ]; do :; done", shell="#!/bin/bash\n")
     assert run(tmp_path, "init", timeout_s=0.6)[0] == 0
+    assert run(tmp_path, "monitor", timeout_s=0.6, may_hang=("10.slow",))[0] == 0
 
 
 def test_a_script_in_an_endless_loop_times_out(tmp_path: Path) -> None:
