@@ -165,6 +165,11 @@ class Administrator:
             self._world.later(delay_s, lambda node=node: self._install_file(node, file, restarts))  # type: ignore[misc]
 
     def _install_file(self, node: SimNode, file: list[str], restarts: bool) -> None:
+        peers = node.node.state.others() if node.is_up else ()
+        if any(each.is_connected and not self._file[each.pnn] for each in peers):
+            # The tools refuse to remove a node that is connected, since it may still serve.
+            self._world.later(RELOAD_S[1], lambda: self._install_file(node, list(self._file), restarts))
+            return
         node.addresses, node.arbiter = list(self._file if self._is_over else file), self._arbiter
         if restarts:
             self._cluster.kill(node)
