@@ -38,7 +38,7 @@ DOWNTIME_SHARES: Final = {"hung_disk": 0.15, "loses_packets": 0.6}
 #: A leader may count on nodes that sent a heartbeat within this time: a node that has died since may have
 #: confirmed the lease before. PauseTolerance extends this time as it does the lease.
 LIVENESS_WINDOW_S: Final = 0.6
-#: A host that was paused may process another node's exit report this much later.
+#: A node may process another node's exit report this much later. Its own pauses do not count.
 EXIT_REPORT_DELAY_S: Final = 10.0
 
 
@@ -124,14 +124,15 @@ class NoFalseExitReports(Checker):
 
     def __init__(self, history: RunHistory) -> None:
         super().__init__(history)
-        self._ended_s: dict[int, float] = {}
+        #: By observer and node: for how long the observer had run when that node's daemon last ended.
+        self._ended_s: dict[tuple[int, int], float] = {}
 
     def on_node_gone(self, node: SimNode) -> None:
-        self._ended_s[node.pnn] = node.world.now_s
+        self._ended_s |= {(each.pnn, node.pnn): each.runtime_s for each in self.history.nodes}
 
     def on_exit_report(self, node: SimNode, target: SimNode) -> None:
-        since_s = node.world.now_s - EXIT_REPORT_DELAY_S
-        if target.is_up and self._ended_s.get(target.pnn, 0.0) < since_s:
+        since_s = node.runtime_s - EXIT_REPORT_DELAY_S
+        if target.is_up and self._ended_s.get((node.pnn, target.pnn), 0.0) < since_s:
             raise self.fail(f"n{node.pnn} believes that the daemon of n{target.pnn} has ended, but it runs")
 
 
