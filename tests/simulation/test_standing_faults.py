@@ -159,3 +159,17 @@ def test_a_failure_of_a_script_that_hangs_again_moves_nothing():
     failures = iter([Outcome.FAILS])
     override(cluster, lambda each, script: each is node and script == SERVICE and next(failures, None))
     assert not cluster.world.run_until(lambda: places(cluster) != before, 45)
+
+
+def test_an_address_without_a_link_does_not_go_to_a_node_with_a_failure_of_its_own():
+    cluster = SimCluster(1, addresses=3, clients=0, pause_tolerance_s=3)
+    cluster.boot()
+    *failed, last = cluster.nodes
+    for node in failed:
+        cluster.services.service_fails(node)
+    cluster.world.run(10)
+    cluster.services.set_carrier(last, is_up=False)
+    cluster.world.run(20)
+    assert len(last.host.assigned) == 3
+    cluster.services.heal()
+    assert cluster.world.run_until(lambda: not last.host.assigned, 10)

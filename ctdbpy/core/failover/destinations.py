@@ -8,7 +8,7 @@ Source: docs/internals/allocation.md, "An address moves only to a better node".
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 from functools import cache
 
@@ -76,7 +76,7 @@ class Destinations:
         return not self._state.action_policy.allows(actions.MOVE_FOR_HEALTH)
 
     def _needs_comparison(self, address: AddressState) -> bool:
-        """Any node that clients can reach is better than one that they cannot."""
+        """No check is needed to show that clients cannot reach an address."""
         is_unhealthy = address.pnn is not None and self._flags[address.pnn] == NodeFlag.UNHEALTHY
         return is_unhealthy and address.ip not in self._troubles.unreachable
 
@@ -86,12 +86,19 @@ class Destinations:
         assert holder is not None
         nodes = address.available_on | (fallback - {holder})
         if address.ip in self._troubles.unreachable:
-            return replace(address, available_on=nodes)
-        if self._needs_comparison(address):
-            return replace(
-                address, available_on=frozenset(each for each in nodes if self._seems_better(each, holder))
-            )
-        return address
+            is_candidate: Callable[[int, int], bool] = self._is_no_worse
+        elif self._needs_comparison(address):
+            is_candidate = self._seems_better
+        else:
+            return address
+        return replace(address, available_on=frozenset(each for each in nodes if is_candidate(each, holder)))
+
+    def _is_no_worse(self, pnn: int, holder: int) -> bool:
+        """A node with a failure of its own might refuse clients whose sessions could outlast the outage."""
+        faults = self._state.faults_of(pnn)
+        return not self._flags[pnn] or (
+            bool(faults) and faults.failed <= self._state.faults_of(holder).failed
+        )
 
     def _select_best(self, pnns: frozenset[int]) -> frozenset[int]:
         """The healthy ones of these nodes. Without any, those than which no other has fewer faults."""
