@@ -27,7 +27,7 @@ from tests.cluster.handover import check
 from tests.cluster.initiators import INITIATOR, Initiator, target_of
 from tests.cluster.old_bed import OldBed
 from tests.cluster.people import add_people, nfs_rights, rights, wait_for_status
-from tests.releases import LAST_RELEASE, RELEASE_0_3, ROOT
+from tests.releases import LAST_RELEASE, RELEASE_0_3, RELEASE_0_4, ROOT
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(2400)]
 
@@ -188,15 +188,15 @@ def check_changes(bed, host, name):
             MOUNTS[3](nfs_host, address, f"/cluster/nfs-{name}").unmount()
 
 
-def check_processes(bed, host, tree, *, is_restarted):
+def check_processes(bed, host, *, has_agent, is_restarted):
     """Each watcher runs once. Those of the other release may stay until the daemon is restarted."""
-    wanted = dict.fromkeys(WATCHERS, 1) | {r"-m ctdbpy\.agent": int(tree == ROOT)}
-    if tree == ROOT:
+    wanted = dict.fromkeys(WATCHERS, 1) | {r"-m ctdbpy\.agent": int(has_agent)}
+    if has_agent:
         wanted["job watch-mounts"] = 1
     else:
         wanted |= {"exit_watch": 2, "samba watch-mounts": 1, "nfs watch-mounts": 1}
     if is_restarted:
-        wanted[r"exit_watch|alerts\.watcher|(nfs|samba) watch-mounts" if tree == ROOT else "ctdbpy job"] = 0
+        wanted[r"exit_watch|alerts\.watcher|(nfs|samba) watch-mounts" if has_agent else "ctdbpy job"] = 0
         wanted["statd handover"] = 2  # The second one restarts the first.
 
     def are_right():
@@ -212,9 +212,11 @@ def check_processes(bed, host, tree, *, is_restarted):
     wait_until(f"{host} has the right processes", are_right, timeout_s=60, pause_s=2)
 
 
-@pytest.mark.release(large=True)
-def test_the_last_release_is_upgraded_and_goes_back_while_clients_work(tmp_path):
-    with OldBed(LAST_RELEASE, 2, logs=tmp_path) as bed:
+@pytest.mark.parametrize(
+    "release", [pytest.param(LAST_RELEASE, marks=pytest.mark.release(large=True)), RELEASE_0_4]
+)
+def test_a_release_is_upgraded_and_goes_back_while_clients_work(release, tmp_path):
+    with OldBed(release, 2, logs=tmp_path) as bed:
         lab = bed.lab
         for host in lab.nodes:
             lab.spawn(host, [sys.executable, "-c", RECEIVER], lab.path(host, "/var/log/alerts"))
@@ -224,12 +226,13 @@ def test_the_last_release_is_upgraded_and_goes_back_while_clients_work(tmp_path)
         with Lockers(bed, interval_s=1) as lockers, writers(bed) as new_errors:
             for number, (tree, host) in enumerate(product((ROOT, bed.old), lab.nodes)):
                 print(f"{host} gets the files of {tree} under its running daemon")
+                has_agent = tree == ROOT or release != RELEASE_0_4
                 new_errors()
                 servers = lab.shell(host, SERVERS)
                 bed.use(host, tree)
                 wait_for_status(bed, "OK")
                 check_changes(bed, "n0", f"step{number}")
-                check_processes(bed, host, tree, is_restarted=False)
+                check_processes(bed, host, has_agent=has_agent, is_restarted=False)
                 assert lab.shell(host, SERVERS) == servers
                 assert not new_errors()
                 check(lockers)
@@ -239,7 +242,7 @@ def test_the_last_release_is_upgraded_and_goes_back_while_clients_work(tmp_path)
                 check(lockers)
                 if host == "n0":
                     check_changes(bed, "n1", f"mixed{number}")
-                check_processes(bed, host, tree, is_restarted=True)
+                check_processes(bed, host, has_agent=has_agent, is_restarted=True)
             new_errors()
 
         wait_for_status(bed, "OK")
@@ -250,8 +253,8 @@ def test_the_last_release_is_upgraded_and_goes_back_while_clients_work(tmp_path)
 
 
 @pytest.mark.release
-def test_nightly_backups_and_a_drain_without_a_reason_work_beside_the_last_release():
-    with OldBed(LAST_RELEASE, 2, []) as bed:
+def test_nightly_backups_and_a_drain_without_a_reason_work_beside_release_0_4():
+    with OldBed(RELEASE_0_4, 2, []) as bed:
         bed.change_release("n0", ROOT)
         nightly.prepare(bed)
         bed.ctl(f"config set CTDB_BACKUP_DIR {nightly.DIRECTORY} --yes")
