@@ -211,7 +211,7 @@ class Components:
             lambda reason: self.bans.ban_for_failures(state.pnn, reason, BanCause.FAILURES),
         )
         self.power_restorer = PowerRestorer(state, self.runner)
-        self.shared_disk = SharedDisk(state)
+        self.shared_disk = SharedDisk(state, self.runner, self.routing)
         self.storage = StorageRelease(
             state, self.runner, self.routing, self.indirect_isolation, self.fence_monitor, self.events.run
         )

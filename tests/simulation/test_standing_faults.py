@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import pytest
 
+from ctdbpy.core.inputs import DiskState
 from ctdbpy.sim.cluster import SimCluster
 from ctdbpy.sim.machine.monitor import LATE, SERVICE, Outcome
 from ctdbpy.sim.machine.services import STANDING_FAULTS
@@ -173,3 +174,13 @@ def test_an_address_without_a_link_does_not_go_to_a_node_with_a_failure_of_its_o
     assert len(last.host.assigned) == 3
     cluster.services.heal()
     assert cluster.world.run_until(lambda: not last.host.assigned, 10)
+
+
+def test_a_stalled_node_is_no_proof_that_others_still_reach_the_shared_disk():
+    cluster = SimCluster(1, addresses=3, clients=0, disks=True, pause_tolerance_s=10)
+    cluster.boot()
+    cluster.world.run(5)
+    cluster.nodes[2].stall(9)
+    cluster.disk.lose()
+    assert not cluster.world.run_until(lambda: any(each.node.state.disk.lost for each in cluster.nodes), 12)
+    assert all(each.node.state.disk.state is DiskState.LOST for each in cluster.nodes)

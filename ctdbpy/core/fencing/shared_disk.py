@@ -15,15 +15,22 @@ from ctdbpy.conditions import codes
 from ctdbpy.core.deadlines import earliest
 from ctdbpy.core.effects import LogLevel
 from ctdbpy.core.inputs import DiskChanged, DiskPeerChanged, DiskPeerState, DiskState
+from ctdbpy.core.messaging.routing import ControlRouter
+from ctdbpy.core.procedures import Procedure, Runner
 from ctdbpy.core.state import State
 from ctdbpy.policy.comparison import Report, is_better
 from ctdbpy.wire.constants import NodeFlag
+from ctdbpy.wire.controls import Control
 
 _KIND: Final = "disk"
 #: A node that loses its lease self-fences at once, a little before the others declare it silent.
 SELF_FENCE_LEAD_S: Final = 3.0
 #: A node that has stopped writing counts as silent within this time. So any other node still writes.
 DETECTION_MAX_S: Final = 7.0
+#: If the disk is gone for all, the other nodes notice that within this time after this one.
+NOTICE_SPREAD_S: Final = 3.0
+PING_INTERVAL_S: Final = 0.5
+PING_TIMEOUT_S: Final = 1.0
 #: By the state of a node's path to the disk. A slow path neither works nor fails.
 _REPORTS: Final = {DiskState.WORKS.value: {_KIND: True}, DiskState.LOST.value: {_KIND: False}}
 #: What the disk says about a node that cannot be reached.
@@ -40,8 +47,13 @@ _EXPLANATIONS: Final = {
 class SharedDisk:
     """Keeps `state.disk`, and uses it to explain why nodes cannot be reached."""
 
-    def __init__(self, state: State) -> None:
+    def __init__(self, state: State, runner: Runner, routing: ControlRouter) -> None:
         self._state = state
+        self._runner = runner
+        self._routing = routing
+        #: While the disk is lost here: the nodes whose reports are current. That of a stalled daemon is not.
+        self._confirmed: set[int] = set()
+        self._pings: Procedure[None] | None = None
         #: By pnn: the disk state that was last reported as the reason for its flags.
         self._reported_states: dict[int, DiskPeerState] = {}
         #: By pnn: since when its disk state has been the same.
@@ -60,6 +72,11 @@ class SharedDisk:
             state.log(LogLevel.NOTICE, "the shared disk answers again")
         self._error = changed.text
         self._is_reported = False
+        if self._pings is not None:
+            self._pings.cancel()
+        self._confirmed, self._pings = set(), None
+        if changed.state is DiskState.LOST:
+            self._pings = self._runner.spawn("confirm disk reports", self._confirm_reports())
 
     def on_peer_changed(self, report: DiskPeerChanged) -> None:
         """Another node's state on the disk has changed."""
@@ -88,11 +105,30 @@ class SharedDisk:
 
     # -- helpers --------------------------------------------------------------------------------------
 
+    async def _confirm_reports(self) -> None:
+        """Ping each other node until it has had the time to notice a loss of its own, and to report it."""
+        state = self._state
+        noticed_s = state.now_s + NOTICE_SPREAD_S
+        while True:
+            pnns = set(state.connected()) - {state.pnn}
+            if state.now_s >= noticed_s:
+                pnns -= self._confirmed
+            calls = {
+                pnn: self._routing.call(pnn, Control.PING, timeout_s=PING_TIMEOUT_S) for pnn in sorted(pnns)
+            }
+            for pnn, call in calls.items():
+                if (await call).status < 0:
+                    self._confirmed.discard(pnn)
+                else:
+                    self._confirmed.add(pnn)
+            await self._runner.sleep(PING_INTERVAL_S)
+
     def _has_better_peer(self, own: Report) -> bool:
         state = self._state
         if not state.lease.is_held:
             return False  # What is known about the others may be old.
-        profiles = (state.profiles.get(node.pnn) for node in state.others() if node.is_active)
+        active = {node.pnn for node in state.others() if node.is_active}
+        profiles = map(state.profiles.get, active & self._confirmed)
         return any(is_better(_REPORTS.get(profile.disk, {}), own) for profile in profiles if profile)
 
     def _report(self) -> None:
