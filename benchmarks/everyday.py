@@ -2,7 +2,8 @@
 """`./dev bench smb everyday`: small files, listings and logins, as a share of one plain smbd's rate.
 
 Each side is a stack with public addresses, but without health checks. Both daemons have the same smb.conf,
-by default with the settings that `config check` proposes. The plain smbd has Samba's defaults.
+by default with the settings that `config check` proposes. Only ctdbpyd's share writes through, as its managed
+shares do. The plain smbd has Samba's defaults.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ from ctdbpy.lab.clients import smb
 from ctdbpy.lab.clients.smb import Request, SmbConnection, SmbResponse
 from ctdbpy.lab.services import PASSWORD, USER, Samba
 from ctdbpy.lab.stack import Stack, StackSpec
-from ctdbpy.services.smb.smb_conf import CLUSTERED_OPEN_IDS, SEARCH_ASKS
+from ctdbpy.services.smb.smb_conf import CLUSTERED_OPEN_IDS, SEARCH_ASKS, SYNCED_WRITES
 
 #: smbd finds this user's group in its cache, as it does with all groups in a domain.
 MAPPED_USER = "dora"
@@ -235,9 +236,10 @@ def tables(
     stacks: dict[str, Stack] = {}
     for name in flavours:
         kind = EarlierStack if name == EARLIER else Stack
-        stacks[name] = kind(
-            spec, flavour_of(name), smb_options=tuned if is_tuned else {}, disk="directory", can_stall=False
-        )
+        options = dict(tuned) if is_tuned else {}
+        if name == "ctdbpy":
+            options |= SYNCED_WRITES
+        stacks[name] = kind(spec, flavour_of(name), smb_options=options, disk="directory", can_stall=False)
     stacks[LIMIT] = PlainSmbd(replace(spec, nodes=1), "debian", disk="directory", can_stall=False)
     with ExitStack() as running:
         servers = {name: Server(running.enter_context(each), spec.nodes) for name, each in stacks.items()}

@@ -1,8 +1,9 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""`./dev bench writes`: what `share add --write-through` costs, beside an ordinary share of the same node.
+"""`./dev bench writes`: what writing through costs, beside a share of the same node that does not.
 
 smbclient copies one large file and many small ones. The lab's client writes 4 KiB at a time, and waits for
-each answer. The two shares take turns, and the table has the medians.
+each answer; then it has several such writes in flight. The share `serial` writes through with
+`aio write size = 0`. The shares take turns, and the table has the medians.
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ from collections.abc import Sequence
 from contextlib import closing
 
 from benchmarks.report import Table, machine
+from ctdbpy.errors import LabError
 from ctdbpy.lab.bed import Bed
 from ctdbpy.lab.clients import smb
 from ctdbpy.lab.services import PASSWORD, USER
@@ -21,10 +23,11 @@ from ctdbpy.lab.stack import StackSpec, images
 from ctdbpy.lab.stack.storage import FILE_SYSTEMS
 
 #: By column, the options of `share add`. A column's name is also that of its share.
-SHARES = {"ordinary": "", "through": "--write-through"}
+SHARES = {"cached": "--no-write-through", "through": "", "serial": "--option 'aio write size=0'"}
 LARGE_MIB = 32
 SMALL_FILES, SMALL_KIB = 50, 16
 BLOCKS, BLOCK_BYTES = 200, 4096
+IN_FLIGHT = 8
 TIMEOUT_S = 600
 
 
@@ -43,7 +46,7 @@ def main(argv: Sequence[str] | None = None) -> int:
 
 
 def compare(bed: Bed, rounds: int) -> Table:
-    """Add the two shares, and measure them."""
+    """Add the shares, and measure them."""
     for share, option in SHARES.items():
         bed.ctl(f"share add {share} {bed.storage.share_path(share)} {bed.storage.share_options} {option}")
     bed.lab.shell(
@@ -83,9 +86,26 @@ def _measure(bed: Bed, share: str, folder: str) -> dict[str, float]:
         for index in range(BLOCKS):
             connection.call(smb.write(handle, index * BLOCK_BYTES, block))
         blocks_s = time.monotonic() - began_s
+        in_flight_s = _write_in_parallel_s(connection, folder, block)
     bed.lab.shell(host, f"rm -rf /cluster/{share}/{folder}", timeout_s=TIMEOUT_S)
     return {
         "large, MiB/s": LARGE_MIB / large_s,
         "small files/s": SMALL_FILES / small_s,
         "4 KiB writes/s": BLOCKS / blocks_s,
+        f"{IN_FLIGHT} in flight, /s": IN_FLIGHT * BLOCKS / in_flight_s,
     }
+
+
+def _write_in_parallel_s(connection: smb.SmbConnection, folder: str, block: bytes) -> float:
+    """Write several files through one connection, as the programs of one client do."""
+    names = [f"{folder}\\parallel{number}" for number in range(IN_FLIGHT)]
+    handles = [connection.call(smb.create(each, smb.READ_AND_WRITE, smb.CREATE_NEW)).handle for each in names]
+    began_s = time.monotonic()
+    for index in range(BLOCKS):
+        pending = {connection.send(smb.write(each, index * BLOCK_BYTES, block)) for each in handles}
+        while pending:
+            for answer in list(connection.receive()):
+                if answer.status != smb.OK:
+                    raise LabError(f"cannot write: status {answer.status:#x}")
+                pending.remove(answer.message_id)
+    return time.monotonic() - began_s

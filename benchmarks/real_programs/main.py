@@ -29,7 +29,7 @@ from benchmarks.real_programs.results import SIDES, Round
 from ctdbpy.errors import LabError
 from ctdbpy.lab.bed import Bed
 from ctdbpy.lab.clients.programs import LinuxClient, Workload, worker, workload
-from ctdbpy.lab.clients.programs.linux_client import PROTOCOLS, WRITE_THROUGH
+from ctdbpy.lab.clients.programs.linux_client import CACHED, PROTOCOLS
 from ctdbpy.lab.ctdbd_bed import CtdbdBed
 from ctdbpy.lab.services import FLAVOURS
 from ctdbpy.lab.stack import StackSpec, images
@@ -87,8 +87,8 @@ def _measure(kind: type[Bed], protocols: Sequence[str], given: argparse.Namespac
     shutil.rmtree(logs, ignore_errors=True)
     with ExitStack() as stack:
         bed = stack.enter_context(kind(spec, services, booted=given.booted or kind is CtdbdBed, logs=logs))
-        if WRITE_THROUGH in protocols:
-            bed.ctl(f"share add {WRITE_THROUGH} /cluster/{WRITE_THROUGH} --write-through")
+        if CACHED in protocols:
+            bed.ctl(f"share add {CACHED} /cluster/{CACHED} --no-write-through")
         if given.prepare and kind is Bed:
             print(bed.lab.shell("n0", given.prepare))
         clients = _boot_clients(stack, bed, protocols, logs)
@@ -128,7 +128,7 @@ def _run_round(
     if has_nfs:
         bed.wait_no_grace()
     chosen = dict.fromkeys([*_expand(programs), *workload.PROBES])
-    skipped = list(itertools.product(("smb", WRITE_THROUGH), _SLOW_BY_SMB)) if given.quick else []
+    skipped = list(itertools.product(("smb", CACHED), _SLOW_BY_SMB)) if given.quick else []
     with Workload(
         bed, clients, chosen, skipped=skipped, pause_s=given.pause, patience_s=given.patience
     ) as work:
@@ -183,7 +183,7 @@ def _parser() -> argparse.ArgumentParser:
         type=_protocols,
         default="smb,nfs3,nfs4",
         metavar="LIST",
-        help=f"default: %(default)s; {WRITE_THROUGH} is a share that writes through",
+        help=f"default: %(default)s; {CACHED} is a share that does not write through",
     )
     add(
         "--programs",

@@ -44,6 +44,8 @@ DESIRED_STATE: Final = "desired-state"
 SHARE_PURPOSES: Final = "share-purposes"
 #: Feature: the node waits for the steps of a change of the desired state, and knows the options of shares.
 PLANNED_CHANGES: Final = "planned-changes"
+#: Feature: the node tells a share that is not to write through from one with the default.
+WRITE_THROUGH_DEFAULT: Final = "write-through-default"
 #: Feature: as leader, the node does not choose a copy that is reported as damaged.
 VERIFIED_COPIES: Final = "verified-copies"
 #: It keeps its own copy of a database if the announced history is UNDECIDED.

@@ -47,7 +47,10 @@ def test_a_new_node_and_a_restored_one_have_all_that_the_entries_need():
         ctdbctl(lab, "share remove photos --yes")
         assert "'clerk' has no account" in refusal(lab, add)
         n1.shell(f"test ! -e /etc/ctdbpy/cluster.yaml; {ADD_USER}")
+        syncs = "test $(net conf getparm docs 'sync always') = yes"
+        n0.shell(f"! {syncs}")
         ctdbctl(lab, add)
+        n0.wait_for(syncs)
         ctdbctl(lab, "backup create /root/all.tar.gz --secrets /root/key")
         n0.shell("! zcat /root/all.tar.gz | grep -a Chap-word")
         n0.shell("systemctl stop ctdbpyd")

@@ -243,6 +243,10 @@ def test_a_release_is_upgraded_and_goes_back_while_clients_work(release, tmp_pat
                 if host == "n0":
                     check_changes(bed, "n1", f"mixed{number}")
                 check_processes(bed, host, has_agent=has_agent, is_restarted=True)
+                # The share begins to write through with the last node's upgrade, and goes on after that.
+                wanted = "Yes" if number else "No"
+                asked = f"testparm -s --section-name {bed.share} --parameter-name 'sync always'"
+                lab.wait_for(host, f"{asked} 2>/dev/null | grep -x {wanted}", timeout_s=LIMIT_S)
             new_errors()
 
         wait_for_status(bed, "OK")

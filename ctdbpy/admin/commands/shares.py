@@ -221,6 +221,7 @@ def add(
     time_machine: bool = False,
     audit: bool = False,
     write_through: bool = False,
+    no_write_through: bool = False,
     quota: str = "",
     snapshots: str = "",
     option: tuple[str, ...] = (),
@@ -252,7 +253,9 @@ def add(
         macos: Keep what Macs store beside a file, and list directories faster for them.
         time_machine: Macs can back up to it. Includes --macos.
         audit: Log who opens, creates, renames and deletes files, to each node's syslog.
-        write_through: Store each write before it is acknowledged, so that none is lost with a node. Slower.
+        write_through: Store each write before it is acknowledged, so that none is lost with a node. A cluster
+            does that anyway, a single server only with this option.
+        no_write_through: Do not, also in a cluster. A power loss can then leave a hole in a file unnoticed.
         quota: The most that it may hold, as 500G. Needs CephFS or GlusterFS.
         snapshots: How many snapshots to keep as Previous Versions, as 'hourly=24,daily=7'. Needs CephFS.
         option: A further parameter of Samba, as 'hosts allow=192.0.2.0/24'.
@@ -261,6 +264,8 @@ def add(
         guest: Clients without a password may read, and write unless it is read-only.
         hosts_allow: An address or a network, as 192.0.2.0/24. Other clients may not connect.
     """
+    if write_through and no_write_through:
+        raise InvalidArgument(f"cannot add {share!r}: give --write-through or --no-write-through, not both")
     client, options = direct_module(module), _parse_options(option, hosts_allow)
     for name, text in (("user_id", ceph_user.removeprefix("client.")), ("filesystem", ceph_fs)):
         if text and not client:
@@ -284,7 +289,7 @@ def add(
         macos=macos,
         time_machine=time_machine,
         audit=audit,
-        write_through=write_through,
+        write_through=write_through if write_through or no_write_through else None,
         quota=parse_quota(quota),
         snapshots=snapshot_schedule.normalize(snapshots),
         options=options,
@@ -364,7 +369,7 @@ def set_(
         macos: Keep what Macs store beside a file, and list directories faster for them.
         time_machine: Macs can back up to it. Includes --macos.
         audit: Log who opens, creates, renames and deletes files, to each node's syslog.
-        write_through: Store each write before it is acknowledged, so that none is lost with a node. Slower.
+        write_through: Store each write before it is acknowledged, so that none is lost with a node.
         quota: The most that it may hold, as 500G, or 'off'.
         snapshots: How many snapshots to keep, as 'hourly=24,daily=7', or 'off'. A lower count deletes some.
         option: A further parameter of Samba, as 'hosts allow=192.0.2.0/24'. The other options stay.

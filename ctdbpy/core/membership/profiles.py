@@ -32,6 +32,7 @@ from ctdbpy.wire.profiles import (
     TWO_PASS_VACUUM,
     UNDECIDED_COPIES,
     VERIFIED_COPIES,
+    WRITE_THROUGH_DEFAULT,
     Profile,
     Profiles,
     join_names,
@@ -69,6 +70,7 @@ FEATURES: Final = (
     TWO_PASS_VACUUM,
     CONFIRMED_COPIES,
     NAMED_FAULTS,
+    WRITE_THROUGH_DEFAULT,
 )
 
 

@@ -52,7 +52,10 @@ class Cluster(Model):
     def is_leader(self):
         return self.pnn == min(self.active())
 
-    def has_older_nodes(self):
+    def has_other_nodes(self):
+        return len(self.world.nodes) > 1
+
+    def has_nodes_without(self, feature):
         return False
 
     def read(self):
@@ -150,6 +153,12 @@ class Storage(Model):
 
     def has_windows_acls(self, path):
         return False
+
+    def misread_acls(self, path):
+        return {}
+
+    def acl_faults(self):
+        return {}
 
     def has_user(self, name):
         return name in self.node.host.accounts.rows("passwd")

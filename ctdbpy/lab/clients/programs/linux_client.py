@@ -16,8 +16,8 @@ from ctdbpy.lab.services import PASSWORD, USER
 from ctdbpy.lab.uml.guest import UmlGuest
 
 #: The name of a second share, which the caller has to add. It is also the name of its protocol.
-WRITE_THROUGH: Final = "smb-through"
-PROTOCOLS: Final = ("smb", WRITE_THROUGH, "nfs3", "nfs4")
+CACHED: Final = "smb-cached"
+PROTOCOLS: Final = ("smb", CACHED, "nfs3", "nfs4")
 HOME: Final = "/run/home"
 
 _NFS_VERSIONS: Final = {"nfs3": "3", "nfs4": "4.2"}

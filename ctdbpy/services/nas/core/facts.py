@@ -163,6 +163,7 @@ class Facts:
         why_not_forward: Why lock traffic cannot be forwarded between the nodes' addresses.
         mounted: See `direct_shares.locate_mounted`.
         samba_version, ceph_version: The releases on the planning node, if a share gets vfs_ceph_new.
+        acl_faults: Those of the planning node's NFS server, if an exported directory is to get ACLs.
         user_names: The names of new shares that are those of users, too.
     """
 
@@ -180,12 +181,18 @@ class Facts:
     mounted: dict[str, list[Location]] = field(default_factory=dict)
     samba_version: tuple[int, ...] = ()
     ceph_version: tuple[int, ...] = ()
+    acl_faults: dict[str, str] = field(default_factory=dict)
     user_names: set[str] = field(default_factory=set)
 
     @property
     def sambas(self) -> list[SambaState]:
         """The Samba of each node that has to run one."""
         return [each["samba"] for each in self.nodes.values() if each["samba"]]
+
+    @property
+    def is_cluster(self) -> bool:
+        """Whether there is more than one node."""
+        return len(self.nodes) + len(self.absent) > 1
 
     @property
     def is_member(self) -> bool:

@@ -76,8 +76,11 @@ class Cluster(Protocol):
     def is_leader(self) -> bool:
         """Whether this node is the leader."""
 
-    def has_older_nodes(self) -> bool:
-        """Whether a connected node runs a release without a document."""
+    def has_other_nodes(self) -> bool:
+        """Whether this node is not the only one that is configured."""
+
+    def has_nodes_without(self, feature: str) -> bool:
+        """Whether a connected node runs a release that lacks this feature of `wire.profiles`."""
 
     def read(self) -> DesiredState:
         """The document as it is now."""

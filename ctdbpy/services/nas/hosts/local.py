@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import Final
 
-from ctdbpy.client.nodes import Cluster, active, connected
+from ctdbpy.client.nodes import Cluster, absent, active, connected
 from ctdbpy.client.quorum import profiles_of
 from ctdbpy.services.alerts import receivers
 from ctdbpy.services.nas import store
@@ -28,7 +28,6 @@ from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.stored_needs import StoredNeeds
 from ctdbpy.services.storage.cephfs_sessions import Sessions
 from ctdbpy.wire.controls import Control
-from ctdbpy.wire.profiles import DESIRED_STATE
 
 _LOGGER: Final = logging.getLogger("ctdbpy.reconciler")
 
@@ -77,12 +76,17 @@ class Daemon:
         with store.connect(self.event) as connection:
             return bool(connection.try_ask(Control.GET_LEADER) == connection.pnn)
 
-    def has_older_nodes(self) -> bool:
+    def has_other_nodes(self) -> bool:
+        with store.connect(self.event) as connection:
+            nodes = Cluster(connection).nodes()
+        return len(active(nodes)) + len(absent(nodes)) > 1
+
+    def has_nodes_without(self, feature: str) -> bool:
         """Go by the features in the nodes' profiles. A node without a profile is older than those."""
         with store.connect(self.event) as connection:
             profiles = profiles_of(connection)
             nodes = connected(Cluster(connection).nodes())
-        return any(pnn not in profiles or DESIRED_STATE not in profiles[pnn].features for pnn in nodes)
+        return any(pnn not in profiles or feature not in profiles[pnn].features for pnn in nodes)
 
     def read(self) -> Document:
         return store.read(self.event)

@@ -66,7 +66,8 @@ class Share(ServedDirectory):
             none. For a new share, None leaves the choice to the plan.
         admins: The SID of Domain Admins, if they own its permissions.
         homes: Each user gets a directory of their own below `path`.
-        write_through: smbd acknowledges a write only when the file system has stored it.
+        write_through: smbd acknowledges a write only when the file system has stored it. None: nobody has
+            chosen yet, and it does not; see `with_cluster_defaults`.
         options: Further parameters of Samba. None if it is of an older release: only the registry has them.
         primary_group: Its members get this as their primary group, because vfs_ceph knows no others.
         global_modules: It has those of [global], too. Otherwise `modules` may also say where fileid stands.
@@ -97,7 +98,7 @@ class Share(ServedDirectory):
     macos: bool = False
     time_machine: bool = False
     audit: bool = False
-    write_through: bool = False
+    write_through: bool | None = None
     quota: int = 0
     snapshots: str = ""
     options: dict[str, str] | None = None
@@ -244,6 +245,17 @@ class Share(ServedDirectory):
             }
         return found
 
+    def with_cluster_defaults(self) -> Share:
+        """The share for a cluster, where a client outlives its node and would not notice a lost write.
+
+        An adopted share keeps its meaning, and so does one whose options say whether it syncs.
+        """
+        if self.write_through is not None or self.replaces_section or self.options is None:
+            return self
+        if self.options.keys() & SYNCED_WRITES.keys():
+            return self
+        return replace(self, write_through=True)
+
     def _home_command(self) -> str:
         """Creates a home. It runs as the user, who gets no directory that another one has prepared."""
         script = 'mkdir -m 700 "$0" 2>/dev/null || test -O "$0" -a ! -L "$0"'
@@ -290,6 +302,8 @@ class Share(ServedDirectory):
         if self.acls in (None, bool(old.acls)):
             # A file that was written before shares had ACLs does not turn them on.
             share = replace(share, acls=old.acls)
+        if self.write_through is None:
+            share = replace(share, write_through=old.write_through)
         if self.options is None:
             share = inherit_options(share, old)
         return share

@@ -97,6 +97,8 @@ def _complete(plan: Plan, share: Share, old: Share | None, served: ServedDirecto
         share = replace(share, fileid=None if share.client else file_ids.choose(plan, share, served))
     if old is None:
         share = replace(share, options=share.options or {}, acls=_choose_acls(plan, share, served))
+    if plan.facts.is_cluster:
+        share = share.with_cluster_defaults()
     if old is None or plan.has_new_path(share) or share.access != old.access:
         share = replace(share, admins=_choose_admins(plan, share))
         share = replace(share, primary_group=direct_shares.choose_primary_group(plan, share))

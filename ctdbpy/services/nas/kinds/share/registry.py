@@ -317,6 +317,14 @@ class RegistryShares:
                 found[share.key] = replace(share, options=options)
         return found
 
+    def with_cluster_defaults(self) -> dict[str, Value]:
+        """The shares that `Share.with_cluster_defaults` changes. Their drift is kept: it may close them."""
+        found: dict[str, Value] = {}
+        for share in self._settled():
+            if self._managed(share.key) and share.with_cluster_defaults() != share:
+                found[share.key] = self.as_served(share).with_cluster_defaults()
+        return found
+
     def as_served(self, share: Share) -> Share:
         """The share with all its drift in its fields and options."""
         section = self._managed(share.key)

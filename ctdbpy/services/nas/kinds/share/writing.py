@@ -24,6 +24,7 @@ from ctdbpy.services.nas.kinds.samba_setup import SambaSetup
 from ctdbpy.services.nas.kinds.share.model import Share
 from ctdbpy.services.nas.kinds.share.registry import RegistryPlan, RegistryShares, describe_drift
 from ctdbpy.services.smb.smb_conf import MANAGED, SambaConfiguration
+from ctdbpy.wire.profiles import DESIRED_STATE, WRITE_THROUGH_DEFAULT
 
 #: Samba takes seconds to load thousands of shares. So a larger change is tried in this many parts, and
 #: a bad share takes the others of its part with it.
@@ -59,6 +60,7 @@ def write_registry(run: Run) -> None:
         take_over(host, configuration)
     if not run.document.keys(Share):
         return
+    _apply_cluster_defaults(run, configuration)
 
     # Most runs find that nothing differs, or that another node has written it. They need no lock.
     is_leader = host.cluster.is_leader()
@@ -106,7 +108,7 @@ def take_over(
         whole: The keys of shares whose drift is kept.
         further: The keys of shares whose added parameters are kept.
     """
-    if host.cluster.has_older_nodes():
+    if host.cluster.has_nodes_without(DESIRED_STATE):
         return
     with host.cluster.locked():
         sections = host.registry.read()
@@ -115,6 +117,27 @@ def take_over(
             document.adopt(shares.unknown())
             document.amend(shares.with_options(further))
             document.amend(shares.with_drift(whole))
+
+
+def _apply_cluster_defaults(run: Run, configuration: SambaConfiguration) -> None:
+    """Have the shares write through that were added on a single server, or by release 0.5.
+
+    That waits until all nodes are upgraded, because 0.5 cannot store the choice not to.
+    """
+    host = run.host
+    keys = {each.key for each in run.document.values(Share) if each.with_cluster_defaults() != each}
+    if (
+        not keys
+        or not host.cluster.has_other_nodes()
+        or host.cluster.has_nodes_without(WRITE_THROUGH_DEFAULT)
+    ):
+        return
+    with host.cluster.locked():
+        sections = host.registry.read()
+        with host.cluster.transaction() as document:
+            document.adopt(
+                RegistryShares(document, sections, configuration.sections["global"]).with_cluster_defaults()
+            )
 
 
 def _write(run: Run, configuration: SambaConfiguration, *, is_leader: bool) -> RegistryShares:
