@@ -146,5 +146,6 @@ def test_on_glusterfs_locks_survive_another_source_and_missing_options_are_named
             open_exclusively(bed, stack, bed.addresses[1], "share")
         bed.lab.shell("n0", "gluster --mode=script volume reset nas")
         wait_until("the volume is named", lambda: "volume_option_unsafe" in risks(bed), timeout_s=60)
+        assert "gluster volume set nas" in bed.refusal("share add new /cluster/new")
         bed.lab.shell("n0", re.search("run '(gluster .*)'", bed.ctl("status"))[1])
         wait_until("its repair works", lambda: "volume_option_unsafe" not in risks(bed), timeout_s=60)

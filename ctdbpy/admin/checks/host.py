@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.admin.checks import ceph_release, mount_options
+from ctdbpy.admin.checks import ceph_release
 from ctdbpy.admin.checks.findings import Finding, Level, doubtful, finding, invalid, note
 from ctdbpy.admin.checks.network import firewall_problems, interface_of, web_ui_blocks
 from ctdbpy.admin.checks.o2cb import check_ocfs2
@@ -46,6 +46,7 @@ from ctdbpy.config.yaml.reader import read_cluster_leniently
 from ctdbpy.errors import ConfigError, ProgramError
 from ctdbpy.host.interface_script import skipped_code_warnings
 from ctdbpy.programs import run_program
+from ctdbpy.services.storage import mount_options
 from ctdbpy.services.system import api_server
 from ctdbpy.wire.script_reports import CONDITIONS_VARIABLE, TROUBLE_PREFIX, parse_output
 

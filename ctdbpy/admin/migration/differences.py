@@ -11,7 +11,6 @@ from pathlib import Path
 
 from ctdbpy.admin.checks.findings import Level, finding
 from ctdbpy.admin.checks.host import check_host
-from ctdbpy.admin.checks.mount_options import find_risks
 from ctdbpy.admin.configuration.storage_driver import NO_QUORUM, probe_driver
 from ctdbpy.admin.migration.programs import TIMEOUT_S, ctdb_table, run
 from ctdbpy.config.configuration import Configuration, load
@@ -19,6 +18,7 @@ from ctdbpy.config.importer import keepalive_tolerance_s
 from ctdbpy.config.parsing.values import QuorumSetting
 from ctdbpy.config.paths import Paths
 from ctdbpy.services.smb import testparm
+from ctdbpy.services.storage.mount_options import find_risks
 from ctdbpy.wire.timeouts import extended
 from ctdbpy.wire.tunables import TUNABLES, Tunables
 

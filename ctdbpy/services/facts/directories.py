@@ -7,7 +7,7 @@ import posixpath
 import re
 import unicodedata
 from collections.abc import Iterator
-from typing import Final, TypedDict
+from typing import Final, NotRequired, TypedDict
 
 from ctdbpy.errors import InvalidArgument
 
@@ -19,7 +19,11 @@ _PATH_BYTES_MAX: Final = 1000
 
 
 class DirectoryView(TypedDict):
-    """A directory, or its nearest parent that exists, as one node sees it. ids: uid and gid, or -1."""
+    """A directory, or its nearest parent that exists, as one node sees it.
+
+    ids: uid and gid, or -1. losses: see `mount_options.find_losses`; missing if they do not matter.
+    has_local_locks: other nodes do not see its POSIX locks.
+    """
 
     exists: bool
     has_marker: bool
@@ -30,6 +34,8 @@ class DirectoryView(TypedDict):
     fsname: str
     fsid: int
     ids: list[int]
+    losses: NotRequired[dict[str, str]]
+    has_local_locks: NotRequired[bool]
 
 
 def normalize(path: str, *, is_on_host: bool = True) -> str:

@@ -17,6 +17,7 @@ from typing import Any, Final, NotRequired, TypedDict
 from ctdbpy.config.schema import mounts
 from ctdbpy.errors import CtdbpyError, InvalidArgument, ServiceError
 from ctdbpy.services.access.model import user_lists
+from ctdbpy.services.facts.directories import DirectoryView
 from ctdbpy.services.facts.file_ids import ALGORITHMS
 from ctdbpy.services.facts.locations import DirectLocation
 from ctdbpy.services.iscsi import events as iscsi
@@ -48,7 +49,7 @@ from ctdbpy.services.runtime.directories import probe_in_child
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.smb import accounts, file_ids, setup, share_options
 from ctdbpy.services.smb.smb_conf import SambaConfiguration
-from ctdbpy.services.storage import direct_directory, shared_directory
+from ctdbpy.services.storage import direct_directory, mount_options, shared_directory
 from ctdbpy.services.storage.cephfs_sessions import Sessions
 
 _CHOICES_MAX: Final = 200
@@ -223,9 +224,18 @@ def _view_directories(directories: list[Directory], token: int, result: NodeChec
                 location = location_of(each, defaults)
                 if location is None:
                     view = shared_directory.view(each["path"], token, *owners, is_strict=is_strict)
+                    # Only `apply` is not strict. With a directory that exists, it may be a restore.
+                    if is_strict or not view["exists"]:
+                        _add_mount_faults(view, each["path"])
                 else:
                     view = direct_directory.view(sessions, location, token, *owners, is_strict=is_strict)
                 result["views"].append(view)
+
+
+def _add_mount_faults(view: DirectoryView, path: str) -> None:
+    mount = shared_directory.mount_of(path)
+    view["losses"] = mount_options.find_losses(mount)
+    view["has_local_locks"] = mount_options.has_local_locks(mount)
 
 
 def _check_accounts(names: dict[str, list[str]], grantees: dict[str, list[str]], result: NodeCheck) -> None:

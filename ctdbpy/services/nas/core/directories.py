@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Container
 from typing import Final
 
 from ctdbpy.conditions import codes
@@ -48,6 +49,19 @@ def require_shared(plan: Plan, key: str, path: str, *, is_read_only: bool, inner
             raise ServiceError(
                 f"cannot use this owner or group: it has different ids on nodes {other} and {pnn}"
             )
+
+
+def require_coherent(plan: Plan, value: ServedDirectory, only: Container[str] | None = None) -> None:
+    """Raise ServiceError if clients of two nodes would lose writes in a new directory, without any fault.
+
+    only: the names of the codes that matter to a server that does not use the node's mount.
+    """
+    if not plan.facts.is_cluster:
+        return
+    for pnn, view in sorted(plan.facts.views.get((value.key, value.directory), {}).items()):
+        for code, text in view.get("losses", {}).items():
+            if only is None or code in only:
+                raise ServiceError(f"cannot serve {value.path!r}: on node {pnn}, {text}")
 
 
 def require_supported(plan: Plan, value: ServedDirectory, verb: str) -> None:

@@ -12,6 +12,7 @@ from collections.abc import Collection, Mapping
 from dataclasses import replace
 from typing import Final
 
+from ctdbpy.conditions import codes
 from ctdbpy.config.schema.storage import CEPHFS, GLUSTERFS
 from ctdbpy.errors import InvalidArgument, ServiceError
 from ctdbpy.services.facts import nfs_servers
@@ -124,6 +125,8 @@ def _plan_new(plan: Plan, export: Export, states: Collection[NfsState]) -> Expor
     directory = plan.facts.directories[export.path]
     export = replace(export, fsal=_choose_fsal(directory, states))
     views = plan.facts.views[export.key, export.path].values()
+    if not (export.adopted or export.id):
+        _require_coherent(plan, export)
     if export.fsal is None and any(view["is_fuse"] for view in views):
         plan.warn(_fuse_warning(directory.kind))
     if export.fsal_name == GLUSTER:
@@ -143,6 +146,18 @@ def _plan_new(plan: Plan, export: Export, states: Collection[NfsState]) -> Expor
         plan.directory_notes.append(directories.KEPT)
     _plan_acls(plan, export, states)
     return export
+
+
+def _require_coherent(plan: Plan, export: Export) -> None:
+    """Raise ServiceError if the file system would lose the writes or the locks of NFS clients."""
+    # An FSAL of its own bypasses the node's mount, but not the options of a volume.
+    directories.require_coherent(plan, export, [codes.VOLUME_OPTION_UNSAFE.name] if export.fsal else None)
+    views = plan.facts.views[export.key, export.path].values()
+    if plan.facts.is_cluster and any(view.get("has_local_locks") for view in views):
+        raise ServiceError(
+            f"cannot export {export.path!r}: on OCFS2 with o2cb, clients of two nodes get the same lock; "
+            "use its stack pcmk, or GFS2"
+        )
 
 
 def _choose_fsal(directory: DirectoryFacts, states: Collection[NfsState]) -> dict[str, str] | None:
@@ -173,16 +188,10 @@ def _fuse_warning(kind: str) -> str:
 
 
 def _plan_acls(plan: Plan, export: Export, states: Collection[NfsState]) -> None:
-    """Fit the ACL of the directory to these servers, and say what they will still get wrong."""
+    """Fit the directory's ACL to servers that would refuse all users. `acl_leaks` has the other faults."""
     fsal = export.fsal_name
     misread = plan.facts.directories[export.path].misread
     faults = {each.get("acl_faults", {}).get(fsal) for each in states}
-    gets_default_acl = export.path in plan.prepared and (export.group or not export.owner)
-    if AclFault.IGNORES_ACLS in faults:
-        plan.warn(
-            "this NFS-Ganesha ignores ACLs, so NFS clients can open folders that an ACL closes; "
-            f"if you use ACLs, {nfs_servers.REPAIRS[fsal]}"
-        )
     if AclFault.NEEDS_ACCESS_ACL in faults:
         plan.add_directory_step(export, Operation.COMPLETE_ACL)
         example = misread.get(AclFault.NEEDS_ACCESS_ACL)
@@ -190,11 +199,6 @@ def _plan_acls(plan: Plan, export: Export, states: Collection[NfsState]) -> None
             plan.warn(
                 format_advice(nfs_servers.describe(AclFault.NEEDS_ACCESS_ACL, fsal, export.path, example))
             )
-    if AclFault.IGNORES_MODE in faults and (gets_default_acl or misread.get(AclFault.IGNORES_MODE)):
-        plan.note(
-            "this NFS-Ganesha gives a new file all that the directory's default ACL allows, "
-            "also if the client asks for a private one"
-        )
 
 
 # -- settings ------------------------------------------------------------------------------------

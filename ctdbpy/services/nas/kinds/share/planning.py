@@ -36,6 +36,7 @@ def plan_shares(plan: Plan) -> None:
             directories.require_shared(
                 plan, key, share.directory, is_read_only=share.read_only, inner_path=inner_path
             )
+            directories.require_coherent(plan, share)
     direct_shares.require_separate(plan)
 
     configuration = plan.facts.configuration

@@ -9,16 +9,18 @@ import re
 import shutil
 import tempfile
 from collections.abc import Iterator, Mapping
+from functools import cache
 from pathlib import Path
 from typing import Final
 
 from ctdbpy.conditions import codes
-from ctdbpy.conditions.condition import Condition
+from ctdbpy.conditions.condition import Condition, Risk
 from ctdbpy.config.schema.fuse_clients import limits_threads
 from ctdbpy.config.schema.mounts import Mount, read_mounts
 from ctdbpy.errors import ProgramError, ServiceError
 from ctdbpy.programs import run_forked
 from ctdbpy.services.storage import locations
+from ctdbpy.wire.script_reports import format_advice
 
 _TIMEOUT_S: Final = 10.0
 _ON: Final = ("on", "yes", "true", "enable", "1")
@@ -56,21 +58,45 @@ _GLUSTER_OPTIONS: Final = (
 
 
 def find_risks() -> Iterator[Condition]:
-    """The risks of all mounts. Child processes ask the file systems, because these may hang."""
+    """The risks of all mounts."""
     # A bind mount has the options of its source.
     for mount in {each.device: each for each in reversed(read_mounts().values())}.values():
-        option, effect = _FORBIDDEN.get(mount.kind, (None, ""))
-        try:
-            if option in mount.options.split(","):
-                yield _unsafe(mount, f"with {option}", effect)
-            elif mount.kind == "fuse.ceph-fuse":
-                yield from _check_ceph_fuse(mount)
-            elif mount.kind == "fuse.glusterfs":
-                yield from _check_gluster(mount)
-        except ProgramError as error:
-            yield codes.CHECK_FAILED(error=f"cannot check '{mount.mount_point}': {error.reason}")
-        except ServiceError:
-            pass  # A container does not see the mount's process.
+        yield from _risks_of(mount)
+
+
+@cache
+def find_losses(mount: Mount) -> dict[str, str]:
+    """By the name of its code, each risk of a mount that needs no fault to lose data, with its repair."""
+    return {
+        each.code.name: format_advice(each)
+        for each in _risks_of(mount)
+        if each.code.risk is Risk.PROVEN and _LATE_WRITES not in each.text
+    }
+
+
+def has_local_locks(mount: Mount) -> bool:
+    """Whether it is OCFS2 with its own stack, o2cb, which passes no POSIX lock to other nodes.
+
+    Source: ocfs2_stack_supports_plocks() and ocfs2_show_options() in fs/ocfs2 of Linux.
+    """
+    stacks = re.findall(r"\bcluster_stack=(\w+)", mount.options)
+    return mount.kind == "ocfs2" and stacks in ([], ["o2cb"])
+
+
+def _risks_of(mount: Mount) -> Iterator[Condition]:
+    """Child processes ask the file system, because it may hang."""
+    option, effect = _FORBIDDEN.get(mount.kind, (None, ""))
+    try:
+        if option in mount.options.split(","):
+            yield _unsafe(mount, f"with {option}", effect)
+        elif mount.kind == "fuse.ceph-fuse":
+            yield from _check_ceph_fuse(mount)
+        elif mount.kind == "fuse.glusterfs":
+            yield from _check_gluster(mount)
+    except ProgramError as error:
+        yield codes.CHECK_FAILED(error=f"cannot check '{mount.mount_point}': {error.reason}")
+    except ServiceError:
+        pass  # A container does not see the mount's process.
 
 
 def missing_volume_options(translators: list[tuple[str, Mapping[str, str]]]) -> list[str]:
