@@ -21,6 +21,9 @@ from ctdbpy.conditions import codes, encoding
 from ctdbpy.conditions.condition import Condition
 from ctdbpy.config.paths import Paths
 from ctdbpy.errors import CtdbpyError
+from ctdbpy.services.nas import store
+from ctdbpy.services.nas.entries import Export
+from ctdbpy.services.nfs import default_acls
 from ctdbpy.services.runtime import stored_needs
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.jobs import Outcome
@@ -86,6 +89,8 @@ def _find(event: ScriptEvent, connection: Connection) -> list[Condition]:
         # The status has what the nodes' health checks report.
         found = [each.condition for each in findings if not each.reporters]
         found += location_agreement.check(connection, _served_directories(event))
+        exports = store.last_applied(event).values(Export)
+        found += default_acls.find_risks(event, [each.path for each in exports])
         found += _find_expiring(connection)
     except CtdbpyError as error:
         return [codes.CHECK_FAILED(error=error)]

@@ -1453,6 +1453,26 @@ NFS_ACL_MISREAD: Final = _code(
     "run 'setfacl --mask -m m::-,d:m::-' on each such directory, which changes nobody's permissions",
     subject="path",
 )
+NFS_MODE_IGNORED: Final = _code(
+    "nfs_mode_ignored",
+    _WARNING,
+    "private files of the export {path!r} can be open to other users: this NFS-Ganesha ignores the mode of "
+    "a new file below a default ACL, such as that of {example!r}",
+    "The FSAL CEPH of NFS-Ganesha 15.13 gives a new file all that its directory's default ACL allows.",
+    "unless a share's grants need them, remove the default ACLs: setfacl -R -k {path!r}",
+    subject="path",
+    risk=Risk.POSSIBLE,
+)
+NFS_UMASK_IGNORED: Final = _code(
+    "nfs_umask_ignored",
+    _WARNING,
+    "new files of the export {path!r} are open to its group whatever a user's umask says, because it has a "
+    "default ACL",
+    "Releases up to 0.5 have given such an ACL to the directory of each new export for a group.",
+    "run setfacl -R -k {path!r}; the group's members then need a umask such as 002 to work together",
+    subject="path",
+    risk=Risk.POSSIBLE,
+)
 NFS_CACHE_ON: Final = _code(
     "nfs_cache_on",
     _WARNING,

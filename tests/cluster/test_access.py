@@ -125,7 +125,7 @@ def test_a_revoke_that_changes_only_files_ends_the_open_ones(bed):
 
 def test_the_grants_of_a_removed_user_are_revoked_by_its_id(bed):
     add_share(bed, "team", folder="-m 2770 -g sales", file="-m 660 -g sales")
-    bed.ctl(f"export add /cluster/team {CLIENT_NETWORK}")
+    bed.ctl(f"export add /cluster/team {CLIENT_NETWORK} --unsafe-acls")
     bed.ctl("user add leaver --uid 2003 --no-password")
     assert "no SMB password" in say(bed, "share grant team leaver")
     assert "share revoke SHARE 2003" in say(bed, "user remove leaver --yes")

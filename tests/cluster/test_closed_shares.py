@@ -40,7 +40,7 @@ def nas():
             """,
         )
         bed.ctl(f"share add archive {ARCHIVE}")
-        bed.ctl(f"export add {ARCHIVE} '{CLIENT_NETWORK}(rw,no_root_squash)'")
+        bed.ctl(f"export add {ARCHIVE} '{CLIENT_NETWORK}(rw,no_root_squash)' --unsafe-acls")
         everywhere(bed, "cp /etc/samba/smb.conf /var/local/smb.conf")
         bed.ctl(f"lun add {TARGET} {SCRATCH}/disks/lun2 --size 1048576")
         yield bed

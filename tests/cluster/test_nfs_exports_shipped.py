@@ -165,13 +165,13 @@ def test_only_a_new_export_demands_a_privileged_port(bed, host):
 def test_an_export_admits_its_group_and_obeys_acls_or_says_that_it_cannot(bed, host):
     team = "/cluster/team"
     said = bed.ctl(f"export add {team} {CLIENT_NETWORK}", check=False)
-    bed.lab.shell("n0", f"cd {team}; mkdir open closed; echo >closed/pay")
+    bed.lab.shell("n0", f"cd {team}; umask 007; mkdir open closed; echo >closed/pay")
     for name in ("file", "open/file"):
         admitted = [opens(bed, host, team, name, each) for each in (SELLER, COLLEAGUE, OUTSIDER)]
         assert admitted == [True, True, False]
 
     MOUNTS[3](host, bed.addresses[0], team, caller=SELLER).open("private", mode=0o600)
-    assert opens(bed, host, team, "private", COLLEAGUE, create=False) == ("a private one" in said)
+    assert not opens(bed, host, team, "private", COLLEAGUE, create=False)
 
     bed.lab.shell("n0", f"setfacl -R -m g::-,g:{SALES}:rwx {team}/closed")
     assert opens(bed, host, team, "closed/pay", SELLER, create=False)
@@ -186,6 +186,36 @@ def test_an_export_admits_its_group_and_obeys_acls_or_says_that_it_cannot(bed, h
         assert opens(bed, host, team, "closed/pay", SELLER, create=False)
         assert not opens(bed, host, team, "closed/pay", COLLEAGUE, create=False)
     bed.ctl(f"export remove {team} --yes")
+
+
+def test_acls_meet_an_export_only_on_a_server_that_gets_them_right_or_by_an_option(bed):
+    path = "/cluster/firm"
+    add = f"export add {path} {CLIENT_NETWORK}"
+    bed.ctl(f"share add firm {path}")
+    if "is exported" in (said := bed.ctl(add, check=False)):
+        assert (release(bed), bed.spec.fs) != (15, "cephfs") and (release(bed) > 4 or bed.spec.fs == "cephfs")
+        bed.ctl(f"export remove {path} --yes")
+        return
+    assert "--unsafe-acls" in said and "the share 'firm' has ACLs" in said
+    assert "--unsafe-acls" in bed.refusal(f"export add {path}/below {CLIENT_NETWORK}")
+
+    plain = "/cluster/plain"
+    bed.ctl(f"export add {plain} {CLIENT_NETWORK}")
+    assert "--no-acls" in bed.refusal(f"share add plain {plain} --acls")
+    bed.ctl(f"share add plain {plain}")
+    assert "--unsafe-acls" in bed.refusal(f"share grant plain {bed.user}")
+    bed.ctl(f"export set {plain} --unsafe-acls")
+    bed.ctl(f"share grant plain {bed.user}")
+    wait_for_status(bed, "nfs_acls_ignored" if release(bed) == 4 else "nfs_mode_ignored")
+
+    bed.ctl(f"export set {plain} --no-unsafe-acls")
+    bed.lab.path("n0", "/etc/nas.yaml").write_text(bed.ctl("dump"))
+    assert "nothing to change" in bed.ctl("apply /etc/nas.yaml")
+    bed.ctl(f"export remove {plain} --yes")
+    bed.ctl("apply /etc/nas.yaml")
+    bed.ctl(f"share grant plain {bed.user} --read-only")
+    bed.ctl(f"share revoke plain {bed.user}")
+    bed.ctl(f"export remove {plain} --yes")
 
 
 def test_a_tree_that_has_only_default_acls_is_served_or_reported(bed, host):
@@ -218,7 +248,7 @@ def test_smb_clients_get_no_lease_while_their_share_is_exported(bed, host):
 
     path, before = f"/cluster/{bed.share}", windows_acl()
     assert gets_lease()
-    bed.ctl(f"export add {path} {CLIENT_NETWORK}")
+    bed.ctl(f"export add {path} {CLIENT_NETWORK} --unsafe-acls")
     assert not gets_lease()
     assert [opens(bed, host, path, "by-nfs", each) for each in (COLLEAGUE, OUTSIDER)] == [True, False]
     assert windows_acl() == before

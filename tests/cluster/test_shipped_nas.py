@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import re
 import sys
 
 import pytest
@@ -42,6 +43,19 @@ def test_a_share_an_export_and_a_lun_serve_with_the_shipped_settings(bed):
     assert bed.lab.shell("n1", f"head -c 5 {LUN_FILE}") == "iSCSI"
 
 
+def test_a_share_writes_through_unless_the_administrator_says_no(bed):
+    def syncs(share):
+        asked = f"testparm -s --section-name {share} --parameter-name 'sync always' 2>/dev/null"
+        return bed.lab.shell("n1", asked).strip() == "Yes"
+
+    bed.ctl("share add scratch /cluster/scratch --no-write-through")
+    bed.ctl("share set scratch --comment changed")
+    assert syncs(bed.share) and not syncs("scratch")
+    bed.lab.path("n0", "/run/nas.yaml").write_text(dump := bed.ctl("dump"))
+    assert "write through: no" in dump
+    assert "nothing to change" in bed.ctl("apply /run/nas.yaml")
+
+
 def test_only_an_address_with_clients_moves_in_a_grace_period(bed):
     with Lockers(bed) as lockers:
         bed.ctl(f"ip add {UNUSED}/24")
@@ -60,7 +74,7 @@ def test_only_an_address_with_clients_moves_in_a_grace_period(bed):
 @pytest.mark.release
 def test_grants_on_an_exported_share_leave_the_nodes_own_file_alone_and_say_nothing_of_it(bed):
     bed.ctl("share add both /cluster/both")
-    bed.ctl(f"export add /cluster/both '{CLIENT_NETWORK}(rw)'")
+    bed.ctl(f"export add /cluster/both '{CLIENT_NETWORK}(rw)' --unsafe-acls")
     with NfsHost(bed.lab) as host:
         mount = MOUNTS[3](host, bed.addresses[0], "/cluster/both")
         bed.lab.wait_for("n0", "test -e /cluster/both/.ctdb-nfs-sentinel", timeout_s=LIMIT_S)
@@ -69,6 +83,17 @@ def test_grants_on_an_exported_share_leave_the_nodes_own_file_alone_and_say_noth
         said = bed.lab.shell("n0", f"ctdbctl share {command.format(bed.user)} 2>&1")
         assert "sentinel" not in said
         assert bed.lab.shell("n0", "stat -c %a /cluster/both/.ctdb-nfs-sentinel") == "600\n"
+
+
+@pytest.mark.release
+def test_an_export_gets_no_default_acl_and_that_of_an_earlier_release_is_named(bed):
+    bed.ctl(f"export add /cluster/team {CLIENT_NETWORK}")
+    assert bed.lab.shell("n0", "umask 077; touch /cluster/team/a; stat -c %a /cluster/team/a") == "600\n"
+    bed.lab.shell("n0", "setfacl -m d:g::rwx /cluster/team")
+    bed.ctl("risk check", check=False)
+    repair = re.search(r"setfacl -R -k '/cluster/team'", bed.ctl("status", check=False))
+    bed.lab.shell("n0", repair[0])
+    assert "umask" not in bed.ctl("risk check", check=False)
 
 
 @pytest.mark.release

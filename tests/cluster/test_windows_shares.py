@@ -293,7 +293,7 @@ def nfs_client(bed, host, machine):
 
 def test_an_export_by_one_command_keeps_a_lock_against_smb_and_through_a_power_loss(bed):
     bed.ctl("share add both /cluster/both")
-    said = bed.ctl(f"export add /cluster/both {CLIENT_NETWORK} --no-root-squash")
+    said = bed.ctl(f"export add /cluster/both {CLIENT_NETWORK} --no-root-squash --unsafe-acls")
     assert "byte-range locks hold" in said and "61.nlm-forward is enabled" in said
     assert works(bed, "both", USER, "put /etc/passwd file")
     # The loss of any other node moves no lock, so no client would be told.

@@ -146,6 +146,7 @@ def add(
     quota: str = "",
     snapshots: str = "",
     nested: bool = False,
+    unsafe_acls: bool = False,
 ) -> Done:
     """Export a directory by NFS on all nodes. The first export enables 60.nfs.
 
@@ -169,9 +170,11 @@ def add(
         snapshots: How many to keep, as hourly=24,daily=7. Needs CephFS.
         nested: It may lie inside another export, or around one. The clients of the outer one have their
             rights in the inner one, too.
+        unsafe_acls: It may have ACLs although this NFS server would give users too many rights with them.
     """
     new = Export(normalize(path), normalize_clients(clients), read_only, root_squash, owner, group)
     new = replace(new, privileged_port=privileged_port, manage_gids=manage_gids, nested=nested)
+    new = replace(new, unsafe_acls=unsafe_acls)
     new = replace(new, **_parse(sec=sec, versions=versions, quota=quota, snapshots=snapshots))
 
     def edit(current: Current) -> Changes:
@@ -202,6 +205,7 @@ def set_(
     manage_gids: bool | None = None,
     quota: str | None = None,
     snapshots: str | None = None,
+    unsafe_acls: bool | None = None,
     dry_run: bool = False,
 ) -> Done:
     """Change an export on all nodes, also for clients that have mounted it.
@@ -218,6 +222,7 @@ def set_(
         manage_gids: The nodes look up a user's groups, as for SMB. A client can name only 16.
         quota: The most that it may hold, as 500G, or 'off'. Needs CephFS or GlusterFS.
         snapshots: How many to keep, as hourly=24,daily=7, or 'off'. Needs CephFS.
+        unsafe_acls: It may get ACLs although this NFS server would give users too many rights with them.
         dry_run: Change nothing, and show who would gain and who would lose.
     """
     settings = _parse(
@@ -230,6 +235,7 @@ def set_(
         manage_gids=manage_gids,
         quota=quota,
         snapshots=snapshots,
+        unsafe_acls=unsafe_acls,
     )
     if not settings:
         raise InvalidArgument(f"cannot change {path!r}: no setting is given")

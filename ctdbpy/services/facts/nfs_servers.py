@@ -103,9 +103,12 @@ class AclFault(StrEnum):
     IGNORES_MODE = "ignores the mode"
 
 
+#: With these, NFS clients get or give access that was not meant.
+LEAKING: Final = (AclFault.IGNORES_ACLS, AclFault.IGNORES_MODE)
+ACCEPT_LEAK: Final = "the export's option --unsafe-acls accepts that risk"
 #: By FSAL, what ends IGNORES_ACLS.
 REPAIRS: Final = {
-    "VFS": "use Debian 13's NFS-Ganesha, or the kernel's server",
+    "VFS": "use Debian 13's nfs-ganesha, or nfs-kernel-server",
     "CEPH": "set 'client_acl_type = posix_acl' in [client] of ceph.conf, and restart each node's ctdbpyd",
 }
 
@@ -114,4 +117,17 @@ def describe(fault: str, fsal: str, path: str, example: str) -> Condition:
     """The condition for an export in which `find_misread` has found this example."""
     if fault == AclFault.IGNORES_ACLS:
         return codes.NFS_ACLS_IGNORED(path=path, example=example, fix=REPAIRS[fsal])
+    if fault == AclFault.IGNORES_MODE:
+        return codes.NFS_MODE_IGNORED(path=path, example=example)
     return codes.NFS_ACL_MISREAD(path=path, example=example)
+
+
+def describe_leak(fault: str, fsal: str, path: str) -> str:
+    """Why an export must not have ACLs with a fault of `LEAKING`, and what works."""
+    if fault == AclFault.IGNORES_ACLS:
+        harm = f"ignores ACLs, so clients of the export {path!r} could open files that an ACL closes"
+        repair = REPAIRS[fsal]
+    else:
+        harm = f"gives a new file in the export {path!r} all that a default ACL allows, also a private one"
+        repair = "use nfs-kernel-server, or go without default ACLs there"
+    return f"this NFS-Ganesha {harm}; {repair}"

@@ -30,7 +30,6 @@ from ctdbpy.services.facts.directories import (
 )
 from ctdbpy.services.runtime.actions import action
 from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.storage import acls
 
 #: A share of these would let its users take over the node, unless a cluster file system is mounted there.
 _SYSTEM_IF_LOCAL: Final = re.compile(r"/(home|opt|run|tmp|var)(/.*)?")
@@ -280,15 +279,14 @@ def resolve_owners(
 
 
 def set_owner(directory: OpenDirectory, uid: int, gid: int) -> None:
-    """Give a directory to an owner or a group (-1: none). One that has files stays as it is."""
+    """Give a directory to an owner or a group (-1: none). One that has files stays as it is.
+
+    It gets no default ACL, which would override the umask of a file's creator.
+    """
     if directory.has_files():
         return
     directory.chown(uid, gid)
     directory.chmod(0o700 if gid == -1 else 0o2770)
-    if gid != -1:
-        with suppress(OSError):  # The file system may have no ACLs.
-            # A default ACL overrides the umask of a file's creator.
-            directory.set_attribute(acls.DEFAULT_XATTR, acls.pack_posix(acls.posix_entries(0o770, ())))
 
 
 @contextmanager

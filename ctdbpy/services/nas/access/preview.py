@@ -22,13 +22,17 @@ from ctdbpy.services.access.model.sessions import Location, Parts, format_path, 
 from ctdbpy.services.access.model.smb import SmbShare
 from ctdbpy.services.access.population import NodePopulation, knows_all_users
 from ctdbpy.services.access.tree_permissions import Result, Visit
+from ctdbpy.services.facts.nfs_servers import AclFault
 from ctdbpy.services.nas.access import directories, grants, reach
-from ctdbpy.services.nas.access.messages import Cursor, Loser, PreviewBatch, Proposal
-from ctdbpy.services.nas.access.snapshot import Snapshot, overlap
+from ctdbpy.services.nas.access.messages import Cursor, Grant, Loser, PreviewBatch, Proposal
+from ctdbpy.services.nas.access.snapshot import Snapshot, overlap, read_acl_faults
 from ctdbpy.services.nas.entries import SAMBA, Account, Export, Share, decode_changes
+from ctdbpy.services.nas.kinds import acl_leaks
+from ctdbpy.services.nfs.servers import ganesha_acls
 from ctdbpy.services.runtime import typed_json
 from ctdbpy.services.runtime.actions import action
 from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.services.storage.acls import Access
 from ctdbpy.services.storage.shared_directory import OpenDirectory
 
 
@@ -200,7 +204,29 @@ class _Preview:
         for goal in self.proposal.goals:
             if goal.subject == grant.name and (obstacle := comparison.find_obstacle(top, goal)):
                 self.batch.obstacles.append(obstacle)
+        if not self._is_lowering(grant, comparison):
+            self.batch.obstacles += self._find_acl_leaks(grant.share)
         self.batch.audience = reach.describe_audience(self.event, comparison, top)
+
+    def _is_lowering(self, grant: Grant, comparison: Comparison) -> bool:
+        """Whether a grant makes a reader of an account that the share names, or that could write."""
+        if grant.access != Access.READ:
+            return False
+        effects = comparison.report.effects
+        has_loss = any(not (each.is_gain or each.is_side_effect) for each in effects)
+        return has_loss or self.before.share(grant.share).lists.grants(grant.name)
+
+    def _find_acl_leaks(self, name: str) -> Iterator[str]:
+        """Why the NFS server must not get the ACLs of a grant."""
+        share = self.before.document.get(Share, name)
+        if share is None or share.client:
+            return
+        exports = acl_leaks.guarded_exports(share.path, self.before.document.values(Export))
+        faults = read_acl_faults(self.event) if exports else {}
+        if ganesha_acls.find_misread(share.path, AclFault.IGNORES_MODE, 0):
+            # The directory has a default ACL already, so the grant makes that fault no worse.
+            faults = {fsal: each for fsal, each in faults.items() if each != AclFault.IGNORES_MODE}
+        yield from acl_leaks.find_leaks(exports, faults)
 
     def _collect(self, comparison: Comparison) -> None:
         self.batch.effects += comparison.report.effects.items()

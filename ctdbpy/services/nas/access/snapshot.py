@@ -28,6 +28,7 @@ from ctdbpy.services.nas.kinds.share import effective
 from ctdbpy.services.nas.kinds.share.model import canonical
 from ctdbpy.services.nfs.served_rules import served_rules
 from ctdbpy.services.nfs.servers import ganesha_acls
+from ctdbpy.services.nfs.servers.base import NfsServer
 from ctdbpy.services.nfs.servers.ganesha import Ganesha
 from ctdbpy.services.nfs.servers.selection import configured_server
 from ctdbpy.services.runtime.actions import script_options
@@ -147,10 +148,20 @@ def _read_exports(event: ScriptEvent, document: Document) -> dict[Parts, NfsExpo
     return found
 
 
+def read_acl_faults(event: ScriptEvent) -> dict[str, str]:
+    """See `ganesha_acls.faults`. The kernel's server has none."""
+    server = _nfs_server(event)
+    return ganesha_acls.faults(server) if isinstance(server, Ganesha) else {}
+
+
+def _nfs_server(event: ScriptEvent) -> NfsServer:
+    with script_options("60.nfs", event.name) as nfs_event:
+        return configured_server(nfs_event)
+
+
 def _find_nfs_checks(event: ScriptEvent) -> Callable[[str], NfsChecks]:
     """How this node's NFS server checks permissions, by an export's path."""
-    with script_options("60.nfs", event.name) as nfs_event:
-        server = configured_server(nfs_event)
+    server = _nfs_server(event)
     if not isinstance(server, Ganesha):
         return lambda _path: NfsChecks.KERNEL
     faults = ganesha_acls.faults(server)

@@ -44,6 +44,9 @@ class Observer(Protocol):
     def misread_acls(self, path: str) -> dict[str, str]:
         """By each fault that NFS-Ganesha may have, a file that it would concern."""
 
+    def acl_faults(self) -> dict[str, str]:
+        """By FSAL, the fault that this node's NFS-Ganesha has."""
+
     def locate(self, path: str) -> Location | None:
         """Where a path of the host lies inside CephFS or GlusterFS, if that can be found."""
 

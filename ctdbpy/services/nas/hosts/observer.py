@@ -13,7 +13,7 @@ from functools import cached_property
 
 from ctdbpy.errors import ServiceError
 from ctdbpy.services.facts.locations import DirectLocation, Location
-from ctdbpy.services.facts.nfs_servers import ConfiguredExport
+from ctdbpy.services.facts.nfs_servers import NfsState
 from ctdbpy.services.nas.core.facts import DirectoryFacts, FileFacts
 from ctdbpy.services.nas.core.value import NFS
 from ctdbpy.services.nas.hosts import lun_files, share_storage
@@ -87,6 +87,9 @@ class HostObserver:
     def misread_acls(self, path: str) -> dict[str, str]:
         return ganesha_acls.preview(path)
 
+    def acl_faults(self) -> dict[str, str]:
+        return self._nfs["acl_faults"]
+
     def locate(self, path: str) -> Location | None:
         """Go by the mount's options, or by the command line of its FUSE client."""
         if locations.kind_of(path):
@@ -98,7 +101,7 @@ class HostObserver:
         return locations.all_within(path)
 
     def export_by_hand(self, place: str | Location) -> str:
-        for export in self._exports_by_hand:
+        for export in self._nfs["by_hand"]:
             if overlap.common_directory(export, place):
                 return export["path"]
         return ""
@@ -117,7 +120,7 @@ class HostObserver:
         return installation.version(), cephfs_sessions.library_version()
 
     @cached_property
-    def _exports_by_hand(self) -> list[ConfiguredExport]:
-        """The exports in the administrator's own files. The options of 60.nfs say which server has them."""
+    def _nfs(self) -> NfsState:
+        """The NFS server that the options of 60.nfs name."""
         with script_options(NFS, self.event.name) as event:
-            return managed_exports.inspect.function(event)["by_hand"]
+            return managed_exports.inspect.function(event)

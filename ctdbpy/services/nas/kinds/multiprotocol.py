@@ -7,9 +7,11 @@ from collections.abc import Iterator
 
 from ctdbpy.services.facts.directories import at_and_above, overlaps
 from ctdbpy.services.nas.core.kind import Conflict, Kind
+from ctdbpy.services.nas.core.observation import Observation
 from ctdbpy.services.nas.core.plan import Plan
 from ctdbpy.services.nas.core.state import DesiredState
 from ctdbpy.services.nas.core.value import NFS, Changes
+from ctdbpy.services.nas.kinds import acl_leaks
 from ctdbpy.services.nas.kinds.export.model import GLUSTER, Export
 from ctdbpy.services.nas.kinds.share.handles import Continuous
 from ctdbpy.services.nas.kinds.share.model import Share
@@ -17,12 +19,16 @@ from ctdbpy.services.storage import snapshot_schedule
 
 
 class Multiprotocol(Kind):
-    """Refuses what would hide the locks of one protocol from the other, and explains the rest."""
+    """Refuses what would hide the locks or ACLs of one protocol from the other, and explains the rest."""
 
     SCOPE = NFS
 
+    def observe(self, observation: Observation) -> None:
+        acl_leaks.observe(observation)
+
     def plan(self, plan: Plan) -> None:
         """Say what holds between SMB and NFS, for the first new entry that both will serve."""
+        acl_leaks.require_none(plan)
         new = {}
         for share in plan.wanted(Share).values():
             if plan.has_new_path(share) and not share.client:

@@ -18,14 +18,14 @@ from pathlib import Path
 from typing import Final
 
 from ctdbpy.conditions.condition import Condition
-from ctdbpy.services.facts.nfs_servers import AclFault, describe
+from ctdbpy.services.facts.nfs_servers import LEAKING, AclFault, describe
 from ctdbpy.services.nfs.export_table import Export
 from ctdbpy.services.nfs.servers.base import read_optional
 from ctdbpy.services.nfs.servers.ganesha import Ganesha
 from ctdbpy.services.runtime.directories import probe_in_child
 from ctdbpy.services.runtime.state import StateFile
 from ctdbpy.services.storage import acls
-from ctdbpy.services.storage.shared_directory import attribute, walk
+from ctdbpy.services.storage.shared_directory import attribute, nearest_existing, walk
 
 #: A health check looks at each export's directory, and at this many names below all of them together.
 _NAMES_MAX: Final = 100
@@ -61,11 +61,7 @@ def check(server: Ganesha, exports: list[Export]) -> list[Condition]:
     """
     known = faults(server) if exports else {}
     fsals = {each["path"]: each.get("fsal", {}).get("Name", "VFS") for each in exports}
-    affected = {
-        path: known[name]
-        for path, name in fsals.items()
-        if known.get(name) in (AclFault.IGNORES_ACLS, AclFault.NEEDS_ACCESS_ACL)
-    }
+    affected = {path: known[name] for path, name in fsals.items() if name in known}
     if not affected:
         return []
 
@@ -88,11 +84,18 @@ def check(server: Ganesha, exports: list[Export]) -> list[Condition]:
 
 def preview(path: str) -> dict[str, str]:
     """By fault, what `find_misread` would find in a directory once it is exported. Raises OSError."""
+    nearest = str(nearest_existing(path))
+    if nearest != path:
+        inherited = attribute(nearest, acls.DEFAULT_XATTR)
+        is_affected = {
+            AclFault.IGNORES_ACLS: acls.names_accounts(inherited),
+            AclFault.IGNORES_MODE: inherited,
+        }
+        return {fault: nearest for fault in LEAKING if is_affected[fault]}
+    found: dict[str, str] = {fault: find_misread(path, fault) for fault in LEAKING}
     fault = AclFault.NEEDS_ACCESS_ACL
-    return {
-        fault: find_misread(path, fault, skips_top=_lacks_only_masks(path)),
-        AclFault.IGNORES_MODE: find_misread(path, AclFault.IGNORES_MODE, 0),
-    }
+    found[fault] = find_misread(path, fault, skips_top=_lacks_only_masks(path))
+    return found
 
 
 def find_misread(path: str, fault: str, names_max: int = _NAMES_MAX, *, skips_top: bool = False) -> str:
@@ -102,7 +105,9 @@ def find_misread(path: str, fault: str, names_max: int = _NAMES_MAX, *, skips_to
             access = attribute(each, acls.ACCESS_XATTR)
             if fault == AclFault.IGNORES_ACLS:
                 # Where Samba keeps Windows ACLs, any user can close a folder further down.
-                is_affected = acls.names_accounts(access) or bool(attribute(each, acls.WINDOWS_XATTR))
+                is_affected = bool(attribute(each, acls.WINDOWS_XATTR)) or any(
+                    map(acls.names_accounts, (access, attribute(each, acls.DEFAULT_XATTR)))
+                )
             elif fault == AclFault.NEEDS_ACCESS_ACL:
                 is_affected = not access and bool(attribute(each, acls.DEFAULT_XATTR))
             else:

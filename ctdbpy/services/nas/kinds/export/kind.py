@@ -109,8 +109,7 @@ def _observe(observation: Observation, export: Export) -> None:
     if directory.kind:
         # NFS-Ganesha may reach this file system itself.
         directory.location = observation.observer.locate(export.path)
-        if directory.permissions:
-            directory.misread = observation.observer.misread_acls(export.path)
+    directory.misread = observation.observer.misread_acls(export.path)
 
 
 def _free_id(document: DesiredState, export: Export, taken: Collection[int]) -> int:

@@ -40,6 +40,7 @@ class Export(ServedDirectory):
         manage_gids: The server looks up a user's groups. For a new export, None leaves that to the plan.
         nested: It may lie inside other exports, or around them.
         v4_root: NFSv4 clients mount it as "/", like one with `fsid=0`, and reach only what lies inside it.
+        unsafe_acls: It may get ACLs although its server gets them wrong; see `acl_leaks`.
     """
 
     KIND = "export"
@@ -65,6 +66,7 @@ class Export(ServedDirectory):
     snapshots: str = ""
     nested: bool = False
     v4_root: bool = False
+    unsafe_acls: bool = False
 
     @property
     def identity(self) -> str:
