@@ -1469,7 +1469,8 @@ NFS_UMASK_IGNORED: Final = _code(
     "new files of the export {path!r} are open to its group whatever a user's umask says, because it has a "
     "default ACL",
     "Releases up to 0.5 have given such an ACL to the directory of each new export for a group.",
-    "run setfacl -R -k {path!r}; the group's members then need a umask such as 002 to work together",
+    "unless grants or folders there need default ACLs, run setfacl -R -k {path!r}; the group's members then "
+    "need a umask such as 002 to work together",
     subject="path",
     risk=Risk.POSSIBLE,
 )

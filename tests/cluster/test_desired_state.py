@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import json
 import random
+import re
 import shlex
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
@@ -326,6 +327,7 @@ def test_shares_and_exports_of_the_last_release_are_taken_over_and_going_back_wo
         change_release("n0", ROOT)
         assert "upgrade it first" in bed.refusal("share add new /cluster/new")
         change_release("n1", ROOT)
+        lab.wait_for("n0", "net conf getparm team 'sync always'")
         dump = yaml.safe_load(bed.ctl("dump"))
         assert set(dump["shares"][0].pop("options", ())) <= {"smbd search ask sharemode"}
         assert dump["shares"][0] == {
@@ -335,11 +337,13 @@ def test_shares_and_exports_of_the_last_release_are_taken_over_and_going_back_wo
             "browseable": False,
             "allow": ["@users"],
             "acls": False,
+            "write through": True,
         }
         assert dump["exports"] == [
             {"path": "/cluster/a", "clients": ["10.78.0.0/24"], "read only": True, "id": 1000}
         ]
-        after = [line for line in lab.shell("n0", "testparm -s").splitlines() if "ctdbpy:vfs" not in line]
+        new = re.compile("ctdbpy:vfs|sync always|strict sync")
+        after = [line for line in lab.shell("n0", "testparm -s").splitlines() if not new.search(line)]
         # The upgrade turns this off, so that users can change their passwords.
         assert after == [line for line in before.splitlines() if "unix password sync" not in line]
         bed.ctl("share add new /cluster/new")

@@ -108,8 +108,13 @@ def test_commands_make_shares_that_clients_can_use(bed):
 
 
 def test_no_file_is_served_both_through_a_mount_and_without_one(bed):
-    mount = "mountpoint -q /cluster || ceph-fuse --client_acl_type=posix_acl /cluster >/dev/null 2>&1"
-    bed.on_all_nodes(lambda host: bed.lab.shell(host, mount))
+    def mount(options):
+        line = f"umount /cluster; ceph-fuse --client_acl_type=posix_acl {options} /cluster >/dev/null 2>&1"
+        bed.on_all_nodes(lambda host: bed.lab.shell(host, f"set +e; {line}"))
+
+    mount("")
+    assert "fuse_disable_pagecache" in refusal(bed, "share add mounted /cluster/mounted")
+    mount("--fuse_disable_pagecache=true")
     bed.ctl("share add mounted /cluster/mounted")
     for line, reason in {
         "share add x /cluster/share/in": "through vfs_ceph",

@@ -149,7 +149,8 @@ const shareFields = (row) => [
     ...(row.share ? [] : OWNERS),
     { name: "allow", label: "Who else may connect", value: row.allow, suggest: suggestNames, help: "This grants no access to files." },
     { name: "read_only", label: "Read-only", value: row.is_read_only },
-    { name: "write_through", label: "Write through", value: row.writes_through, help: "No acknowledged write is lost in a power failure. Writes are slower." },
+    // In a cluster, a new share writes through anyway.
+    ...(row.share || !isCluster() ? [{ name: "write_through", label: "Write through", value: row.writes_through, help: "No acknowledged write is lost in a power failure. Writes are slower." }] : []),
     { name: "guest", label: "Admit guests, without a password", value: row.admits_guests },
     { name: "hosts_allow", label: "Only these clients", value: row.hosts_allow, help: "Addresses or networks, such as 192.0.2.0/24; or ALL." },
     { name: "hidden", label: "Hidden in the list of shares", value: !row.is_browseable },

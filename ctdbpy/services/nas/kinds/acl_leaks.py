@@ -45,6 +45,9 @@ def require_none(plan: Plan) -> None:
         if plan.changes.get(each.key, each) is not None
     ]
     for share in shares:
+        directory = plan.facts.directories.get(share.directory)
+        if directory and directory.has_windows_acls:
+            continue  # The ACLs are there already, as when the share is restored. The status names them.
         with blaming(share.key):
             for reason in find_leaks(guarded_exports(share.path, remaining), plan.facts.acl_faults):
                 raise ServiceError(f"cannot have {share} without --no-acls: {reason}")

@@ -50,6 +50,7 @@ def refused(words):
         (1, {}, None),
         (2, {"write_through": False}, False),
         (2, {"options": {"strict sync": "no"}}, None),
+        (2, {"options": {"strict sync": "Yes"}}, True),
         (2, {"replaces_section": True}, None),
     ],
 )
@@ -64,13 +65,14 @@ def test_the_choice_is_stored_and_a_file_without_it_keeps_it(choice):
     assert DOCS.completed(stored).write_through is choice
 
 
-def test_a_share_that_begins_to_write_through_keeps_what_was_closed_by_hand():
+def test_an_older_share_begins_to_write_through_unless_it_was_changed_by_hand():
     share = replace(DOCS, options={})
     document = settled(share)
-    section = RegistryShares(document, {}, {}).render(share) | {"invalid users": "guest"}
+    section = RegistryShares(document, {}, {}).render(share)
     (changed,) = RegistryShares(document, {"docs": section}, {}).with_cluster_defaults().values()
-    assert changed.write_through and changed.options == {"invalid users": "guest"}
-    assert not RegistryShares(document, {}, {}).with_cluster_defaults(), "it was removed by hand"
+    assert changed == replace(share, write_through=True)
+    for sections in ({"docs": section | {"invalid users": "guest"}}, {}):
+        assert not RegistryShares(document, sections, {}).with_cluster_defaults()
 
 
 @pytest.mark.parametrize("fault", [AclFault.IGNORES_ACLS, AclFault.IGNORES_MODE])
@@ -102,9 +104,11 @@ def test_a_new_share_brings_no_acls_to_such_an_export(share, export, words):
         plan(settled(export), share, fault=AclFault.IGNORES_ACLS)
 
 
-def test_a_share_that_had_acls_beside_such_an_export_can_be_changed():
+def test_a_share_that_had_acls_beside_such_an_export_can_be_changed_and_restored():
     share = replace(DOCS, acls=True, options={})
     plan(settled(share, EXPORT), replace(share, comment="new"), fault=AclFault.IGNORES_ACLS)
+    restored = existing(has_files=True, has_windows_acls=True)
+    plan(settled(EXPORT), share, fault=AclFault.IGNORES_ACLS, directory=restored)
 
 
 @pytest.mark.parametrize(

@@ -248,11 +248,11 @@ class Share(ServedDirectory):
     def with_cluster_defaults(self) -> Share:
         """The share for a cluster, where a client outlives its node and would not notice a lost write.
 
-        An adopted share keeps its meaning, and so does one whose options say whether it syncs.
+        An adopted share keeps its meaning, and so does one whose options turn syncing off.
         """
         if self.write_through is not None or self.replaces_section or self.options is None:
             return self
-        if self.options.keys() & SYNCED_WRITES.keys():
+        if _against_syncing(self.options):
             return self
         return replace(self, write_through=True)
 
@@ -405,9 +405,8 @@ class Share(ServedDirectory):
         if not self.write_through:
             return
         options = self.new_options(old if old and old.write_through else None)
-        for name in SYNCED_WRITES:
-            if options.get(name, "yes").lower() not in ("yes", "true", "on", "1"):
-                self._refuse(f"it cannot write through with the option '{name}={options[name]}'")
+        for name in _against_syncing(options):
+            self._refuse(f"it cannot write through with the option '{name}={options[name]}'")
 
     def _check_lists(self, old: Share | None) -> None:
         """Refuse new users, modules and parameters of fileid that Samba would split or expand."""
@@ -500,6 +499,13 @@ def _check_comment(comment: str, *, has_variables: bool) -> None:
             f"cannot use the comment {comment!r}: give one line of up to {_COMMENT_MAX} "
             "characters, without variables such as %U, or a final backslash"
         )
+
+
+def _against_syncing(options: Mapping[str, str]) -> list[str]:
+    """The names of the options that keep smbd from writing through."""
+    return [
+        name for name in SYNCED_WRITES if options.get(name, "yes").lower() not in ("yes", "true", "on", "1")
+    ]
 
 
 def _new_parameters(new: dict[str, str] | None, old: dict[str, str] | None) -> dict[str, str]:

@@ -318,11 +318,16 @@ class RegistryShares:
         return found
 
     def with_cluster_defaults(self) -> dict[str, Value]:
-        """The shares that `Share.with_cluster_defaults` changes. Their drift is kept: it may close them."""
+        """The shares that `Share.with_cluster_defaults` changes.
+
+        One with drift waits for the command that settles that. Writing it now would undo the edits by hand,
+        and keeping them would make them wanted.
+        """
         found: dict[str, Value] = {}
         for share in self._settled():
-            if self._managed(share.key) and share.with_cluster_defaults() != share:
-                found[share.key] = self.as_served(share).with_cluster_defaults()
+            new = share.with_cluster_defaults()
+            if new != share and self._managed(share.key) and not self._edits(share):
+                found[share.key] = new
         return found
 
     def as_served(self, share: Share) -> Share:

@@ -125,19 +125,17 @@ def _apply_cluster_defaults(run: Run, configuration: SambaConfiguration) -> None
     That waits until all nodes are upgraded, because 0.5 cannot store the choice not to.
     """
     host = run.host
-    keys = {each.key for each in run.document.values(Share) if each.with_cluster_defaults() != each}
-    if (
-        not keys
-        or not host.cluster.has_other_nodes()
-        or host.cluster.has_nodes_without(WRITE_THROUGH_DEFAULT)
-    ):
+    if all(each.with_cluster_defaults() == each for each in run.document.values(Share)):
+        return
+    if not host.cluster.has_other_nodes() or host.cluster.has_nodes_without(WRITE_THROUGH_DEFAULT):
+        return
+    if not observe(host, configuration).with_cluster_defaults():
         return
     with host.cluster.locked():
         sections = host.registry.read()
         with host.cluster.transaction() as document:
-            document.adopt(
-                RegistryShares(document, sections, configuration.sections["global"]).with_cluster_defaults()
-            )
+            shares = RegistryShares(document, sections, configuration.sections["global"])
+            document.adopt(shares.with_cluster_defaults())
 
 
 def _write(run: Run, configuration: SambaConfiguration, *, is_leader: bool) -> RegistryShares:
