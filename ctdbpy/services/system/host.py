@@ -12,7 +12,6 @@ from ctdbpy.services.network.iproute import query_ip
 from ctdbpy.services.runtime import commands, service_control
 from ctdbpy.services.runtime.actions import action
 from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.system import api_server
 
 #: The units that run on each node.
 UNITS: Final = ("ctdbpyd", "ctdbpy-exporter")
@@ -63,6 +62,8 @@ def read_cluster_file(event: ScriptEvent) -> StoredFile:
 @action("host.retire", script="00.ctdb")
 def retire(event: ScriptEvent) -> None:
     """Do not start the daemon at boot any more, and end the web UI."""
+    from ctdbpy.services.system import api_server  # It loads libtdb, which most commands do not need.
+
     if service_control.is_systemd(event):
         commands.run(["systemctl", "disable", *UNITS], timeout_s=_TIMEOUT_S)
     api_server.retire(event)
