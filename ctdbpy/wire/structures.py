@@ -43,6 +43,7 @@ from ctdbpy.wire.directory import (
 )
 from ctdbpy.wire.events import EventStatus
 from ctdbpy.wire.extensions import (
+    CheckedFaults,
     ConfigurationAction,
     ConfigurationReport,
     ConfigurationRequest,
@@ -112,6 +113,7 @@ __all__ = [
     "BanState",
     "Batch",
     "Batches",
+    "CheckedFaults",
     "ClientPackets",
     "Codec",
     "CommitNotice",

@@ -7,7 +7,7 @@ from typing import Any
 
 from hypothesis import strategies as st
 
-from ctdbpy.wire import codecs, events, extensions, histories, packets, sites, structures
+from ctdbpy.wire import codecs, events, histories, packets, sites, structures
 from ctdbpy.wire.codecs import Codec, Structure, StructureCodec
 from ctdbpy.wire.statistics import BUCKETS, HOT_KEYS_MAX
 
@@ -188,8 +188,8 @@ STRUCTURES: dict[type[Structure], st.SearchStrategy[Any]] = {
     structures.Reasons: reasons,
     structures.RecBuffer: build(structures.RecBuffer, u32, tuples_of(rec_data)),
     structures.RecData: rec_data,
-    extensions.CheckedFaults: build(
-        extensions.CheckedFaults, u32, st.booleans(), st.text(max_size=20), st.text(max_size=20)
+    structures.CheckedFaults: build(
+        structures.CheckedFaults, u32, st.booleans(), st.text(max_size=20), st.text(max_size=20)
     ),
     structures.ServedConnections: build(structures.ServedConnections, u32, tuples_of(connection)),
     structures.ServerId: server_id,
