@@ -73,19 +73,19 @@ def test_990_exports_are_added_changed_reopened_and_removed_and_no_health_check_
 
 
 @pytest.mark.long
-def test_release_4_serves_200_exports_on_cephfs_and_more_are_refused_before_any_change():
+def test_release_4_serves_100_exports_on_cephfs_and_more_are_refused_before_any_change():
     with Bed(StackSpec(1, "4.17", "cephfs"), []) as bed:
         bed.ctl(f"export add /cluster/first {CLIENT_NETWORK}")
         bed.lab.shell("n0", f"mkdir /cluster/many {TOP}; {bed.storage.mount_command('/many', TOP)}")
-        with step(bed, "refuse", 0), pytest.raises(LabError, match="the most is 200"):
+        with step(bed, "refuse", 0), pytest.raises(LabError, match="the most is 100"):
             apply(bed, COUNT, CLIENT_NETWORK)
-        with step(bed, "add", 199):
-            apply(bed, 199, CLIENT_NETWORK)
-        assert "cannot have 201 exports" in bed.refusal(f"export add /cluster/last {CLIENT_NETWORK}")
-        with step(bed, "restart", 199):
+        with step(bed, "add", 99):
+            apply(bed, 99, CLIENT_NETWORK)
+        assert "cannot have 101 exports" in bed.refusal(f"export add /cluster/last {CLIENT_NETWORK}")
+        with step(bed, "restart", 99):
             bed.restart_daemon("n0")
             bed.wait_balanced()
-        bed.lab.wait_for("n0", f"test $(ls {TOP}/*/.ctdb-nfs-sentinel | wc -l) = 199", timeout_s=FOLLOW_S)
+        bed.lab.wait_for("n0", f"test $(ls {TOP}/*/.ctdb-nfs-sentinel | wc -l) = 99", timeout_s=FOLLOW_S)
         assert "cannot lock" not in bed.ctl("status")
         with step(bed, "remove", 0):
             apply(bed, 0, "", "--prune --yes")

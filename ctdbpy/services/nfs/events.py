@@ -172,6 +172,7 @@ def _monitor(event: ScriptEvent, server: NfsServer) -> None:
         server.restart,
         profile=profile,
         wait_for_storage=lambda: check_exports() and _wait_for_remote_storage(event, profile),
+        is_starting=lambda: server.is_starting(profile.port),
     )
     with tolerate_check_errors(event):
         server.check_grace()

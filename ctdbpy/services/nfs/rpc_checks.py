@@ -80,10 +80,12 @@ def run(
     *,
     profile: ServerProfile = _DEFAULT_PROFILE,
     wait_for_storage: Callable[[], bool] = lambda: True,
+    is_starting: Callable[[], bool] = lambda: False,
 ) -> None:
     """Check all services that the server offers, then restart those that have failed often enough.
 
     wait_for_storage: returns True when the exported file systems answer, and False if it cannot tell.
+    is_starting: whether the server is still on its way up. A restart would then only begin that again.
     Raises ServiceError if a service has failed often enough to make the node unhealthy.
     """
     counts = _FAILURES.read(event) or {}
@@ -124,7 +126,7 @@ def run(
                 failure = f"{reason} ({times})"
             elif not is_unhealthy:
                 event.warnings.append(f"{reason} ({times})")
-            if check.restart_every and failures % check.restart_every == 0:
+            if check.restart_every and failures % check.restart_every == 0 and not is_starting():
                 event.warnings.append(f"{name} is restarted")
                 _restart(event, check, restart)
     finally:

@@ -199,6 +199,10 @@ class NfsServer(ABC):
                 pass  # It does not run, so nothing waits for it.
             return
 
+    def is_starting(self, port: int) -> bool:
+        """Whether the server has been started a short while ago, and does not listen at its port yet."""
+        return False
+
     def _restart_nfs(self) -> None:
         if not mount_guard.is_stopped(self.event, "nfs"):
             self.stop_nfs()

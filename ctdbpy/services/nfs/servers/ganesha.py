@@ -6,6 +6,7 @@ from __future__ import annotations
 import random
 import re
 import socket
+import time
 from collections.abc import Callable, Collection, Iterator, Set
 from contextlib import suppress
 from dataclasses import replace
@@ -40,7 +41,7 @@ from ctdbpy.services.nfs.servers.ganesha_configuration import GaneshaConfigurati
 from ctdbpy.services.nfs.servers.ganesha_dbus import CallRefused, GaneshaBus
 from ctdbpy.services.nfs.servers.ganesha_loader import ExportLoader
 from ctdbpy.services.nfs.servers.ganesha_syntax import FALSE_WORDS
-from ctdbpy.services.runtime import commands, service_control
+from ctdbpy.services.runtime import addresses, commands, service_control
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.service_control import Daemon
 from ctdbpy.services.runtime.state import StateFile
@@ -51,6 +52,8 @@ if TYPE_CHECKING:
     from ctdbpy.services.nfs.sentinel_locks import Sentinel
 
 _RPC_TIMEOUT_S: Final = 2.0
+#: It loads all exports before it listens. With the FSAL CEPH, each can take a good part of a second.
+_START_MAX_S: Final = 300.0
 _POLL_INTERVAL_S: Final = 0.02
 #: A release ends each lock in the file system, one after the other.
 _RELEASE_TIMEOUT_S: Final = 20.0
@@ -125,6 +128,16 @@ class Ganesha(NfsServer):
         loopback = socket.htonl(socket.INADDR_LOOPBACK)
         wanted = {f"{loopback:08X}:{int(port):04X}" for port in ports if port.isdecimal()}
         return any(row.split()[1] in wanted for row in rows)
+
+    def is_starting(self, port: int) -> bool:
+        import psutil  # It would delay the events of a failover.
+
+        pid = service_control.main_process(self.daemon)
+        if pid is None or addresses.listeners(port):
+            return False
+        with suppress(psutil.Error):
+            return bool(time.time() - psutil.Process(pid).create_time() < _START_MAX_S)
+        return False
 
     def _stop_nfs(self) -> None:
         service_control.stop(self.event, self.daemon)

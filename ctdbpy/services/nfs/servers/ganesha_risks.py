@@ -26,7 +26,7 @@ def ceph_exports_max(major_version: int) -> int:
     These releases start a client of Ceph for each export, with 15 threads and 11 descriptors, and each one
     takes longer than the last. Source: create_export() in FSAL_CEPH/main.c of 4.3 and 6.2.
     """
-    return 200 if 0 < major_version <= 6 else 0
+    return 100 if 0 < major_version <= 6 else 0
 
 
 def of_settings(configuration: GaneshaConfiguration, *, is_forwarding: bool) -> Iterator[Condition]:
