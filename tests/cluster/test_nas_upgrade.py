@@ -15,7 +15,7 @@ from itertools import product
 import pytest
 
 from ctdbpy.lab import wait_until
-from ctdbpy.lab.bed import CLIENT_NETWORK
+from ctdbpy.lab.bed import CLIENT_NETWORK, EXPORT
 from ctdbpy.lab.clients import smb
 from ctdbpy.lab.clients.iscsi import IscsiWriter
 from ctdbpy.lab.clients.nfs import MOUNTS, NfsHost
@@ -25,6 +25,7 @@ from tests.cluster import nightly
 from tests.cluster.export_rules import RULES, make_directory, who_can_do_what
 from tests.cluster.handover import check
 from tests.cluster.initiators import INITIATOR, Initiator, target_of
+from tests.cluster.linux_lockers import LinuxLockers, ring
 from tests.cluster.old_bed import OldBed
 from tests.cluster.people import add_people, nfs_rights, rights, wait_for_status
 from tests.releases import LAST_RELEASE, RELEASE_0_3, RELEASE_0_4, ROOT
@@ -254,6 +255,21 @@ def test_a_release_is_upgraded_and_goes_back_while_clients_work(release, tmp_pat
         with connect(bed, bed.addresses[0], bed.share, "first"):
             pass
         assert not [host for host in lab.nodes if "Traceback" in bed.cluster.log(host).read_text()]
+
+
+def test_linux_clients_keep_their_nfs_locks_through_the_upgrade_and_the_way_back():
+    """On the lab's shared directory, a rival by NFSv4 gets an I/O error in place of a denial."""
+    with (
+        OldBed(LAST_RELEASE, 2) as bed,
+        writers(bed) as new_errors,
+        closing(LinuxLockers(bed.lab, EXPORT, ring(bed.addresses), contested=("3",))) as lockers,
+    ):
+        lockers.boot()
+        with lockers.holding():
+            for tree, host in product((ROOT, bed.old), bed.lab.nodes):
+                bed.change_release(host, tree)
+                lockers.check()
+                new_errors()
 
 
 @pytest.mark.release

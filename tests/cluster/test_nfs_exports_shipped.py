@@ -182,7 +182,7 @@ def test_an_export_admits_its_group_and_obeys_acls_or_says_that_it_cannot(bed, h
         for node in bed.lab.nodes:
             bed.lab.shell(node, r"printf '\n[client]\nclient_acl_type = posix_acl\n' >>/etc/ceph/ceph.conf")
         restart(bed)
-        wait_for_status(bed, "nfs_acl_misread")
+        wait_for_status(bed, "nfs_acls_ignored", is_shown=False)
         assert opens(bed, host, team, "closed/pay", SELLER, create=False)
         assert not opens(bed, host, team, "closed/pay", COLLEAGUE, create=False)
     bed.ctl(f"export remove {team} --yes")
