@@ -151,7 +151,8 @@ def _monitor(event: ScriptEvent, server: NfsServer) -> None:
 
     _check_handover(event)
     # Before the checks, so that an export that was removed cannot fail them.
-    managed_exports.write_file(event, server)
+    if not managed_exports.is_applying(event):
+        managed_exports.write_file(event, server)
     kerberos.follow(event)
     with tolerate_check_errors(event):
         mount_guard.enforce_mounts(event, file_server)
@@ -176,7 +177,8 @@ def _monitor(event: ScriptEvent, server: NfsServer) -> None:
     )
     with tolerate_check_errors(event):
         server.check_grace()
-    managed_exports.monitor(event, server)
+    if not managed_exports.is_applying(event):
+        managed_exports.monitor(event, server)
     kerberos.check(server)
     _remove_disabled_forwarding(event, server)
 

@@ -128,9 +128,14 @@ def with_quotas(event: ScriptEvent, *, without_mounted: bool) -> list[str]:
     return [each["path"] for each in limited if each.get("fsal") or not without_mounted]
 
 
+def is_applying(event: ScriptEvent) -> bool:
+    """Whether another process updates the server. That can take longer than a health check may wait."""
+    return checks.is_locked(_lock_file(event))
+
+
 def write_file(event: ScriptEvent, server: NfsServer) -> None:
     """Update the server's file. If that fails, it keeps the old one, and the status has a warning."""
-    with checks.tolerate_check_errors(event), checks.locked(state_dir(event) / "exports.lock"):
+    with checks.tolerate_check_errors(event), checks.locked(_lock_file(event)):
         _write_file(event, server)
         if isinstance(server, Ganesha):
             ganesha_waiters.configure(server)
@@ -159,7 +164,7 @@ def monitor(event: ScriptEvent, server: NfsServer) -> None:
 
 
 def _apply(event: ScriptEvent, server: NfsServer) -> dict[str, str]:
-    with checks.locked(state_dir(event) / "exports.lock"):
+    with checks.locked(_lock_file(event)):
         exports = _write_file(event, server)
         if exports is None:
             return {}
@@ -220,3 +225,7 @@ def _write_file(event: ScriptEvent, server: NfsServer) -> list[Export] | None:
 
 def _is_running(server: NfsServer) -> bool:
     return bool(addresses.listeners(server.profile().port))
+
+
+def _lock_file(event: ScriptEvent) -> Path:
+    return state_dir(event) / "exports.lock"
