@@ -20,10 +20,10 @@ from dataclasses import KW_ONLY, dataclass
 from functools import partial
 from typing import Final
 
-from ctdbpy.config.schema.cluster_lock import local_mount_of
+from ctdbpy.config.schema.mounts import Mount, mount_of
 from ctdbpy.core.effects import AcquireLock, WriteLockValue
 from ctdbpy.core.inputs import Input, LockAnswered, LockLost, LockOutcome, LockStalled, LockValueWritten
-from ctdbpy.daemon.helpers.lock_helper import HELD, LINE_BYTES_MAX
+from ctdbpy.daemon.helpers.lock_helper import CONTENDED, HELD, LINE_BYTES_MAX
 from ctdbpy.daemon.loop.tasks import Spawn
 from ctdbpy.daemon.processes.helper_process import HelperProcess
 from ctdbpy.errors import HostError
@@ -64,6 +64,7 @@ class _Helper:
         self.request: AcquireLock | None = None
         #: The lock file's file system, if it is a local disk that no other host can see; else "".
         self.local_mount = ""
+        self.mount: Mount | None = None
         self.is_held = False
         self.is_terminating = False
         #: The beginning of a line that has not arrived in full.
@@ -133,6 +134,8 @@ class ClusterLocks:
         self._deferred: AcquireLock | None = None
         self._timers: dict[str, asyncio.TimerHandle] = {}
         self._is_stopped = False
+        #: The shared file system on which the lock has worked last.
+        self._proven_mount: Mount | None = None
 
     def start(self) -> None:
         """Start a spare helper, so that an election need not wait for one."""
@@ -196,9 +199,13 @@ class ClusterLocks:
     async def _send_request(self, helper: _FileHelper, request: AcquireLock) -> None:
         """Find the lock file's file system, then have the helper acquire or test the lock."""
         # No timeout here, because the core has one. A guess could mistake a local disk for a shared one.
-        mount = await asyncio.to_thread(local_mount_of, self.lock)
+        mount = await asyncio.to_thread(mount_of, self.lock)
         if self._active.get(request.attempt) is helper:
-            helper.local_mount = str(mount or "")
+            helper.mount = mount
+            helper.local_mount = str(mount) if mount and mount.is_local else ""
+            if mount is not None and mount == self._proven_mount:
+                # A user may have deleted it. On any other mount, a new one could keep out no other node.
+                helper.process.send(os.fsencode(f"mkdir {os.path.dirname(self.lock)}\n"))
             hang_s, stall_s = self._timeouts
             verb = "look" if request.probe_only else f"take {self.slow_s:g} {hang_s:g} {stall_s:g}"
             helper.process.send(os.fsencode(f"{verb} {self.lock}\n"))
@@ -276,6 +283,8 @@ class ClusterLocks:
             if word == "lost":
                 self._handle_loss(helper, text)
                 return
+            if word in (HELD, CONTENDED) and not helper.local_mount:
+                self._proven_mount = helper.mount
             if word == HELD:
                 self._handle_result(helper, LockOutcome.HELD, "", value=int(text) if text else None)
             elif word in _OUTCOMES:

@@ -8,6 +8,7 @@ exclude each other.
 Lines from the daemon                       answers
 take SLOW HANG STALL PATH                   `0 [VALUE]` held, `1` another process has it, `3 TEXT` error
 look PATH                                   the same without taking it: `0` means that the lock is free
+mkdir PATH                                  none; makes the lock's directory if it is missing
 ping [HANG STALL]                           none; must keep coming while the lock is held
 write VALUE                                 `written`, or `written TEXT` with the error
 
@@ -37,6 +38,7 @@ import struct
 import sys
 import time
 from collections.abc import Iterator
+from contextlib import suppress
 from typing import Final
 
 CHECK_INTERVAL_S: Final = 1.0
@@ -150,6 +152,10 @@ def serve(connection: socket.socket) -> None:
         verb, _, rest = line.partition(" ")
         try:
             match verb:
+                case "mkdir":
+                    with suppress(OSError):  # The next request reports what is wrong.
+                        os.mkdir(rest, 0o700)
+                    continue
                 case "look":
                     answer = HELD if is_free(rest) else CONTENDED
                 case "take":

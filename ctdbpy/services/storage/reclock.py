@@ -4,10 +4,16 @@
 from __future__ import annotations
 
 from pathlib import Path
+from typing import Final
 
 from ctdbpy.errors import ServiceError
 from ctdbpy.services.runtime import configured
 from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.services.storage.acls import ACCESS_XATTR
+from ctdbpy.services.storage.shared_directory import attribute
+
+#: That of the default lock. Any other directory may have files of users, too.
+_OWN_NAME: Final = ".ctdb"
 
 
 def run(event: ScriptEvent) -> None:
@@ -20,7 +26,9 @@ def run(event: ScriptEvent) -> None:
         return
     directory = Path(lock).parent
     try:
-        directory.mkdir(parents=True, exist_ok=True)
+        directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+        if directory.name == _OWN_NAME and attribute(str(directory), ACCESS_XATTR):
+            directory.chmod(0o700)  # A grant of an earlier release has let users delete the lock.
     except OSError as error:
         raise ServiceError(
             f"cannot make the directory '{directory}' of the cluster lock: {error.strerror}; "

@@ -21,6 +21,7 @@ from pathlib import Path
 import pytest
 
 from ctdbpy.config.schema.cluster_lock import local_mount_of
+from ctdbpy.config.schema.mounts import Mount
 from ctdbpy.core.effects import AcquireLock, WriteLockValue
 from ctdbpy.core.inputs import Input, LockAnswered, LockLost, LockOutcome, LockStalled, LockValueWritten
 from ctdbpy.daemon import cluster_lock
@@ -331,16 +332,17 @@ def test_a_file_with_other_content_has_no_value(path: Path) -> None:
 def test_the_disk_of_the_lock_is_never_guessed(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """While the lookup of the mount hangs, the attempt hangs. A later attempt has a lookup of its own."""
     disk = str(local_mount_of(str(path)) or "")
+    late = Mount("/late", "ext4", "/dev/late")
     began, may_end = threading.Event(), threading.Event()
 
-    def hanging(_lock: str) -> str:
+    def hanging(_lock: str) -> Mount:
         began.set()
         may_end.wait(LIMIT_S)
-        return "the late disk"
+        return late
 
     async def body(one: Locks, other: Locks) -> None:
         with monkeypatch.context() as patch:
-            patch.setattr(cluster_lock, "local_mount_of", hanging)
+            patch.setattr(cluster_lock, "mount_of", hanging)
             one.locks.acquire(AcquireLock(1))
             await one.until(began.is_set)
         try:
@@ -350,7 +352,7 @@ def test_the_disk_of_the_lock_is_never_guessed(path: Path, monkeypatch: pytest.M
             assert one.said.empty()
         finally:
             may_end.set()
-        assert await one.hear() == LockAnswered(1, CONTENDED, "", "the late disk")
+        assert await one.hear() == LockAnswered(1, CONTENDED, "", str(late))
         one.last = 1
         assert (await one.attempt(only_look=True)).disk == disk
 
