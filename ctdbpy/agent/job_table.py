@@ -12,6 +12,7 @@ from ctdbpy.client.connection import Connection
 from ctdbpy.services.alerts import node as alerts
 from ctdbpy.services.domain import health, keytabs
 from ctdbpy.services.nas import node, previous_versions
+from ctdbpy.services.nas.access import walker, walks
 from ctdbpy.services.network import address_conflict, natgw
 from ctdbpy.services.nfs import kerberos
 from ctdbpy.services.runtime import configured, supervisor
@@ -47,6 +48,8 @@ JOBS: Final[dict[Job, JobFunction]] = {
     node.RECONCILE: node.reconcile,
     node.HAND_OVER_EXPORTS: node.hand_over_exports,
     previous_versions.JOB: previous_versions.follow_schedules,
+    walks.SUPERVISE: walks.supervise,
+    walks.WALK: walker.run,
     configuration_cache.JOB: configuration_cache.refresh,
     risks.JOB: risk_survey.survey,
     api_server.JOB: api_server.ensure_listening,

@@ -1136,6 +1136,30 @@ RECONCILE_FAILED: Final = _code(
     "The node may serve an earlier state, and changes of shares, exports or LUNs wait for it.",
     "repair that on the node; it tries again at each health check",
 )
+GRANT_RUNNING: Final = _code(
+    "grant_running",
+    _OK,
+    "the permissions of {name!r} in the share {share!r} are being changed: {progress}",
+    "A grant or a revoke goes through the files. The share's lists have changed already. It goes on without "
+    "its command, and on another node if this one is lost.",
+    subject="share",
+)
+GRANT_WAITS: Final = _code(
+    "grant_waits",
+    _WARNING,
+    "the permissions of {name!r} in the share {share!r} cannot be changed yet: {error}",
+    "The share's lists have changed, but not all its files. Each node retries at its health checks.",
+    "repair the cause; the change then goes on by itself",
+    subject="share",
+)
+GRANT_FAILED: Final = _code(
+    "grant_failed",
+    _WARNING,
+    "the permissions of {name!r} in the share {share!r} are not changed on all files: {error}",
+    "A grant or a revoke has ended with an error. The share's lists have changed.",
+    "repair the cause, and repeat 'ctdbctl share grant' or 'share revoke' for that name",
+    subject="share",
+)
 SERVICE_DISABLED: Final = _code(
     "service_disabled",
     _ERROR,
@@ -2066,8 +2090,8 @@ FOLDER_OPENED: Final = _code(
     "folder_opened",
     _WARNING,
     "{path!r} in the share {share!r} is closed to some users of its parent, but {names} can enter it",
-    "'share grant' and '--guest' of release 0.4 have opened such folders unasked. A folder looks the same if "
-    "it has inherited a grant, and was closed only by its mode and its group.",
+    "'share grant' and '--guest' of releases 0.4 and 0.5 have opened such folders unasked. A folder looks "
+    "the same if it has inherited a grant, and was closed only by its mode and its group.",
     "to close it, run 'ctdbctl share revoke' and then 'share grant' for each name; if it is meant to be "
     "open, repeat the grant with --include-closed, which opens all closed folders",
     subject="path",
@@ -2318,3 +2342,6 @@ RISKS_NOT_CHECKED: Final = _code(
     "run 'ctdbctl config check' on that node",
     risk=Risk.POSSIBLE,
 )
+
+#: What a node reports although nothing is wrong. A script that waits for the verdict OK has to go on.
+NOTES: Final = frozenset({FAILBACK_WAITS, GRANT_RUNNING})

@@ -58,6 +58,7 @@ SUBJECTS: Final = {
     "smbd": "ctdbpy.services.smb.smbd",
     "snapshots": "ctdbpy.services.nas.previous_versions",
     "space": "ctdbpy.services.storage.space",
+    "walks": "ctdbpy.services.nas.access.walks",
 }
 
 

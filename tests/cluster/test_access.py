@@ -80,6 +80,7 @@ def test_a_grant_overcomes_the_lists_that_name_its_subject_and_names_any_other_o
     assert changes_of(bed, "share grant listed outsider") == {
         "outsider SMB read yes",
         "outsider SMB write yes",
+        "outsider SMB delete yes",
     }
     assert "gains write" in say(bed, "share grant listed outsider --dry-run")
     assert bed.ctl("dump") == before
@@ -140,7 +141,7 @@ def test_the_grants_of_a_removed_user_are_revoked_by_its_id(bed):
 def test_a_dry_run_foresees_the_new_permissions_of_an_empty_folder(bed):
     bed.ctl("share add empty /cluster/empty --write owner")
     assert changes_of(bed, "share set empty --read outsider") == {"outsider SMB read yes"}
-    assert changes_of(bed, "user disable owner") == {"owner SMB read no", "owner SMB write no"}
+    assert changes_of(bed, "user disable owner") == {f"owner SMB {e} no" for e in ("read", "write", "delete")}
     bed.ctl("share set empty --read outsider")
     assert rights(bed, "empty") == "rw - - r"
     bed.lab.shell("n0", "sharesec empty --replace S-1-1-0:ALLOWED/0/READ")

@@ -10,7 +10,16 @@ import pytest
 from ctdbpy.lab.bed import Bed
 from ctdbpy.lab.clients import smb
 from ctdbpy.lab.services import PASSWORD
-from tests.cluster.api_server import check_screens, login_link, open_page, see, spawn_api, submit
+from tests.cluster.api_server import (
+    check_screens,
+    dismiss_tasks,
+    login_link,
+    open_page,
+    see,
+    spawn_api,
+    submit,
+)
+from tests.cluster.people import by_smb
 
 pytestmark = [pytest.mark.release, pytest.mark.timeout(900)]
 
@@ -22,6 +31,9 @@ echo {PASSWORD} | ctdbctl user add erik --password-file -
 install -d -m 2775 -g users /cluster/firm
 install -d -m 2770 -g hr /cluster/firm/payroll '/cluster/firm/{MARKUP}'
 ctdbctl share add firm /cluster/firm --option 'invalid users=root'
+for user in anna ben; do echo {PASSWORD} | ctdbctl user add $user --group hr --password-file -; done
+install -d -m 750 /cluster/pay; install -m 640 /etc/passwd /cluster/pay/file
+ctdbctl share add pay /cluster/pay --write anna --write ben --with-files --hosts-allow 10.78.0.0/24
 """
 
 
@@ -47,6 +59,8 @@ def test_an_administrator_finds_out_why_a_user_cannot_write_to_a_folder():
             find_the_cause(browser)
             grant_after_a_dry_run(browser, bed)
             disable_and_enable(browser, bed)
+            change_the_lists(browser, bed)
+            change_the_groups(browser, bed)
 
 
 def find_the_cause(browser):
@@ -102,3 +116,45 @@ def disable_and_enable(browser, bed):
     submit(browser)
     see(browser, "#tasks", "is enabled")
     assert can_write(bed)
+
+
+def open_form(browser, name, subject, field):
+    dismiss_tasks(browser)
+    browser.click(f"[data-form={name}][data-subject={subject}]")
+    return browser.wait(f"[document.querySelector('#field-{field}').value]")[0]
+
+
+def change_the_lists(browser, bed):
+    def rights():
+        return [by_smb(bed, bed.addresses[0], "pay", user, "file") for user in ("anna", "ben", "erik")]
+
+    assert open_form(browser, "share-set", "pay", "write") == "anna, ben"
+    bed.ctl("share revoke pay ben")
+    submit(browser, write="anna, ben, erik")
+    see(browser, "#ask-result", "it was changed since you have read it")
+    browser.click("#ask-cancel")
+    assert open_form(browser, "share-set", "pay", "write") == "anna"
+    submit(browser, write="anna, erik")
+    see(browser, "#tasks", "for 'erik', changed 2 of 2")
+    assert rights() == ["rw", "-", "rw"]
+
+    open_form(browser, "share-set", "pay", "write")
+    submit(browser, write=" ", hosts_allow=" ")
+    see(browser, "#ask-preview", "all users may connect", "all addresses")
+    assert "erik" in bed.ctl("share list")
+    submit(browser)
+    see(browser, "#tasks", "all users may connect now")
+    assert rights() == ["-", "-", "-"] and "hosts allow" not in bed.ctl("dump")
+
+    dismiss_tasks(browser)
+    browser.click("[data-form=share-rename][data-subject=pay]")
+    submit(browser, name="wages")
+    see(browser, "#share-list", "wages")
+
+
+def change_the_groups(browser, bed):
+    bed.ctl("group add audit")
+    assert open_form(browser, "user-set", "anna", "group") == "hr"
+    submit(browser, group="@HR, @audit, users")
+    see(browser, "#tasks", "'anna' is changed")
+    assert sorted(bed.lab.shell("n0", "id -Gn anna").split()) == ["audit", "hr", "users"]

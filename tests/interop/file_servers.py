@@ -126,7 +126,7 @@ class Case:
                     stat.S_IMODE(file.status().st_mode) ^ self.chance.choice([stat.S_ISVTX, 0o020, 0o004])
                 )
             else:
-                list(tree_permissions.walk(file, change, writes=True))
+                list(tree_permissions.walk(file, change, tree_permissions.Mode.WRITE))
 
     def read(self, name):
         with opened(self.top / name) as file:
@@ -134,7 +134,7 @@ class Case:
 
     def try_file(self, name, file):
         for client in self.clients:
-            for right in Right:
+            for right in (Right.READ, Right.WRITE):
                 model = files.check(file, client.who, right, client.smb, str)
                 self.compare(right, name, client, model, client.uses(name, right))
 

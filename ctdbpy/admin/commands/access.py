@@ -31,6 +31,7 @@ class AccessRow(Answer):
         read: `yes`, `no` or `unknown`: whether the user can list the folder, or read the file.
         write: Whether the user can create a file in the folder, or change the file.
         read_cause: The setting that decides.
+        delete: Whether the user can delete the file, or a file that another user makes in the folder.
     """
 
     user: str
@@ -41,6 +42,8 @@ class AccessRow(Answer):
     write: str
     read_cause: str
     write_cause: str
+    delete: str = ""
+    delete_cause: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,7 +59,7 @@ class EffectiveAccess(Answer):
 def access(
     cluster: Cluster, *, share: str, user: str = "", path: str = "", client: str = "", recursive: bool = False
 ) -> EffectiveAccess:
-    """Show who can read and write in a share, by SMB and NFS, and which setting decides.
+    """Show who can read, write and delete in a share, by SMB and NFS, and which setting decides.
 
     Args:
         user: A user, a group as @GROUP, or '(guests)'. Default, or '': everybody.
@@ -90,6 +93,8 @@ def access(
             write=row.write.verdict.value,
             read_cause=valid_utf8(row.read.cause),
             write_cause=valid_utf8(row.write.cause),
+            delete=row.delete.verdict.value,
+            delete_cause=valid_utf8(row.delete.cause),
         )
         for row in found.rows
     ]

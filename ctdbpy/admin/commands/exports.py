@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
@@ -11,7 +12,7 @@ from ctdbpy.admin.commands.access import dry_run_of
 from ctdbpy.admin.commands.answers import Answer, Done
 from ctdbpy.admin.commands.definition import Role, command
 from ctdbpy.admin.commands.serving import find_serving_node, stale_warnings
-from ctdbpy.admin.nas import export_import
+from ctdbpy.admin.nas import actions, export_import
 from ctdbpy.admin.nas.change import (
     Changes,
     Current,
@@ -58,6 +59,7 @@ class NfsExport(Answer):
         manage_gids: The nodes look up a user's groups.
         snapshots: How many snapshots it keeps.
         v4_path: What NFSv4 clients mount, if an export is their root. Empty if this one lies outside that.
+        revision: It changes with each change of a managed export; see `--if-revision`.
     """
 
     path: str
@@ -77,6 +79,7 @@ class NfsExport(Answer):
     quota_bytes: int | None = None
     snapshots: str = ""
     v4_path: str | None = None
+    revision: int | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,6 +94,10 @@ class NfsExports(Answer):
 def list_(cluster: Cluster) -> NfsExports:
     """Show the NFS exports and their free space."""
     pnn, outage = find_serving_node(cluster.connection)
+    revisions = {}
+    with suppress(ClientError):  # The node may run an older release.
+        # They come first, so that none is newer than its row.
+        revisions = run_on_node(cluster.connection, pnn, actions.LIST_REVISIONS, kind=Export.KIND)
     state = run_on_node(cluster.connection, pnn, managed_exports.inspect, cached=bool(outage))
     mounted = [each["path"] for each in state["by_hand"] if each["is_mounted"]]
     usages = measure(cluster, pnn, mounted + [each["path"] for each in state["managed"]])
@@ -122,6 +129,7 @@ def list_(cluster: Cluster) -> NfsExports:
             quota_bytes=each.get("quota"),
             snapshots=each.get("snapshots", ""),
             v4_path=each.get("v4_path"),
+            revision=revisions.get(Export.key_for(each["path"])),
         )
         for each in state["managed"]
     ]
@@ -207,6 +215,7 @@ def set_(
     snapshots: str | None = None,
     unsafe_acls: bool | None = None,
     dry_run: bool = False,
+    if_revision: int | None = None,
 ) -> Done:
     """Change an export on all nodes, also for clients that have mounted it.
 
@@ -224,6 +233,7 @@ def set_(
         snapshots: How many to keep, as hourly=24,daily=7, or 'off'. Needs CephFS.
         unsafe_acls: It may get ACLs although this NFS server would give users too many rights with them.
         dry_run: Change nothing, and show who would gain and who would lose.
+        if_revision: Refuse if the export no longer has this revision, which its list shows with --json.
     """
     settings = _parse(
         clients=clients or None,
@@ -244,7 +254,9 @@ def set_(
     path = str(Path(path))
 
     def changed(current: Current) -> Export:
-        return replace(_find_managed(cluster, current, path), **settings)
+        old = _find_managed(cluster, current, path)
+        current.require_revision(old, if_revision)
+        return replace(old, **settings)
 
     outcome = change(cluster, lambda current: put(changed(current)), is_dry_run=dry_run)
     if dry_run:
@@ -302,10 +314,20 @@ def snapshot(cluster: Cluster, *, path: str) -> Done:
 
 
 @command("Exports", Role.ADMINISTER, confirm="the NFS clients of '{path}' will lose access; its files stay")
-def remove(cluster: Cluster, *, path: str) -> Done:
-    """Remove an export from all nodes. No file is deleted."""
+def remove(cluster: Cluster, *, path: str, if_revision: int | None = None) -> Done:
+    """Remove an export from all nodes. No file is deleted.
+
+    Args:
+        if_revision: Refuse if the export no longer has this revision, which its list shows with --json.
+    """
     path = str(Path(path))
-    outcome = change(cluster, lambda current: drop(_find_managed(cluster, current, path)))
+
+    def edit(current: Current) -> Changes:
+        old = _find_managed(cluster, current, path)
+        current.require_revision(old, if_revision)
+        return drop(old)
+
+    outcome = change(cluster, edit)
     outcome.warnings += tree.after_removal(outcome.before.values(Export), path)
     return Done(f"{path!r} is no longer exported; its files stay", warning=outcome.warning)
 

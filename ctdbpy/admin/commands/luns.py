@@ -9,7 +9,7 @@ from typing import Final
 from ctdbpy.admin.commands.answers import Answer, Done
 from ctdbpy.admin.commands.definition import Role, command
 from ctdbpy.admin.commands.targets import nodes_of
-from ctdbpy.admin.nas.change import Changes, Current, change, drop, put, run_here
+from ctdbpy.admin.nas.change import Changes, Current, Outcome, change, drop, put, run_here
 from ctdbpy.client.addresses import addresses_of, parse_address
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.config.parsing.quantities import parse_quantity
@@ -19,12 +19,16 @@ from ctdbpy.errors import InvalidArgument, NotFound
 from ctdbpy.services.facts.directories import normalize
 from ctdbpy.services.facts.portals import ANY_IPV4
 from ctdbpy.services.nas import inspection
-from ctdbpy.services.nas.entries import ISCSI, Lun, Target
+from ctdbpy.services.nas.entries import ISCSI, Lun, Target, select
 from ctdbpy.services.nas.kinds.target.model import BLOCK_BYTES
 
 _RESERVATIONS: Final = (
     "the target admits several initiators, and a failover loses their persistent reservations"
 )
+
+
+class _FileExists(Exception):
+    """The size of `lun add` does not count, and must not be stored."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,6 +39,7 @@ class IscsiLun(Answer):
         address: The address at which initiators log in. 0.0.0.0 stands for all of a single server.
         is_managed: False if it is declared in iscsi.yaml. Such a LUN is never changed or removed.
         size_bytes: The size that a managed LUN was given.
+        revision: It changes with each change of a managed target; see `--if-revision`.
     """
 
     target: str
@@ -45,6 +50,7 @@ class IscsiLun(Answer):
     is_read_only: bool
     is_managed: bool
     size_bytes: int | None = None
+    revision: int | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,6 +73,7 @@ def list_(cluster: Cluster) -> IscsiLuns:
             e["is_read_only"],
             e["is_managed"],
             e.get("size_bytes"),
+            e.get("revision"),
         )
         for e in run_here(cluster, inspection.list_luns)
     ]
@@ -89,6 +96,7 @@ def add(
     user: str = "",
     password_file: str = "",
     reservations_lost: bool = False,
+    all_luns: bool = False,
 ) -> Done:
     """Serve a file as a disk by iSCSI. The first LUN enables 70.iscsi.
 
@@ -106,6 +114,8 @@ def add(
         user: The CHAP user of a new target.
         password_file: The file with that user's password, at the same path on all nodes.
         reservations_lost: Confirm for several initiators that a failover loses persistent reservations.
+        all_luns: Confirm that the initiators also get the other LUNs of the target, and its other initiators
+            this LUN. To keep disks apart, give each host a target of its own.
     """
     lun = Lun(0, normalize(file), _parse_size(size or "0"), read_only, write_cache, sparse)
     is_shared = False
@@ -129,6 +139,12 @@ def add(
         )
         if same := [each for each in old.luns if lun.number == each.number or lun.file == each.file]:
             raise InvalidArgument(f"cannot add this LUN: {old} has {same[0].file!r} as LUN {same[0].number}")
+        if old.luns and initiator and set(initiator) != set(old.initiators) and not all_luns:
+            raise InvalidArgument(
+                f"cannot add this LUN only for {', '.join(initiator)}: each initiator gets all LUNs of "
+                f"{old}, which has {len(old.luns)} for {', '.join(old.initiators)}; use another target, or "
+                "give --all-luns"
+            )
         initiators = list(dict.fromkeys([*old.initiators, *initiator]))
         is_shared = admits_several(initiators)
         if is_shared and not (reservations_lost or old.reservations):
@@ -144,7 +160,16 @@ def add(
             )
         )
 
-    outcome = change(cluster, edit, scripts=[ISCSI])
+    def review(planned: Outcome) -> None:
+        if lun.size and not any(step["path"] == lun.file for step in planned.steps.get(asked.key, ())):
+            raise _FileExists
+
+    try:
+        outcome = change(cluster, edit, scripts=[ISCSI], review=review)
+    except _FileExists:
+        lun = replace(lun, size=0)
+        outcome = change(cluster, edit, scripts=[ISCSI])
+        outcome.notes.append("the file exists, and keeps its size")
     outcome.require_success(f"cannot serve {lun.file!r}")
     outcome.warnings += [_RESERVATIONS] * is_shared
     return Done(outcome.describe(f"{lun.file!r} is LUN {lun.number} of {target!r}"), warning=outcome.warning)
@@ -156,17 +181,18 @@ def add(
     confirm="LUN {number} of '{target}' grows, and can never shrink again; all sessions at its "
     "address log in again, and lose their reservations",
 )
-def grow(cluster: Cluster, *, target: str, number: int, size: str) -> Done:
+def grow(cluster: Cluster, *, target: str, number: int, size: str, if_revision: int | None = None) -> Done:
     """Make a LUN larger. Its data stays.
 
     Args:
         size: The new size of the whole LUN, as 200G.
+        if_revision: Refuse if the target no longer has this revision, which its list shows with --json.
     """
     if size.lstrip().startswith("+") or not (size_bytes := _parse_size(size)):
         raise InvalidArgument(f"cannot use the size {size!r}: give that of the whole LUN")
 
     def edit(current: Current) -> Changes:
-        return put(_find_managed(current, target, number).with_size(number, size_bytes))
+        return put(_find_managed(current, target, number, if_revision).with_size(number, size_bytes))
 
     outcome = change(cluster, edit)
     outcome.require_success(f"cannot grow LUN {number} of {target!r}")
@@ -180,17 +206,54 @@ def grow(cluster: Cluster, *, target: str, number: int, size: str) -> Done:
     confirm="LUN {number} of '{target}' is taken from its initiators, and all sessions at its address log in "
     "again; its file stays",
 )
-def remove(cluster: Cluster, *, target: str, number: int) -> Done:
-    """Remove a LUN from all nodes, and its target with the last one. No file is deleted."""
+def remove(cluster: Cluster, *, target: str, number: int, if_revision: int | None = None) -> Done:
+    """Remove a LUN from all nodes, and its target with the last one. No file is deleted.
+
+    Args:
+        if_revision: Refuse if the target no longer has this revision, which its list shows with --json.
+    """
 
     def edit(current: Current) -> Changes:
-        old = _find_managed(current, target, number)
+        old = _find_managed(current, target, number, if_revision)
         luns = [each for each in old.luns if each.number != number]
         return put(replace(old, luns=luns)) if luns else drop(old)
 
     outcome = change(cluster, edit)
     outcome.require_success(f"cannot remove LUN {number} of {target!r}")
+    left = select(Target, outcome.changes).get(Target.key_for(target))
+    if left and len(left.initiators) > 1:
+        names = ", ".join(left.initiators)
+        outcome.warnings.append(f"{names} keep its other LUNs; 'ctdbctl lun revoke' takes an initiator out")
     return Done(f"LUN {number} of {target!r} is removed; its file stays", warning=outcome.warning)
+
+
+@command(
+    "Luns",
+    Role.ADMINISTER,
+    confirm="'{initiator}' loses all LUNs of '{target}', and all sessions at its address log in again",
+)
+def revoke(cluster: Cluster, *, target: str, initiator: str, if_revision: int | None = None) -> Done:
+    """Take an initiator out of a target.
+
+    Args:
+        initiator: As 'lun list' shows it.
+        if_revision: Refuse if the target no longer has this revision, which its list shows with --json.
+    """
+
+    def edit(current: Current) -> Changes:
+        old = current.document.get(Target, target)
+        if old is None or initiator not in old.initiators:
+            raise NotFound(
+                f"cannot find {initiator!r} in a managed target {target!r}; see 'ctdbctl lun list'"
+            )
+        current.require_revision(old, if_revision)
+        if old.initiators == [initiator]:
+            raise InvalidArgument(f"cannot take the last initiator out of {old}; remove its LUNs instead")
+        return put(replace(old, initiators=[each for each in old.initiators if each != initiator]))
+
+    outcome = change(cluster, edit)
+    outcome.require_success(f"cannot change {target!r}")
+    return Done(f"{initiator!r} is taken out of {target!r}", warning=outcome.warning)
 
 
 def _default_address(cluster: Cluster, target: Target) -> str:
@@ -204,12 +267,13 @@ def _default_address(cluster: Cluster, target: Target) -> str:
     return ANY_IPV4
 
 
-def _find_managed(current: Current, target: str, number: int) -> Target:
+def _find_managed(current: Current, target: str, number: int, if_revision: int | None) -> Target:
     found = current.document.get(Target, target)
     if found is None or all(each.number != number for each in found.luns):
         raise NotFound(
             f"cannot find LUN {number} of {target!r} among those of ctdbctl; see 'ctdbctl lun list'"
         )
+    current.require_revision(found, if_revision)
     return found
 
 

@@ -12,10 +12,11 @@ from ctdbpy.admin.commands.access import describe_dry_run
 from ctdbpy.admin.commands.answers import Answer, Done
 from ctdbpy.admin.commands.definition import Role, command
 from ctdbpy.admin.commands.serving import find_serving_node, stale_warnings
-from ctdbpy.admin.nas import actions
+from ctdbpy.admin.nas import actions, share_rename, walks
 from ctdbpy.admin.nas.change import (
     Changes,
     Current,
+    Outcome,
     change,
     describe_left_out,
     drop,
@@ -25,14 +26,16 @@ from ctdbpy.admin.nas.change import (
     watch,
 )
 from ctdbpy.admin.nas.change import read as read_current
-from ctdbpy.admin.nas.grants import ShareChange
+from ctdbpy.admin.nas.share_change import ShareChange
 from ctdbpy.admin.nas.usage import Usage, measure, parse_quota
 from ctdbpy.client.nodes import Cluster, absent, active
 from ctdbpy.errors import ClientError, InvalidArgument, NotFound
+from ctdbpy.services.access.model.clients import why_no_hosts
 from ctdbpy.services.access.model.user_lists import has_name
 from ctdbpy.services.facts.directories import normalize
 from ctdbpy.services.facts.file_ids import ALGORITHMS, PARAMETER
 from ctdbpy.services.facts.locations import direct_module
+from ctdbpy.services.nas.core.directories import KEPT
 from ctdbpy.services.nas.document import Document
 from ctdbpy.services.nas.entries import (
     SAMBA,
@@ -44,9 +47,9 @@ from ctdbpy.services.nas.entries import (
     Share,
 )
 from ctdbpy.services.nas.kinds.share import lists
-from ctdbpy.services.nas.kinds.share.model import HOMES, inherit_options, option_name
+from ctdbpy.services.nas.kinds.share.model import DEFAULT, HOMES, inherit_options, option_name
 from ctdbpy.services.runtime.node_actions import require_all, run_on_node, run_on_nodes
-from ctdbpy.services.smb.smb_conf import SYNCED_WRITES
+from ctdbpy.services.smb.smb_conf import SYNCED_WRITES, split_list
 from ctdbpy.services.storage import snapshot_schedule
 from ctdbpy.services.storage.acls import Access
 
@@ -80,6 +83,11 @@ class SmbShare(Answer):
         admits_all: Users who are in none of its lists may connect.
         writes_through: smbd acknowledges a write only when the file system has stored it.
         is_durable: Its durable handles can keep locks, and it has no persistent ones.
+        revision: Of a managed share. It changes with each change of the share; see `--if-revision`.
+        stored_allow: What `share set --allow` would replace. `allow` can have further names.
+        stored_read: The same for `--read`.
+        stored_write: The same for `--write`.
+        group: The group that was named for its directory.
     """
 
     share: str
@@ -111,6 +119,11 @@ class SmbShare(Answer):
     admits_all: bool = False
     writes_through: bool = False
     is_durable: bool = False
+    revision: int | None = None
+    stored_allow: tuple[str, ...] = ()
+    stored_read: tuple[str, ...] = ()
+    stored_write: tuple[str, ...] = ()
+    group: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -163,6 +176,7 @@ def list_(cluster: Cluster) -> SmbShares:
         wanted = document.get(Share, each["share"]) or Share(each["share"], each["path"])
         access = _describe_access(each, permissions.get(each["share"].lower()))
         is_read_only = access == "ro"
+        stored_hosts = (wanted.options or {}).get("hosts allow", "").replace(DEFAULT, "")
         purposes = ("homes", "macos", "time_machine", "audit")
         rows.append(
             SmbShare(
@@ -174,7 +188,7 @@ def list_(cluster: Cluster) -> SmbShares:
                 admits_all=not each["allow"],
                 deny=tuple(each.get("invalid_users", ())),
                 is_browseable=each["is_browseable"],
-                allow=tuple(wanted.allow if wanted.valid_users == each["allow"] else each["allow"]),
+                allow=tuple(wanted.allow if set(wanted.valid_users) == set(each["allow"]) else each["allow"]),
                 is_continuous=each["is_continuous"],
                 is_durable=each.get("is_durable", False) and not each["is_continuous"],
                 writes_through=each.get("writes_through", False),
@@ -185,7 +199,7 @@ def list_(cluster: Cluster) -> SmbShares:
                 is_checked=each.get("is_checked", True),
                 modules=tuple(each.get("modules", ())),
                 problem=usage.problem(is_read_only=is_read_only) or each["problem"],
-                read=tuple(wanted.read or each.get("read_list", ())),
+                read=tuple(dict.fromkeys([*wanted.read, *each.get("read_list", ())])),
                 write=tuple(wanted.write if wanted.grantees else each.get("write_list", ())),
                 has_acls=bool(wanted.acls),
                 purposes=tuple(name.replace("_", " ") for name in purposes if getattr(wanted, name)),
@@ -193,7 +207,12 @@ def list_(cluster: Cluster) -> SmbShares:
                 snapshots=wanted.snapshots,
                 client=each.get("client", ""),
                 admits_guests=each.get("admits_guests", False),
-                hosts_allow=tuple(each.get("hosts_allow", ())),
+                hosts_allow=tuple(split_list(stored_hosts) or each.get("hosts_allow", ())),
+                revision=document.revision_of(wanted.key),
+                stored_allow=tuple(wanted.allow),
+                stored_read=tuple(wanted.read),
+                stored_write=tuple(wanted.write),
+                group=wanted.group,
                 network_path=rf"\\{each['server']}\{each['share']}" if "server" in each else "",
             )
         )
@@ -229,6 +248,7 @@ def add(
     ceph_fs: str = "",
     guest: bool = False,
     hosts_allow: tuple[str, ...] = (),
+    with_files: bool = False,
 ) -> Done:
     """Share a directory by SMB on all nodes.
 
@@ -263,6 +283,7 @@ def add(
         ceph_fs: With --module ceph, the file system. Default: that of [global], or Ceph's default one.
         guest: Clients without a password may read, and write unless it is read-only.
         hosts_allow: An address or a network, as 192.0.2.0/24. Other clients may not connect.
+        with_files: If the directory has files, also grant them to the names of --read and --write.
     """
     if write_through and no_write_through:
         raise InvalidArgument(f"cannot add {share!r}: give --write-through or --no-write-through, not both")
@@ -298,21 +319,14 @@ def add(
     if guest and homes:
         raise InvalidArgument(f"cannot add {share!r}: guests have no home")
 
-    def edit(current: Current) -> Changes:
+    def create(current: Current) -> Share:
         if current.document.find(new) or (new.identity != HOMES and current.is_made_by_hand(share)):
             raise InvalidArgument(f"cannot add {share!r}: a share with this name exists")
-        return put(new)
+        return new
 
-    outcome = change(cluster, edit, scripts=[SAMBA], with_shares=True)
-    outcome.require_success(f"cannot add {share!r}")
-    if guest:
-        try:
-            opened = ShareChange(cluster, share).set_settings(
-                lambda now: now.managed_share(share), guest=True
-            )
-        except InvalidArgument as error:
-            raise ClientError(f"{share!r} is added, but not for guests: {error}") from None
-        outcome.warnings += opened.warnings
+    outcome = ShareChange(cluster, share, with_files=with_files).add(create, guest=guest)
+    if with_files or any(each.startswith(KEPT) for each in outcome.directory_notes):
+        _name_audience(cluster, share, outcome)
     return Done(
         outcome.describe(f"{new.path!r}{' of CephFS' * bool(client)} is shared as {share!r}"),
         warning=outcome.warning,
@@ -348,6 +362,8 @@ def set_(
     hosts_allow: tuple[str, ...] = (),
     path: str | None = None,
     dry_run: bool = False,
+    with_files: bool = False,
+    if_revision: int | None = None,
 ) -> Done:
     """Change a share on all nodes. A client that loses a right to connect or to write is disconnected.
 
@@ -378,7 +394,11 @@ def set_(
         hosts_allow: An address or a network that may connect, or ALL. Replaces the list.
         path: Another directory. Copy the files there first. All clients are disconnected.
         dry_run: Change nothing, and show who would gain and who would lose.
+        with_files: Also grant and revoke the files, for the names that --read and --write add or drop.
+        if_revision: Refuse if the share no longer has this revision, which its list shows with --json.
     """
+    if dry_run and with_files:
+        raise InvalidArgument("cannot preview --with-files; use 'share grant --dry-run' for each name")
 
     def names(items: tuple[str, ...], is_emptied: bool, options: str) -> list[str] | None:
         if items and is_emptied:
@@ -413,6 +433,8 @@ def set_(
 
     def update(current: Current) -> Share:
         old = current.managed_share(share)
+        if settings.get("path", old.path) != old.path:
+            walks.require_finished(cluster, old.name)
         if unknown := removed.difference(old.options or ()):
             raise NotFound(f"cannot find the option {min(unknown)!r} of {old}; see 'ctdbctl dump'")
         new = inherit_options(replace(old, **settings), old, sets_readers=bool(read))
@@ -430,11 +452,12 @@ def set_(
             dropped.update(SYNCED_WRITES)  # An adopted share has them as options.
         return replace(new, options={n: text for n, text in new.options.items() if n not in dropped} | added)
 
-    request = ShareChange(cluster, share, dry_run)
+    request = ShareChange(cluster, share, dry_run, if_revision, with_files)
     outcome = request.set_settings(update, guest=guest)
     if dry_run:
         return describe_dry_run(outcome, request.preview)
     old = Current(outcome.before).managed_share(share)
+    keeps_files = any(each.startswith(KEPT) for each in outcome.directory_notes)
     if old.snapshots and settings.get("snapshots") == "":
         outcome.notes.append(f"its snapshots stay in '{old.path}/{snapshot_schedule.DIRECTORY}'")
     new = replace(old, **settings)
@@ -442,6 +465,10 @@ def set_(
         outcome.notes.append(f"its 'write list' is removed, which had {writers}")
     if new.valid_users and (gone := [each for each in old.valid_users if each not in new.valid_users]):
         outcome.notes.append(f"no longer in its lists: {', '.join(gone)}")
+        if keeps_files and not with_files:
+            outcome.notes.append(
+                "'ctdbctl share revoke' also takes a name out of the permissions of the files"
+            )
     if (old.read or old.write) and not new.valid_users:
         outcome.notes.append("all users may connect now, and the permissions of its files decide")
     return Done(outcome.describe(f"{old.name!r} is changed for new connections"), warning=outcome.warning)
@@ -483,20 +510,26 @@ def grant(
     include_closed: bool = False,
     include_others: bool = False,
     dry_run: bool = False,
+    if_revision: int | None = None,
 ) -> Done:
     """Let a user or a group write to a share and to the files that it has. All others keep their access.
 
-    Folders that are closed to some users of the share stay closed. After an interruption, repeat the command.
+    Folders that are closed to some users of the share stay closed. The lists change first. The nodes then
+    change the files, also if the command is interrupted.
 
     Args:
         account: A user, or a group as @GROUP.
-        read_only: Only let them read.
+        read_only: Only let them read. For a writer, this gives no new right anywhere.
         include_closed: Also let them into the closed folders and files.
-        include_others: Go on even if other users would gain or lose, as when they work as this account.
+        include_others: Go on even if other users, or those of a second share, would gain or lose.
         dry_run: Change nothing, and show who would gain and who would lose.
+        if_revision: Refuse if the share no longer has this revision, which its list shows with --json.
     """
-    request = ShareChange(cluster, share, dry_run, include_closed, include_others)
-    outcome = request.set_access(account, Access.READ if read_only else Access.MODIFY)
+    request = ShareChange(cluster, share, dry_run, if_revision)
+    access = Access.READ if read_only else Access.MODIFY
+    outcome = request.set_access(
+        account, access, includes_closed=include_closed, includes_others=include_others
+    )
     if dry_run:
         return describe_dry_run(outcome, request.preview)
     outcome.notes.append(request.preview.audience)
@@ -509,19 +542,27 @@ def grant(
 
 @command("Shares", Role.ADMINISTER)
 def revoke(
-    cluster: Cluster, *, share: str, account: str, include_others: bool = False, dry_run: bool = False
+    cluster: Cluster,
+    *,
+    share: str,
+    account: str,
+    include_others: bool = False,
+    dry_run: bool = False,
+    if_revision: int | None = None,
 ) -> Done:
     """Take a user or a group out of a share's lists, and out of the permissions of its files.
 
-    Clients that lose a right are disconnected. After an interruption, repeat the command.
+    Clients that lose a right are disconnected. The lists change first. The nodes then change the files, also
+    if the command is interrupted.
 
     Args:
         account: A user, or a group as @GROUP. For one that was removed, give its id.
-        include_others: Go on even if other users would gain or lose, as when they work as this account.
+        include_others: Go on even if other users, or those of a second share, would gain or lose.
         dry_run: Change nothing, and show who would gain and who would lose.
+        if_revision: Refuse if the share no longer has this revision, which its list shows with --json.
     """
-    request = ShareChange(cluster, share, dry_run, includes_others=include_others)
-    outcome = request.set_access(account, None)
+    request = ShareChange(cluster, share, dry_run, if_revision)
+    outcome = request.set_access(account, None, includes_others=include_others)
     if dry_run:
         return describe_dry_run(outcome, request.preview)
     text = f"'{account}' is taken out of {share!r}"
@@ -531,17 +572,44 @@ def revoke(
 
 
 @command("Shares", Role.ADMINISTER, confirm="the clients of '{share}' will be disconnected; its files stay")
-def remove(cluster: Cluster, *, share: str) -> Done:
-    """Remove a share from all nodes, and disconnect its clients. No file is deleted."""
+def remove(cluster: Cluster, *, share: str, if_revision: int | None = None) -> Done:
+    """Remove a share from all nodes, and disconnect its clients. No file is deleted.
+
+    Args:
+        if_revision: Refuse if the share no longer has this revision, which its list shows with --json.
+    """
 
     def edit(current: Current) -> Changes:
+        current.require_revision(current.managed_share(share), if_revision)
         continuous = current.document.get(Continuous, share)
         return drop(current.managed_share(share), *filter(None, [continuous]))
 
-    outcome = change(cluster, edit, with_shares=True)
+    def review(planned: Outcome) -> None:
+        if unfinished := walks.describe_unfinished(cluster, share):
+            planned.warnings.append(f"{unfinished}, and may end unfinished")
+
+    outcome = change(cluster, edit, with_shares=True, review=review)
     old = Current(outcome.before).managed_share(share)
     kept = " and ".join(["files", *["snapshots"] * bool(old.snapshots), *["quota"] * bool(old.quota)])
     return Done(f"{old.name!r} is removed; its {kept} stay in {old.path!r}", warning=outcome.warning)
+
+
+@command(
+    "Shares",
+    Role.ADMINISTER,
+    confirm="the clients of '{share}' will be disconnected, and need the name '{name}'",
+)
+def rename(cluster: Cluster, *, share: str, name: str, if_revision: int | None = None) -> Done:
+    """Give a share another name. Its lists, options, permissions and files stay as they are.
+
+    After an interruption, the share may have both names. Repeat the command then.
+
+    Args:
+        name: The new name.
+        if_revision: Refuse if the share no longer has this revision, which its list shows with --json.
+    """
+    outcome = share_rename.rename(cluster, share, name, if_revision)
+    return Done(f"{share!r} is called {name!r} now", warning=outcome.warning)
 
 
 @command("Shares", Role.OPERATE)
@@ -692,12 +760,26 @@ def undo_setup(cluster: Cluster) -> Done:
     return Done(text, warning=outcome.warning)
 
 
+def _name_audience(cluster: Cluster, share: str, outcome: Outcome) -> None:
+    """Say who gets the files that a new share's directory has already."""
+    try:
+        audience, warnings = run_here(cluster, actions.REVIEW_REACH, share=share)
+    except ClientError as error:
+        outcome.warnings.append(f"it is not known who has access, see 'ctdbctl share access': {error}")
+        return
+    outcome.notes.append(audience)
+    outcome.warnings[:0] = warnings
+
+
 def _describe_access(entry: share_list.ShareEntry, has_writers: bool | None) -> str:
     """has_writers: by the share's own permissions; None if these limit nobody."""
     refused = entry.get("invalid_users", ())
     writers = [each for each in entry.get("write_list", ()) if not has_name(refused, each)]
     if has_writers is False or (entry["is_read_only"] and not writers):
         return "ro"
+    readers = [each for each in entry.get("read_list", ()) if not has_name(writers, each)]
+    if entry["allow"] and all(has_name(readers, each) for each in entry["allow"]):
+        return "ro by its lists"
     text = f"rw only for {', '.join(writers)}" if entry["is_read_only"] else "rw"
     return f"{text}, by share permissions" if has_writers else text
 
@@ -718,6 +800,9 @@ def _last_usage(entry: share_list.ShareEntry) -> Usage:
 def _parse_options(texts: tuple[str, ...], hosts_allow: tuple[str, ...]) -> dict[str, str]:
     if not all(each.strip(" ,") for each in hosts_allow):
         raise InvalidArgument("cannot use an empty --hosts-allow, which would admit all clients; give ALL")
+    for each in split_list(" ".join(hosts_allow)):
+        if reason := why_no_hosts(each):
+            raise InvalidArgument(f"cannot allow the hosts {each!r}: {reason}")
     texts += (f"hosts allow={' '.join(hosts_allow)}",) * bool(hosts_allow)
     if wrong := [each for each in texts if "=" not in each]:
         raise InvalidArgument(f"cannot use the option {wrong[0]!r}: give NAME=VALUE")

@@ -31,6 +31,7 @@ from ctdbpy.services.nas.document import Document
 from ctdbpy.services.nas.entries import SAMBA, Account, Export, SambaSetup, Share, select
 from ctdbpy.services.nas.kinds.account.model import USERS, Group, User
 from ctdbpy.services.nas.kinds.share import lists
+from ctdbpy.services.nas.kinds.share.model import HOMES, canonical
 from ctdbpy.services.runtime.node_actions import run_on_node
 from ctdbpy.services.smb import passwords
 
@@ -46,6 +47,7 @@ class LocalUser(Answer):
         can_log_in: The user has an SMB password, and is not disabled.
         is_managed: False for an SMB user whose accounts were made by hand. Only the name is known then.
         is_disabled: By 'user disable', or with Samba's own tools.
+        revision: It changes with each change of a managed user; see `--if-revision`.
     """
 
     user: str
@@ -55,6 +57,7 @@ class LocalUser(Answer):
     can_log_in: bool
     is_managed: bool
     is_disabled: bool = False
+    revision: int | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,9 +92,8 @@ def list_(cluster: Cluster) -> LocalUsers:
         is_enabled = logins.pop(user.identity, None)
         is_disabled = bool(user.disabled) if is_enabled is None else not is_enabled
         groups = (user.group, *user.groups)
-        rows.append(
-            LocalUser(user.name, user.id, user.description, groups, bool(is_enabled), True, is_disabled)
-        )
+        row = LocalUser(user.name, user.id, user.description, groups, bool(is_enabled), True, is_disabled)
+        rows.append(replace(row, revision=document.revision_of(user.key)))
     for name, is_enabled in logins.items():
         rows.append(LocalUser(name, None, "", (), is_enabled, False, not is_enabled))
     return LocalUsers(tuple(sorted(rows, key=lambda each: each.user.lower())))
@@ -119,6 +121,7 @@ def add(
     new.check()
     if password is not None:
         passwords.require_valid(password)
+        _require_passwords(cluster)
 
     def edit(current: Current) -> Changes:
         _require_new(current.document, new)
@@ -133,6 +136,11 @@ def add(
             raise ClientError(
                 f"{new} is added, but has no password; see 'ctdbctl user password': {error}"
             ) from None
+    share = outcome.before.get(Share, user)
+    if share and HOMES in map(canonical, read(cluster, with_shares=True).sections):
+        outcome.warnings.append(
+            f"[homes] hides {share} from a user with its name; see 'ctdbctl share rename'"
+        )
     return Done(outcome.describe(_added(outcome.changes, new.key)), warning=outcome.warning)
 
 
@@ -145,6 +153,7 @@ def set_(
     remove_group: tuple[str, ...] = (),
     description: str | None = None,
     dry_run: bool = False,
+    if_revision: int | None = None,
 ) -> Done:
     """Change a user on all nodes.
 
@@ -153,32 +162,44 @@ def set_(
         remove_group: A group to leave. That ends the user's SMB connections.
         description: The full name, for example.
         dry_run: Change nothing, and show who would gain and who would lose.
+        if_revision: Refuse if the user no longer has this revision, which its list shows with --json.
     """
     if not (add_group or remove_group) and description is None:
         raise InvalidArgument(f"cannot change {User(user)}: no setting is given")
 
     def edit(current: Current) -> Changes:
         old = _find(current.document, User(user))
+        current.require_revision(old, if_revision)
         joined, left = (_group_names(current.document, each) for each in (add_group, remove_group))
+        if both := joined & left:
+            raise InvalidArgument(f"cannot change {old}: the group {min(both)!r} is to be joined and left")
         if old.group in left:
             raise InvalidArgument(f"cannot take {old} out of {old.group!r}: it is the primary group")
         text = old.description if description is None else description.strip()
-        return put(replace(old, groups=sorted({*old.groups, *joined} - left), description=text))
+        return put(replace(old, groups=sorted({*old.groups, *joined} - left - {old.group}), description=text))
 
     outcome = _change_accounts(cluster, edit, is_dry_run=dry_run)
     if dry_run:
         return dry_run_of(cluster, outcome)
     outcome.require_success(f"cannot change {User(user)}")
     note = "; new groups count from the next login" * bool(add_group)
+    if remove_group and (shares := _naming(outcome.before, User(user))):
+        names = ", ".join(repr(each.name) for each in shares)
+        outcome.warnings.append(f"the user's own grants stay, on {names}; 'ctdbctl share revoke' ends them")
     return Done(f"{User(user)} is changed{note}", warning=outcome.warning)
 
 
 @command("Users", Role.ADMINISTER, secrets=("password",))
-def set_password(cluster: Cluster, *, user: str, password: str) -> Done:
-    """Set a user's SMB password for all nodes. Sessions that exist go on."""
+def set_password(cluster: Cluster, *, user: str, password: str, if_revision: int | None = None) -> Done:
+    """Set a user's SMB password for all nodes. Sessions that exist go on.
+
+    Args:
+        if_revision: Refuse if the user no longer has this revision, which its list shows with --json.
+    """
     passwords.require_valid(password)
     require_ready(cluster)
     found = _find(document := read(cluster).document, User(user))
+    Current(document).require_revision(found, if_revision)
     if not document.is_on(SambaSetup()):
         change(cluster, lambda _current: {}, scripts=[SAMBA]).require_success("cannot set up Samba")
     run_here(cluster, actions.SET_PASSWORD, name=user, password=password)
@@ -214,16 +235,18 @@ def disable(cluster: Cluster, *, user: str, dry_run: bool = False) -> Done:
 
 
 @command("Users", Role.ADMINISTER)
-def enable(cluster: Cluster, *, user: str, dry_run: bool = False) -> Done:
+def enable(cluster: Cluster, *, user: str, dry_run: bool = False, if_revision: int | None = None) -> Done:
     """Let a disabled user log in again, with the same password and rights.
 
     Args:
         dry_run: Change nothing, and show who would gain and who would lose.
+        if_revision: Refuse if the user no longer has this revision, which its list shows with --json.
     """
     if dry_run:
         return dry_run_of(cluster, _set_disabled(cluster, user, is_disabled=False, is_dry_run=True))
     document, logins = _read_accounts(cluster)
     found = _find(document, User(user))
+    Current(document).require_revision(found, if_revision)
     if found.disabled is False and logins.get(found.identity) is False:
         # The user was disabled by hand since. The nodes enable a user only when the entry changes.
         _set_disabled(cluster, user, is_disabled=True)
@@ -236,13 +259,14 @@ def enable(cluster: Cluster, *, user: str, dry_run: bool = False) -> Done:
 @command(
     "Users", Role.ADMINISTER, confirm="'{user}' will be disconnected, and can no longer log in; files stay"
 )
-def remove(cluster: Cluster, *, user: str, dry_run: bool = False) -> Done:
+def remove(cluster: Cluster, *, user: str, dry_run: bool = False, if_revision: int | None = None) -> Done:
     """Remove a user from all nodes and from the lists of shares, and end the user's SMB connections.
 
     Args:
         dry_run: Change nothing, and show who would gain and who would lose.
+        if_revision: Refuse if the user no longer has this revision, which its list shows with --json.
     """
-    return _remove(cluster, User(user), is_dry_run=dry_run)
+    return _remove(cluster, User(user), is_dry_run=dry_run, if_revision=if_revision)
 
 
 @command("Groups", Role.VIEW, method="List")
@@ -294,32 +318,33 @@ def _set_disabled(cluster: Cluster, name: str, *, is_disabled: bool, is_dry_run:
     def edit(current: Current) -> Changes:
         return put(replace(_find(current.document, User(name)), disabled=is_disabled))
 
+    _require_passwords(cluster)
     outcome = change(cluster, edit, is_dry_run=is_dry_run)
     outcome.require_success(f"cannot change {User(name)} on all nodes, see 'ctdbctl user list'")
     return outcome
 
 
-def _remove(cluster: Cluster, asked: User | Group, *, is_dry_run: bool) -> Done:
-    def naming(document: Document) -> list[Share]:
-        return [each for each in document.values(Share) if lists.of(each, {}).grants(asked.list_entry)]
-
+def _remove(
+    cluster: Cluster, asked: User | Group, *, is_dry_run: bool, if_revision: int | None = None
+) -> Done:
     def edit(current: Current) -> Changes:
         document = current.document
         old = _find(document, asked)
+        current.require_revision(old, if_revision)
         members = [e for e in document.values(User) if old.key in map(Group.key_for, e.groups)]
         return (
             drop(old)
             | put(*(replace(each, groups=sorted({*each.groups} - {old.name})) for each in members))
             | put(
                 *(
-                    lists.without(each, old.list_entry, current.defaults, is_removed=True)
-                    for each in naming(document)
+                    lists.without(each, old.list_entry, current.defaults, is_shut_out=True)
+                    for each in _naming(document, asked)
                 )
             )
         )
 
-    require_ready(cluster)
-    keys = [share.key for share in naming(read(cluster).document)]
+    _require_passwords(cluster)
+    keys = [share.key for share in _naming(read(cluster).document, asked)]
     outcome = _change_accounts(cluster, edit, shares=keys, is_dry_run=is_dry_run)
     if is_dry_run:
         return dry_run_of(cluster, outcome)
@@ -332,6 +357,10 @@ def _remove(cluster: Cluster, asked: User | Group, *, is_dry_run: bool) -> Done:
         )
     note = "; hosts that had the account before its adoption keep it" * old.adopted
     return Done(f"{old} is removed; its files keep the id {old.id}{note}", warning=outcome.warning)
+
+
+def _naming(document: Document, account: User | Group) -> list[Share]:
+    return [each for each in document.values(Share) if lists.of(each, {}).grants(account.list_entry)]
 
 
 def _change_accounts(
@@ -361,6 +390,12 @@ def _change_accounts(
     return outcome
 
 
+def _require_passwords(cluster: Cluster) -> None:
+    """Refuse a change that Samba could not follow, as while the server of its `passdb backend` is away."""
+    require_ready(cluster)
+    run_here(cluster, actions.LIST_ACCOUNTS)
+
+
 def _read_accounts(cluster: Cluster) -> tuple[Document, dict[str, bool]]:
     pnn, outage = find_serving_node(cluster.connection)
     if outage:
@@ -377,7 +412,7 @@ def _find(document: Document, asked: _A) -> _A:
 
 def _group_names(document: Document, names: tuple[str, ...]) -> set[str]:
     asked = (each.removeprefix("@") for each in names)
-    return {name if name == USERS else _find(document, Group(name)).name for name in asked}
+    return {USERS if name.lower() == USERS else _find(document, Group(name)).name for name in asked}
 
 
 def _require_new(document: Document, account: User | Group) -> None:

@@ -476,8 +476,8 @@ def _check_node_warnings(snapshot: Snapshot) -> Iterator[Finding]:
             reporters=pnns,
             is_partial=True,
         )
-        if condition.code == codes.FAILBACK_WAITS:
-            yield found  # A note. Scripts that wait for OK before they drain the next node have to go on.
+        if condition.code in codes.NOTES:
+            yield found
             continue
         has_clients = any(not snapshot.flags(pnn) or pnn in snapshot.addresses.values() for pnn in pnns)
         is_error = found.level is Level.ERROR and has_clients

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
         store,
         survey,
     )
-    from ctdbpy.services.nas.access import grants, preview, query, reach
+    from ctdbpy.services.nas.access import grants, preview, query, reach, walks
     from ctdbpy.services.smb import setup as samba
     from ctdbpy.services.smb import share_list
 
@@ -35,16 +35,20 @@ if TYPE_CHECKING:
     READ_DOCUMENT = inspection.read_document
     LIST_DIRECTORIES = inspection.list_directories
     LIST_GROUPS = inspection.list_groups
+    LIST_REVISIONS = inspection.list_revisions
     LIST_ACCOUNTS = accounts.list_
     SET_PASSWORD = accounts.set_password
-    CHECK_GRANTEE = grants.check
+    RESOLVE_GRANTEE = grants.resolve
     FIND_GUEST = grants.guest
-    PASS_DOWN = grants.pass_down
+    FOLLOW_WALK = walks.follow
+    LIST_UNFINISHED_WALKS = walks.list_unfinished
+    COPY_SHARE_PERMISSIONS = grants.copy_share_permissions
     DISCONNECT = grants.disconnect
     PREVIEW = preview.compare
     LIST_SHARE_PERMISSIONS = query.list_share_permissions
     QUERY_ACCESS = query.query
     DESCRIBE_REACH = reach.describe
+    REVIEW_REACH = reach.review
     LIST_SHARES = share_list.list_
     ADOPT_SHARES = adoption.commit
     TAKE_SNAPSHOT = previous_versions.take
@@ -61,16 +65,20 @@ else:
     READ_DOCUMENT = SimpleNamespace(name="inspection.document")
     LIST_DIRECTORIES = SimpleNamespace(name="inspection.directories")
     LIST_GROUPS = SimpleNamespace(name="inspection.groups")
+    LIST_REVISIONS = SimpleNamespace(name="inspection.revisions")
     LIST_ACCOUNTS = SimpleNamespace(name="accounts.list")
     SET_PASSWORD = SimpleNamespace(name="accounts.set_password")
-    CHECK_GRANTEE = SimpleNamespace(name="grants.check")
+    RESOLVE_GRANTEE = SimpleNamespace(name="grants.resolve")
     FIND_GUEST = SimpleNamespace(name="grants.guest")
-    PASS_DOWN = SimpleNamespace(name="grants.pass_down")
+    FOLLOW_WALK = SimpleNamespace(name="walks.follow")
+    LIST_UNFINISHED_WALKS = SimpleNamespace(name="walks.unfinished")
+    COPY_SHARE_PERMISSIONS = SimpleNamespace(name="grants.copy_share_permissions")
     DISCONNECT = SimpleNamespace(name="grants.disconnect")
     PREVIEW = SimpleNamespace(name="preview.compare")
     LIST_SHARE_PERMISSIONS = SimpleNamespace(name="access.share_permissions")
     QUERY_ACCESS = SimpleNamespace(name="access.query")
     DESCRIBE_REACH = SimpleNamespace(name="reach.describe")
+    REVIEW_REACH = SimpleNamespace(name="reach.review")
     LIST_SHARES = SimpleNamespace(name="shares.list")
     ADOPT_SHARES = SimpleNamespace(name="adoption.commit")
     TAKE_SNAPSHOT = SimpleNamespace(name="snapshots.take")

@@ -66,6 +66,15 @@ class Current:
         key = Share.key_for(name)
         return key not in self.document.entries and key in map(Share.key_for, self.sections)
 
+    def require_revision(self, value: Value, revision: int | None) -> None:
+        """Raise ClientError if a request is based on another state of this entry. None accepts any."""
+        present = self.document.revision_of(value.key)
+        if revision is not None and revision != present:
+            raise ClientError(
+                f"cannot change {value}, nothing was changed: it was changed since you have read it "
+                f"(revision {present}, not {revision}); look at it again"
+            )
+
     def managed_share(self, name: str) -> Share:
         """The share with this name. Raises ClientError."""
         if share := self.document.get(Share, name):
@@ -79,7 +88,8 @@ class Current:
 class Outcome:
     """A change that was committed, or that would be.
 
-    failures: by key, why an entry is back at its last good value.
+    failures: by key, why an entry is back at its last good value. walks: each `Walk` to commit with it, for
+    JSON.
     """
 
     before: Document
@@ -90,6 +100,7 @@ class Outcome:
     failures: dict[str, str] = field(default_factory=dict)
     warnings: list[str] = field(default_factory=list)
     steps: dict[str, list[Step]] = field(default_factory=dict)
+    walks: list[object] = field(default_factory=list)
 
     @property
     def warning(self) -> str | None:
@@ -160,11 +171,13 @@ def change(
     keep_further: Collection[str] = (),
     is_strict: bool = True,
     is_dry_run: bool = False,
+    skips_unchanged: bool = False,
     review: Callable[[Outcome], None] | None = None,
 ) -> Outcome:
     """Make the change that `edit` returns. If another command was quicker, `edit` is called again.
 
     scripts: the services that have to run for it. review: gets the plan before its commit, and may refuse it.
+    skips_unchanged: if all values stay the same, only the walks that `review` adds are committed.
     Raises ClientError only if nothing was committed, if that is not known, or after Ctrl-C; the text says
     which.
     """
@@ -183,6 +196,9 @@ def change(
             if blocking is not None:
                 _wait_for_other(cluster, blocking, deadline_s)
                 continue
+            basis_keys = (*changes, *basis)
+            if skips_unchanged and all(document.value(key) == value for key, value in changes.items()):
+                changes = {}
             if changes:
                 # This finds the errors that need no node, and so refuses quickly.
                 Document.from_data(document.to_data()).propose(changes)
@@ -190,14 +206,15 @@ def change(
             planned = _plan(cluster, outcome, changes, scripts, is_strict=is_strict)
             if review is not None:
                 review(outcome)
-            if is_dry_run or not outcome.changes:
+            if is_dry_run or not (outcome.changes or outcome.walks):
                 return outcome
-            expected = {key: document.revision_of(key) for key in (*outcome.changes, *basis)}
+            expected = {key: document.revision_of(key) for key in (*outcome.changes, *basis_keys)}
             with _interrupts_deferred():
                 revision = _commit(cluster, outcome, expected, planned)
             if revision is None and time.monotonic() > deadline_s:
                 raise ClientError("cannot commit, nothing was changed: other commands keep changing the same")
-        watch(cluster, revision, outcome)
+        if outcome.changes:
+            watch(cluster, revision, outcome)
     except KeyboardInterrupt:
         if revision is None:
             raise ClientError("interrupted; nothing was committed") from None
@@ -284,6 +301,7 @@ def _commit(
             expected=expected,
             used_ids=planned["used_ids"],
             steps=outcome.steps,
+            walks=outcome.walks,
         )
     except ClientError as error:
         raise ClientError(

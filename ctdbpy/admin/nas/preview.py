@@ -35,6 +35,12 @@ class Preview:
     losers: set[Loser] = field(default_factory=set)
     unknown: str = ""
     audience: str = ""
+    linked: Paths = field(default_factory=Paths)
+    why_unreachable: str = ""
+    twins: list[str] = field(default_factory=list)
+    is_lowering: bool = False
+    is_shut_out: bool = False
+    advice: str = ""
 
     @property
     def side_effects(self) -> dict[Effect, Paths]:
@@ -44,7 +50,9 @@ class Preview:
     @property
     def warnings(self) -> list[str]:
         """Where the command does not reach its goals, and what it leaves alone."""
-        texts = [describe_misses(self.report.misses), _describe_kept(self.kept), *self.doubts]
+        texts = [self.advice, describe_misses(self.report.misses), _describe_kept(self.kept), *self.doubts]
+        if self.linked.count:
+            texts.append(f"changed under all their names, because they have hard links: {_list(self.linked)}")
         return list(filter(None, texts))
 
     def add(self, batch: PreviewBatch) -> None:
@@ -60,6 +68,12 @@ class Preview:
         self.losers.update(batch.losers)
         self.unknown = self.unknown or batch.unknown
         self.audience = self.audience or batch.audience
+        self.linked.extend(batch.linked.count, batch.linked.first)
+        self.why_unreachable = self.why_unreachable or batch.why_unreachable
+        self.twins = batch.twins
+        self.is_lowering = batch.is_lowering
+        self.is_shut_out = self.is_shut_out or batch.is_shut_out
+        self.advice = self.advice or batch.advice
 
 
 def preview(
@@ -69,9 +83,11 @@ def preview(
     grant: Grant | None = None,
     goals: Iterable[Goal] = (),
     is_deep: bool = True,
+    revoked: Iterable[str] = (),
 ) -> Preview:
     """The effects of a change that is not committed yet. Raises ClientError."""
-    proposal = Proposal(entries.encode_changes(planned.changes), planned.steps, grant, tuple(goals), is_deep)
+    changes = entries.encode_changes(planned.changes)
+    proposal = Proposal(changes, planned.steps, grant, tuple(goals), is_deep, tuple(revoked))
     result = Preview()
     cursor: Cursor | None = Cursor()
     while cursor is not None and not result.obstacles:
@@ -112,7 +128,7 @@ def describe_misses(misses: Mapping[Miss, Paths]) -> str:
     chosen: dict[tuple[str, str, Verdict], Miss] = {}
     for miss in misses:
         key = (miss.user, miss.protocol, miss.verdict)
-        if key not in chosen or (miss.right is Right.WRITE and miss.verdict is Verdict.YES):
+        if key not in chosen or (miss.verdict is Verdict.YES and _weight(miss) > _weight(chosen[key])):
             chosen[key] = miss
     users = defaultdict(list)
     # The text may be cut, and must still name each protocol by which the goal is missed.
@@ -123,14 +139,17 @@ def describe_misses(misses: Mapping[Miss, Paths]) -> str:
     return _join_sentences(users)
 
 
+def _weight(miss: Miss) -> int:
+    return (Right.READ, Right.DELETE, Right.WRITE).index(miss.right)
+
+
 def _describe_kept(kept: Mapping[str, Paths]) -> str:
-    parts = []
-    for reason, paths in kept.items():
-        text = f"left alone, because {reason}: {', '.join(map(repr, paths.first))}"
-        if paths.count > len(paths.first):
-            text += f" and {paths.count - len(paths.first):,} more"
-        parts.append(text)
-    return "; ".join(parts)
+    return "; ".join(f"left alone, because {reason}: {_list(paths)}" for reason, paths in kept.items())
+
+
+def _list(paths: Paths) -> str:
+    text = ", ".join(map(repr, paths.first))
+    return text if paths.count == len(paths.first) else f"{text} and {paths.count - len(paths.first):,} more"
 
 
 def _join_sentences(users: Mapping[str, list[str]]) -> str:

@@ -44,6 +44,7 @@ class SharesService(Service[C]):
     grant = Method(_shares.grant)
     revoke = Method(_shares.revoke)
     remove = Method(_shares.remove)
+    rename = Method(_shares.rename)
     snapshot = Method(_shares.snapshot)
     directories = Method(_shares.directories)
     groups = Method(_shares.groups)
@@ -214,6 +215,7 @@ class LunsService(Service[C]):
     add = Method(_luns.add)
     grow = Method(_luns.grow)
     remove = Method(_luns.remove)
+    revoke = Method(_luns.revoke)
 
 
 class NasService(Service[C]):

@@ -81,11 +81,7 @@ def replay(events: Sequence[Reason], present: Snapshot, now_us: int) -> Timeline
             format_timestamp(wall_us),
             "STARTING" if index < starting else each.level.name,
             next(
-                (
-                    found.cause.value
-                    for found in each.findings
-                    if found.condition.code != codes.FAILBACK_WAITS
-                ),
+                (found.cause.value for found in each.findings if found.condition.code not in codes.NOTES),
                 "",
             ),
             each.headline,

@@ -94,13 +94,13 @@ def _listed_names(row: Answer) -> list[str]:
         elif name in row["read"] and name not in row["write"]:
             name += " (reads)"
         names.append(name)
-    if names and row["admits_all"]:
+    if row["admits_all"]:
         names.insert(0, "all")
     return names
 
 
 def _format_access(answer: Answer) -> str:
-    """A table with one cause for each row: that of the first right that is missing."""
+    """A table with one cause for each row: that of the first right that is missing, or of a surprise."""
     rows = [
         {
             "path": each["path"],
@@ -108,11 +108,18 @@ def _format_access(answer: Answer) -> str:
             "by": format_route(each),
             "read": each["read"],
             "write": each["write"],
-            "because": each["write_cause"] if each["read"] == "yes" else each["read_cause"],
+            "delete": each["delete"],
+            "because": _main_cause(each),
         }
         for each in answer["rows"]
     ]
     return format_table(rows)
+
+
+def _main_cause(row: Answer) -> str:
+    if row["delete"] == "yes" != row["write"]:
+        return f"to delete: {row['delete_cause']}"
+    return str(row["write_cause"] if row["read"] == "yes" else row["read_cause"])
 
 
 def _show_choices(session: Session, result: shares.Choices) -> None:
@@ -128,6 +135,7 @@ derive(share, shares.adopt, positional=["shares"])
 derive(share, access.access, positional=["user", "path"], show=partial(show_list, _format_access))
 derive(share, shares.grant)
 derive(share, shares.revoke)
+derive(share, shares.rename)
 derive(share, shares.remove)
 derive(share, shares.snapshot)
 derive(share, shares.directories, positional=["prefix"], show=_show_choices)

@@ -38,7 +38,8 @@ def disconnect_losers(connection: Connection, changes: Sequence[tuple[SmbShare, 
         sessions = local_sessions(connection)
         if not sessions:
             return
-        accounts = NodeAccounts(SambaAccounts.read(connection), changes[0][1].defaults)
+        defaults = changes[0][1].defaults
+        accounts = NodeAccounts(SambaAccounts.read(connection, defaults), defaults)
         descriptors = read_share_permissions(connection)
         for pair in changes:
             descriptor = descriptors.get(pair[1].name.lower(), b"")

@@ -13,18 +13,21 @@ from functools import lru_cache
 from typing import Final
 
 from ctdbpy.services.access.model import windows_acl
-from ctdbpy.services.access.model.permissions import GrantNotes, Permissions
+from ctdbpy.services.access.model.permissions import GrantNotes, Permissions, VerdictNote
 from ctdbpy.services.storage import acls
 from ctdbpy.services.storage.acls import ACCESS_XATTR, DEFAULT_XATTR, WINDOWS_XATTR, PosixEntry, Trustee
 from ctdbpy.services.storage.shared_directory import OpenDirectory, Status
 
 #: Has the `GrantNotes`. Only root can write to this namespace, and clients do not see it.
 NOTES_XATTR: Final = "security.ctdbpy.grants"
+VERDICT_XATTR: Final = "security.ctdbpy.closed"
 DOS_XATTR: Final = "user.DOSATTRIB"
 
 _NFS4_XATTRS: Final = frozenset({"system.nfs4_acl", "system.nfs4_acl_xdr", "system.richacl"})
 #: The plain fields. Each trustee follows with a flag: it is one of `included`, else of `carried_over`.
 _NOTES, _TRUSTEE = struct.Struct("<???BI"), struct.Struct("<??I")
+#: The flag in second place says whether a trustee follows.
+_VERDICT: Final = struct.Struct("<???I8s8s")
 _NO_NOTES: Final = GrantNotes()
 _DOS_READ_ONLY: Final = 0x1
 #: The size of DOS_XATTR, which shares its room with the ACLs.
@@ -50,6 +53,7 @@ def read(file: OpenDirectory, status: Status) -> Permissions:
         is_immutable=file.is_immutable(),
         has_nfs4_acl=not _NFS4_XATTRS.isdisjoint(names),
         notes=_unpack_notes(listed(NOTES_XATTR)),
+        verdict=_unpack_verdict(listed(VERDICT_XATTR)),
     )
 
 
@@ -72,6 +76,15 @@ def write(file: OpenDirectory, before: Permissions, after: Permissions) -> None:
                 rollback.callback(_store, file, name, old[name])
         rollback.pop_all()
     _store_notes(file, notes, after.notes)
+
+
+def write_verdict(file: OpenDirectory, note: VerdictNote | None) -> None:
+    """None removes the note."""
+    value = b""
+    if note is not None:
+        trustee = note.closed_to or Trustee(is_group=False, id=0)
+        value = _VERDICT.pack(note.is_closed, note.closed_to is not None, *trustee, note.before, note.after)
+    _store(file, VERDICT_XATTR, value)
 
 
 def try_out(scratch: OpenDirectory, permissions: Permissions) -> None:
@@ -135,6 +148,13 @@ def _unpack_notes(value: bytes) -> GrantNotes:
     carried_over = frozenset(Trustee(*row) for is_included, *row in rows if not is_included)
     included = frozenset(Trustee(*row) for is_included, *row in rows if is_included)
     return GrantNotes._make((*fields, carried_over, included))
+
+
+def _unpack_verdict(value: bytes) -> VerdictNote | None:
+    if len(value) != _VERDICT.size:
+        return None
+    is_closed, has_trustee, is_group, number, before, after = _VERDICT.unpack(value)
+    return VerdictNote(is_closed, Trustee(is_group, number) if has_trustee else None, before, after)
 
 
 def _unpack_dos_attributes(value: bytes) -> int:

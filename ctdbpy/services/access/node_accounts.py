@@ -158,6 +158,11 @@ class NodeAccounts:
         return Person(entry.pw_name, replace(credentials, sids=token, group_sid=group_sid), login, is_removed)
 
 
+def find_uid(name: str) -> int | None:
+    entry = _look_up(pwd.getpwnam, name)
+    return entry.pw_uid if entry else None
+
+
 def _look_up(find: Callable[[str], _T], name: str) -> _T | None:
     """Look an account up in the spellings that smbd tries."""
     for spelling in dict.fromkeys([name, name.lower(), name.upper()]):

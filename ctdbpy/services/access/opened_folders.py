@@ -1,17 +1,17 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Finds closed folders that have the grants of their parent, as release 0.4 has left them.
+"""Finds closed folders that have the grants of their parent, as releases 0.4 and 0.5 have left some.
 
-That release has kept no record. So a folder looks the same if it has inherited the grants, and was then
+They have kept no record. So a folder looks the same if it has inherited the grants, and was then
 closed by a `chmod` that leaves them in effect.
 """
 
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from contextlib import suppress
 
-from ctdbpy.services.access.model import closed_files, file_settings
+from ctdbpy.services.access.model import closed_files
 from ctdbpy.services.access.model.permissions import Permissions
 from ctdbpy.services.access.tree_permissions import Place, read_permissions
 from ctdbpy.services.storage.acls import Trustee
@@ -19,13 +19,13 @@ from ctdbpy.services.storage.shared_directory import MARKER_PREFIX, OpenDirector
 
 
 def search(
-    top: OpenDirectory, smb: Mapping[str, str], *, depth_max: int, deadline_s: float
+    top: OpenDirectory, rule: closed_files.Rule, *, depth_max: int, deadline_s: float
 ) -> Iterator[tuple[Place, set[Trustee]]]:
     """The topmost of these folders, each with the grantees who can enter it. Raises OSError.
 
     It just ends at the monotonic time `deadline_s`. A file system that hangs holds it up for longer.
     """
-    settings, device = file_settings.parse(smb), top.status().st_dev
+    device = top.status().st_dev
 
     def below(
         folder: OpenDirectory, parent: Permissions, place: Place, grantees: set[Trustee]
@@ -39,7 +39,7 @@ def search(
                 if name.startswith(MARKER_PREFIX) or child.status().st_dev != device:
                     continue
                 own = read_permissions(child)
-                if found := grantees & closed_files.unexpected_grantees(own, parent, settings):
+                if found := grantees & closed_files.unexpected_grantees(own, parent, rule):
                     yield (*place, name), found
                 else:
                     yield from below(child, own, (*place, name), grantees & closed_files.grantees(own))

@@ -8,8 +8,9 @@ from __future__ import annotations
 
 import re
 import shutil
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
+from pathlib import PurePath
 from typing import Final, Self
 
 from ctdbpy.client.connection import Connection
@@ -49,10 +50,10 @@ class SambaAccounts:
     aliases: dict[str, list[str]] = field(default_factory=dict)
 
     @classmethod
-    def read(cls, connection: Connection) -> Self:
-        """This creates no database in a cluster that has none. Raises CtdbpyError."""
+    def read(cls, connection: Connection, defaults: Mapping[str, str]) -> Self:
+        """defaults: the parameters of [global]. Raises CtdbpyError."""
         found = cls()
-        if shutil.which("pdbedit") and local_path(connection, "passdb.tdb"):
+        if may_have_passwords(connection, defaults):
             listed = commands.run(["pdbedit", "--list", "--verbose"], timeout_s=_TIMEOUT_S).output
             for each in _USER.finditer(listed):
                 if "U" in each["flags"]:
@@ -71,6 +72,15 @@ class SambaAccounts:
         """These SIDs, and the local groups that have one of them."""
         found = set(sids)
         return found.union(*(self.aliases.get(sid, ()) for sid in found))
+
+
+def may_have_passwords(connection: Connection, defaults: Mapping[str, str]) -> bool:
+    """False if pdbedit would only create an empty database. defaults: the parameters of [global]."""
+    if not shutil.which("pdbedit"):
+        return False
+    backend, _, path = defaults.get("passdb backend", "tdbsam").partition(":")
+    is_usual = backend.lower() == "tdbsam" and PurePath(path or "passdb.tdb").name == "passdb.tdb"
+    return not is_usual or local_path(connection, "passdb.tdb") is not None
 
 
 def read_share_permissions(connection: Connection) -> dict[str, bytes]:

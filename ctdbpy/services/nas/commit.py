@@ -8,19 +8,27 @@ fails if one has changed since. The command then begins again. After the commit,
 from __future__ import annotations
 
 from contextlib import suppress
+from dataclasses import replace
 from typing import Any, Final, TypedDict
 
 from ctdbpy.client.connection import TimeUp
 from ctdbpy.client.nodes import Cluster, active
+from ctdbpy.client.transactions import Transaction
 from ctdbpy.errors import CtdbpyError
+from ctdbpy.services.audit.model import CHANGED, Change, Difference
 from ctdbpy.services.nas import store
+from ctdbpy.services.nas.access import walk_queue
+from ctdbpy.services.nas.access.messages import Grant, Walk
+from ctdbpy.services.nas.access.walks import start_due
 from ctdbpy.services.nas.core.refusal import Refusal, to_refusal
 from ctdbpy.services.nas.core.steps import Step
 from ctdbpy.services.nas.document import Document
-from ctdbpy.services.nas.entries import Fields, Value, decode_changes
+from ctdbpy.services.nas.entries import Fields, Share, Value, decode_changes
+from ctdbpy.services.runtime import typed_json
 from ctdbpy.services.runtime.actions import action
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.storage import share_database, shared_directory
+from ctdbpy.services.storage.acls import Access
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.records import db_id_of
 
@@ -64,19 +72,36 @@ def commit(
     expected: dict[str, int | None],
     used_ids: list[int],
     steps: dict[str, list[Step]] | None = None,
+    walks: Any = None,
 ) -> Committed:
-    """Commit a change, if these entries still have the expected revisions. After an error, it may be in."""
-    revision = None
+    """Commit a change, if these entries still have the expected revisions. After an error, it may be in.
+
+    walks: each `Walk` to store with it.
+    """
+    revision: int | None = None
+
+    def store_walks(started: Transaction) -> list[Change]:
+        if not walks or revision is None:
+            return []
+        stored = [replace(each, revision=revision) for each in typed_json.decoder(list[Walk])(walks)]
+        walk_queue.append(started, stored)
+        return [_describe_grant(each.grant) for each in stored]
+
     try:
         values = decode_changes(changes)
         _check_paths(values, store.read(event))
-        with store.transaction(event) as document:
+        if walks:
+            walk_queue.require_room(event)
+        with store.transaction(event, store_walks) as document:
             if document.has_revisions(expected):
-                revision = document.propose(values, used_ids, steps)
+                revision = document.propose(values, used_ids, steps) if values else document.revision
     except CtdbpyError as error:
         if revision is not None:
             raise
         return Committed(revision=None, refusal=to_refusal(error))
+    if walks:
+        with suppress(CtdbpyError):  # Otherwise the next health check of any node starts it.
+            start_due(event, walk_queue.read(event))
     return Committed(revision=revision, refusal=None)
 
 
@@ -105,6 +130,14 @@ def wait(event: ScriptEvent, *, revision: int) -> Convergence:
             waits_for = document.waits_for(revision, active(cluster.nodes()))
     failures = [(key, each.node, each.error) for each in document.failures_of(revision) for key in each.keys]
     return Convergence(waits_for=waits_for, failures=failures)
+
+
+def _describe_grant(grant: Grant) -> Change:
+    """For the audit trail. The share's lists do not tell all: they may even stay the same."""
+    level = Access(grant.access).name.lower() if grant.access else "none"
+    return Change(
+        Share.key_for(grant.share), CHANGED, (Difference(f"permissions.{grant.name}", None, level),)
+    )
 
 
 def _check_paths(values: dict[str, Value | None], document: Document) -> None:

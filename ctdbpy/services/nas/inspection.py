@@ -77,6 +77,7 @@ class ListedLun(TypedDict):
     is_read_only: bool
     is_managed: bool
     size_bytes: int | None
+    revision: NotRequired[int | None]
 
 
 @action("inspection.shares", script=SAMBA)
@@ -133,10 +134,18 @@ def read_document(event: ScriptEvent) -> dict[str, Any]:
     return store.read(event).only(Share).to_data()
 
 
+@action("inspection.revisions", script="00.ctdb", needs_trust=False)
+def list_revisions(event: ScriptEvent, *, kind: str) -> dict[str, int]:
+    """By key, the revisions that this node has applied of the entries of one kind."""
+    entries = store.last_applied(event).entries
+    return {key: entry.revision for key, entry in entries.items() if key.startswith(f"{kind}/")}
+
+
 @action("inspection.luns", script=ISCSI, needs_trust=False)
 def list_luns(event: ScriptEvent) -> list[ListedLun]:
     """List the LUNs from this node's own files, so that it works in an outage, too."""
-    sizes = {lun.file: lun.size for each in store.last_applied(event).values(Target) for lun in each.luns}
+    applied = store.last_applied(event)
+    sizes = {lun.file: lun.size for each in applied.values(Target) for lun in each.luns}
     return [
         ListedLun(
             target=target.name,
@@ -147,6 +156,7 @@ def list_luns(event: ScriptEvent) -> list[ListedLun]:
             is_read_only=lun.read_only,
             is_managed=is_managed,
             size_bytes=sizes.get(lun.file) or None,
+            revision=applied.revision_of(Target.key_for(target.name)) if is_managed else None,
         )
         for is_managed, declared in ((True, iscsi.load_managed(event)), (False, iscsi.load_by_hand(event)))
         for target in (declared.targets if declared else ())

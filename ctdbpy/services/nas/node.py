@@ -16,6 +16,7 @@ from ctdbpy.conditions.condition import Condition
 from ctdbpy.errors import CtdbpyError
 from ctdbpy.services.alerts import node as alerts_node
 from ctdbpy.services.nas import account_notices, previous_versions, reconciler, store
+from ctdbpy.services.nas.access import walks
 from ctdbpy.services.runtime import checks, configured, jobs, supervisor
 from ctdbpy.services.runtime.actions import action
 from ctdbpy.services.runtime.event import ScriptEvent
@@ -31,6 +32,7 @@ _WATCHED: Final = (
     "ctdbpy_domain.tdb",
     "registry.tdb",
     "passdb.tdb",
+    "share_info.tdb",
     alerts_node.DATABASE,
 )
 _DAEMON_TIMEOUT_S: Final = 5.0
@@ -108,6 +110,7 @@ def _monitor(event: ScriptEvent) -> None:
     jobs.follow(event, RECONCILE)
     event.conditions.extend(account_notices.conditions(event))
     jobs.follow(event, previous_versions.JOB)
+    jobs.follow(event, walks.SUPERVISE)
     alerts_node.run(event)
     risks.run(event)
 

@@ -14,7 +14,7 @@ from typing import Final
 
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.nodes import Cluster, active
-from ctdbpy.client.transactions import ClusterMutex
+from ctdbpy.client.transactions import ClusterMutex, Transaction
 from ctdbpy.errors import CheckError
 from ctdbpy.services.audit import trail
 from ctdbpy.services.audit.model import RESTORED, Change
@@ -106,15 +106,20 @@ def is_current(event: ScriptEvent) -> bool:
 
 
 @contextmanager
-def transaction(event: ScriptEvent) -> Iterator[Document]:
-    """Commit the block's changes of the document. If that asks for something new, tell the nodes."""
+def transaction(
+    event: ScriptEvent, extend: Callable[[Transaction], list[Change]] = lambda _started: []
+) -> Iterator[Document]:
+    """Commit the block's changes of the document. If that asks for something new, tell the nodes.
+
+    extend: runs after the block. It may store further records, and returns what the audit trail says of them.
+    """
     with connect(event) as connection:
         with share_database.transaction(connection) as started:
             document = decode(started.fetch)
             before = document.revision
             earlier = history.snapshot(document)
             yield document
-            changes = history.changes_between(earlier, document)
+            changes = history.changes_between(earlier, document) + extend(started)
             records = trail.append(started, changes, connection.pnn, event.author)
             document.settle(active(Cluster(connection).nodes()))
             for key, value in encode(document).items():

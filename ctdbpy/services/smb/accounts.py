@@ -115,6 +115,11 @@ def has_winbind() -> bool:
     return bool(_wbinfo("--ping"))
 
 
+def is_domain_away() -> bool:
+    """Whether winbindd runs, but reaches no domain controller."""
+    return has_winbind() and not _wbinfo("--ping-dc")
+
+
 def groups() -> list[str]:
     """The names of the groups of people: this node's own, and the domain's."""
     local = [each.gr_name for each in grp.getgrall() if is_for_people(each.gr_name, each.gr_gid)]

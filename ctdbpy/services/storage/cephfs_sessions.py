@@ -235,6 +235,9 @@ class CephDirectory:
     def folder_names(self) -> list[str]:
         return [name for name, kind in self._session.entries(self._path) if kind == stat.S_IFDIR]
 
+    def sync(self) -> None:
+        self._session.call("sync_fs")
+
     @contextmanager
     def child(self, name: str) -> Iterator[CephDirectory]:
         file = self._session.call("openat", self._file, name, os.O_NOFOLLOW, 0)

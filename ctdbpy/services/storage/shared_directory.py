@@ -6,6 +6,7 @@ To prove that all nodes have the same directory, one node creates a marker file,
 
 from __future__ import annotations
 
+import ctypes
 import errno
 import fcntl
 import grp
@@ -85,6 +86,9 @@ class OpenDirectory(Protocol):
         """Those of its directories and plain files."""
 
     def folder_names(self) -> list[str]: ...
+
+    def sync(self) -> None:
+        """Have its file system store all that this node has changed."""
 
     def child(self, name: str) -> AbstractContextManager[OpenDirectory]:
         """Open one of `names`, but no symbolic link. A plain file has only its status and attributes."""
@@ -166,6 +170,10 @@ class MountedDirectory:
     def folder_names(self) -> list[str]:
         with os.scandir(self._target) as found:
             return [each.name for each in found if each.is_dir(follow_symlinks=False)]
+
+    def sync(self) -> None:
+        if ctypes.CDLL(None, use_errno=True).syncfs(self._target):
+            raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
 
     @contextmanager
     def child(self, name: str) -> Iterator[OpenDirectory]:

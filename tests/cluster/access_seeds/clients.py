@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import errno
 import itertools
+import os
 from collections.abc import Iterator
 from contextlib import closing, suppress
 from copy import copy
@@ -36,6 +37,7 @@ _NEW_FILE, _LATER_FILE = "new.doc", "later.doc"
 #: Any other error is no answer about access, and fails the test.
 _SMB_REFUSALS = {
     nt_errors.STATUS_ACCESS_DENIED,
+    nt_errors.STATUS_CANNOT_DELETE,
     nt_errors.STATUS_MEDIA_WRITE_PROTECTED,
     nt_errors.STATUS_OBJECT_NAME_NOT_FOUND,
     nt_errors.STATUS_OBJECT_PATH_NOT_FOUND,
@@ -91,7 +93,7 @@ class SmbClient:
             self._session = None
 
     def can(self, share: str, right: str, path: str) -> bool:
-        """right: one of `RIGHTS`, or "create". A file that was written stays open."""
+        """right: one of `RIGHTS`, "create" or "delete". A file that was written stays open."""
         if share not in self._trees:
             return False
         self._session.tree = self._trees[share]
@@ -137,6 +139,11 @@ class SmbClient:
 
     def _use(self, share: str, right: str, path: str) -> None:
         call = self._session.call
+        if right == "delete":
+            call(
+                smb.close(call(smb.create(smb_path(path), smb.DELETE, smb.OPEN, smb.DELETE_ON_CLOSE)).handle)
+            )
+            return
         access = smb.READ_DATA if right == "read" else smb.WRITE_DATA
         opening = smb.create(smb_path(path), access, smb.CREATE_NEW if right == "create" else smb.OPEN)
         if right == "write" and not path.endswith(_LATER_FILE):
@@ -288,3 +295,18 @@ class Survey:
 
     def _delete(self, share: str, path: str) -> None:
         self._stage.path(self._case.locate(share, path)).unlink(missing_ok=True)
+
+
+def try_deleting(stage: Stage, case: Case) -> Results:
+    """Each user tries to delete each file by SMB. A second name brings it back."""
+    results, spare = {}, stage.path("/cluster/spare")
+    for user in (*USERS, GUESTS):
+        with closing(SmbClient(stage, case, user, OFFICE)) as client:
+            for share in case.shares:
+                for path in itertools.filterfalse(is_folder, case.paths(share)):
+                    file = stage.path(case.locate(share, path))
+                    os.link(file, spare)
+                    client.can(share, "delete", path)
+                    results[Attempt(share, user, "SMB", OFFICE, "delete", path)] = not file.exists()
+                    spare.unlink() if file.exists() else spare.rename(file)
+    return results

@@ -12,7 +12,7 @@ from ctdbpy.errors import ClientError, CtdbpyError
 from tests.cluster.access_seeds import checkers
 from tests.cluster.access_seeds.announcements import Announcements
 from tests.cluster.access_seeds.case import GUESTS, LOBBY, OFFICE, USERS, Case, Command
-from tests.cluster.access_seeds.clients import Attempt, Survey
+from tests.cluster.access_seeds.clients import Attempt, Survey, try_deleting
 from tests.cluster.access_seeds.stage import Stage
 
 _COMPLAINTS_SHOWN = 6
@@ -41,6 +41,8 @@ class Run:
                 # Only once, to save time. The checks of each dry run have both clients.
                 if not self.complaints:
                     self._ask_model(survey, LOBBY)
+                    survey.close()
+                    self._ask_about_deleting()
         except (CtdbpyError, OSError):
             self.complaints["with an error"] = [traceback.format_exc()]
 
@@ -120,6 +122,18 @@ class Run:
         said = {each: rows.get(each, ("nothing", "it has no row")) for each in attempts if each.user in known}
         self._check(checkers.model_is_right, said, survey.results)
         self._unknown = {each for each, (verdict, _cause) in said.items() if verdict == checkers.UNKNOWN}
+        self.counts["answers"] += len(said)
+        self.counts.update(f"{verdict} answers" for verdict, _cause in said.values())
+
+    def _ask_about_deleting(self) -> None:
+        """Only at the end, because a file that a survey has open would not go."""
+        results, said = try_deleting(self._stage, self._case), {}
+        for share in self._case.shares:
+            for row in self._stage.call("share access", share=share, client=OFFICE, recursive=True).rows:
+                attempt = Attempt(share, row.user, row.protocol, OFFICE, "delete", row.path)
+                if attempt in results:
+                    said[attempt] = row.delete, row.delete_cause
+        self._check(checkers.model_is_right, said, results)
         self.counts["answers"] += len(said)
         self.counts.update(f"{verdict} answers" for verdict, _cause in said.values())
 

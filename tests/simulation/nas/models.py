@@ -262,6 +262,9 @@ class Samba(Model):
         self.connected -= set(closed)
         self._stamp = stamp
 
+    def has_strict_readers(self, readers):
+        return True
+
     def reloaded_stamp(self):
         return self._stamp
 

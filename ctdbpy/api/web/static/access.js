@@ -44,9 +44,9 @@ function renderAccess({ rows, warnings }) {
   return [
     warnings.map(renderWarning),
     rows.length > 0 && h("h3", {}, `Who can use ${describePath(rows[0].path)}`),
-    cardTable(["Who", "By", "Read", "Write"], rows.map((row) => ({
+    cardTable(["Who", "By", "Read", "Write", "Delete"], rows.map((row) => ({
       key: `${row.user} ${row.protocol} ${row.client}`.trim(),
-      cells: [describeUser(row.user), describeRoute(row), verdict(row.read, row.read_cause), verdict(row.write, row.write_cause)],
+      cells: [describeUser(row.user), describeRoute(row), verdict(row.read, row.read_cause), verdict(row.write, row.write_cause), verdict(row.delete, row.delete_cause)],
     }))),
   ];
 }

@@ -107,8 +107,9 @@ export function confirmClusterAction(name) {
 
 // Shows an action's question and `fields`, and runs it with `values` and what `convert` makes of the entries.
 // With `staysOpen`, the form waits for the result, so that a refusal loses no input.
+// `caution` returns what the user has to know about some entries. The action then needs a second click.
 // With `preview`, which renders the answer of a dry run, the action runs only with entries whose dry run is shown.
-export async function openForm(name, { subject, values = {}, fields = [], hint, question, staysOpen, preview, convert = (entries) => entries, onDone }) {
+export async function openForm(name, { subject, values = {}, fields = [], hint, question, staysOpen, preview, caution, convert = (entries) => entries, onDone }) {
   const action = actionOf(name);
   const title = subject ? `${action.title}: ${subject}` : action.title;
   const ask = () => post("question", { ...values, action: name });
@@ -156,6 +157,19 @@ export async function openForm(name, { subject, values = {}, fields = [], hint, 
     dropPreview();
   }
 
+  let cautioned = null;
+  if (caution) inputs.oninput = () => {
+    cautioned = null;
+    effects.replaceChildren();
+    showQuestion();
+  };
+  const showCautions = (texts, entries) => {
+    cautioned = JSON.stringify(entries);
+    show(effects, texts.map((text) => h("p", { class: "lost", role: "alert" }, h("b", {}, "Warning: "), text)));
+    effects.scrollIntoView({ block: "nearest" });
+    button.textContent = `${action.title} anyway`;
+  };
+
   dialog(title, [consequence, hint && h("p", { class: "note" }, hint), inputs, effects, result], [button], async () => {
     const entries = convert(readFields(fields));
     button.disabled = true;
@@ -163,8 +177,11 @@ export async function openForm(name, { subject, values = {}, fields = [], hint, 
     const before = asked.warning;
     if (asksServer) asked = await ask().catch(() => asked);
     if (!button.isConnected || !byId("ask").open) return;
+    const cautions = caution?.(entries).filter(Boolean) ?? [];
     if (asked.warning && asked.warning !== before) {
       showQuestion();
+    } else if (cautions.length && cautioned !== JSON.stringify(entries)) {
+      showCautions(cautions, entries);
     } else if (preview && previewed !== JSON.stringify(entries)) {
       await showPreview(entries);
     } else {
@@ -178,6 +195,16 @@ export async function openForm(name, { subject, values = {}, fields = [], hint, 
     }
     button.disabled = false;
   });
+}
+
+// Reads a list again, and gives `open` the row that `find` picks from it, and the values that tie a request to that
+// row. The cluster refuses the request if the entry has changed since.
+export async function withStored(title, list, find, open) {
+  const answer = await loadDialog(title, query(list, {}));
+  if (!answer) return;
+  const row = answer[list].find(find);
+  if (row) open(row, row.revision === null ? {} : { if_revision: row.revision });
+  else dialog(title, [h("p", { role: "alert" }, "It was removed meanwhile.")], []);
 }
 
 // Why a node is in its state, and what it reports about itself.

@@ -2,7 +2,7 @@
 // SMB shares and NFS exports: whether they are served, how full they are, and the forms that change them.
 
 import { accessButton, openAccess, renderChanges } from "./access.js";
-import { formButton, openForm } from "./actions.js";
+import { formButton, openForm, withStored } from "./actions.js";
 import { byId, cardTable, formatBytes, h, isCluster, note, pluralize, show, stateLabel, svg, timeElement, withNodeNames } from "./dom.js";
 import { query } from "./session.js";
 import { suggestUsers } from "./users.js";
@@ -88,7 +88,8 @@ function renderRow(row, status) {
     [accessOf(row), row.share && h("div", {}, accessButton(name), " ", row.is_managed && !row.purposes.includes("homes")
       && [formButton("share-grant", "Grant…", name), " ", formButton("share-revoke", "Revoke…", name)])],
     row.is_managed
-      ? [formButton(`${kind}-set`, "Change…", name), " ", row.snapshots ? formButton(`${kind}-snapshot`, "Snapshot…", name) : null, " ",
+      ? [formButton(`${kind}-set`, "Change…", name), " ", row.share && !row.purposes.includes("homes") ? formButton("share-rename", "Rename…", name) : null, " ",
+        row.snapshots ? formButton(`${kind}-snapshot`, "Snapshot…", name) : null, " ",
         row.share && (isCluster() || row.is_continuous) ? formButton("share-continuous", "Availability…", name) : null, " ", formButton(`${kind}-remove`, "Remove…", name)]
       : [h("small", {}, "made by hand"), row.share && row.is_checked ? formButton("share-adopt", "Adopt…", name) : null],
   ] };
@@ -105,13 +106,14 @@ function accessOf(row) {
     return [row.is_read_only ? "read-only" : hasOwnOptions ? "by client" : "read, write", h("small", {}, row.clients.join(", "))];
   }
   const lines = [
-    ["may connect", row.allow.length || row.read.length || row.write.length ? row.allow : ["all users"]],
+    ["may connect", row.admits_all ? ["all users"] : row.allow],
+    ["group of the directory", row.group ? [`@${row.group}`] : []],
     [row.is_read_only ? "read" : "write", row.write],
     ["read", row.read],
     ["refused", row.deny],
     ["only from", row.hosts_allow],
   ].filter(([, names]) => names.length);
-  const summary = row.access.replace(/^ro$/, "read-only").replace(/^rw only/, "read; write only").replace(/^rw/, "read, write");
+  const summary = row.access.replace(/^ro\b/, "read-only").replace(/^rw only/, "read; write only").replace(/^rw/, "read, write");
   return [summary, lines.map(([what, names]) => h("small", {}, `${what}: ${names.map(nameIn(row)).join(", ")}`))];
 }
 
@@ -129,15 +131,16 @@ const OWNERS = [
 ];
 const ACCOUNT = { name: "account", label: "User or @group", required: true };
 const INCLUDE_OTHERS = { name: "include_others", label: "Go on if other users gain or lose, too (--include-others)", value: false };
-const NEW_SHARE = { admits_guests: false, writes_through: false, hosts_allow: [], allow: [], read: [], write: [], purposes: [], is_read_only: false, is_browseable: true, has_acls: true, snapshots: "" };
+const NEW_SHARE = { admits_guests: false, writes_through: false, hosts_allow: [], stored_allow: [], stored_read: [], stored_write: [], read: [], purposes: [], is_read_only: false, is_browseable: true, has_acls: true, snapshots: "" };
 const storageFields = (row) => [
   { name: "quota", label: "Quota", value: row.quota_bytes ? formatBytes(row.quota_bytes) : "", help: "Such as 500G. Needs CephFS or GlusterFS." },
   { name: "snapshots", label: "Snapshots to keep", value: row.snapshots, help: "Such as hourly=24,daily=7. A lower count deletes some. Needs CephFS." },
 ];
 const shareFields = (row) => [
   { name: "comment", label: "Description (optional)", value: row.comment },
-  { name: "write", label: "Who may write", value: row.write, suggest: suggestNames, help: "Users and @groups, with commas between them." },
-  { name: "read", label: "Who may read", value: row.read, suggest: suggestNames, help: "If both are empty, all users may connect." },
+  { name: "write", label: "Who may write", value: row.stored_write, suggest: suggestNames, help: "Users and @groups, with commas between them." },
+  { name: "read", label: "Who may read", value: row.stored_read, suggest: suggestNames, help: "If both are empty, all users may connect." },
+  { name: "keeps_files", label: "Leave the permissions of existing files as they are", value: false, help: "New names may then be unable to use these files." },
   { title: "Purposes", fields: [
     ...(row.share ? [] : [{ name: "homes", label: "Home directories", value: false, help: "Each user gets a private directory. Name the share 'homes'." }]),
     { name: "macos", label: "For Macs", value: row.purposes.includes("macos") },
@@ -147,7 +150,7 @@ const shareFields = (row) => [
   { title: "Quota and Previous Versions", fields: storageFields(row) },
   { title: "More", fields: [
     ...(row.share ? [] : OWNERS),
-    { name: "allow", label: "Who else may connect", value: row.allow, suggest: suggestNames, help: "This grants no access to files." },
+    { name: "allow", label: "Who else may connect", value: row.stored_allow, suggest: suggestNames, help: "This grants no access to files." },
     { name: "read_only", label: "Read-only", value: row.is_read_only },
     // In a cluster, a new share writes through anyway.
     ...(row.share || !isCluster() ? [{ name: "write_through", label: "Write through", value: row.writes_through, help: "No acknowledged write is lost in a power failure. Writes are slower." }] : []),
@@ -157,9 +160,33 @@ const shareFields = (row) => [
     { name: "no_acls", label: "Keep no Windows ACLs and streams", value: !row.has_acls },
   ] },
 ];
-const shareEntries = ({ hidden, no_acls, ...entries }) =>
-  ({ ...entries, ...(hidden !== undefined && { browseable: !hidden }), ...(no_acls !== undefined && { acls: !no_acls }) });
-const shareOf = (name) => lists.shares.rows.find((row) => row.share === name);
+const shareEntries = ({ hidden, no_acls, keeps_files, ...entries }) =>
+  ({ ...entries, with_files: !keeps_files, ...(hidden !== undefined && { browseable: !hidden }), ...(no_acls !== undefined && { acls: !no_acls }) });
+const withShare = (name, open) => withStored(name, "shares", (row) => row.share === name, open);
+const withExport = (path, open) => withStored(path, "exports", (row) => row.is_managed && row.path === path, open);
+
+// What a change of the lists does beyond the names that were typed.
+function listCautions(row, { allow = row.stored_allow, read = row.stored_read, write = row.stored_write, ...entries }) {
+  const had = [...row.stored_allow, ...row.stored_read, ...row.stored_write];
+  const names = [...allow, ...read, ...write];
+  const limited = row.read.filter((each) => !row.stored_read.includes(each) && !names.includes(each));
+  return [
+    had.length && !names.length && "without a name in its lists, all users may connect to this share.",
+    row.admits_all && names.length && `all users may connect now. Afterwards only ${names.join(", ")} may.`,
+    read !== row.stored_read && read.length && limited.length && `${limited.join(", ")} will no longer be limited to reading.`,
+    entries.guest && "anybody can connect without a password.",
+    entries.remove_option && "clients from all addresses may connect.",
+  ];
+}
+
+function changedShare({ hosts_allow, ...entries }) {
+  return {
+    ...shareEntries(entries),
+    ...(hosts_allow && (hosts_allow.length ? { hosts_allow } : { remove_option: ["hosts allow"] })),
+    allow_all: entries.allow?.length === 0, no_readers: entries.read?.length === 0, no_writers: entries.write?.length === 0,
+  };
+}
+
 const exportFields = (row) => [
   { name: "clients", label: "Clients", value: row.clients, required: true, help: "Hosts or networks, such as 192.0.2.0/24, with commas between them. One may have the options of /etc/exports instead of those below: backup(ro,no_root_squash)." },
   { name: "read_only", label: "Read-only", value: row.is_read_only },
@@ -173,6 +200,8 @@ const exportFields = (row) => [
   { title: "Quota and snapshots", fields: storageFields(row) },
 ];
 
+const isEverybody = (client) => /^\*(\(|$)/.test(client);
+
 export const FORMS = {
   "share-add": () => openForm("share-add", {
     staysOpen: true,
@@ -180,42 +209,46 @@ export const FORMS = {
     // Without the tick, the cluster chooses by what the directory has.
     convert: (entries) => shareEntries({ ...entries, no_acls: entries.no_acls || undefined }),
   }),
-  "share-set": (share) => openForm("share-set", {
-    staysOpen: true, subject: share, values: { share },
-    fields: shareFields(shareOf(share)),
-    convert: (entries) => ({ ...shareEntries(entries), allow_all: entries.allow?.length === 0, no_readers: entries.read?.length === 0, no_writers: entries.write?.length === 0 }),
-  }),
+  "share-set": (share) => withShare(share, (row, basis) => openForm("share-set", {
+    staysOpen: true, subject: share, values: { share, ...basis },
+    fields: shareFields(row), convert: changedShare, caution: (entries) => listCautions(row, entries),
+  })),
+  "share-rename": (share) => withShare(share, (_row, basis) => openForm("share-rename", {
+    staysOpen: true, subject: share, values: { share, ...basis },
+    fields: [{ name: "name", label: "New name", required: true }],
+    question: "its clients are disconnected, and need the new name. All its settings and permissions stay",
+  })),
   "share-adopt": (share) => openForm("share-adopt", { staysOpen: true, subject: share, values: { shares: [share] } }),
   "share-access": (share) => openAccess(share, suggestNames),
-  "share-grant": (share) => openForm("share-grant", {
-    staysOpen: true, preview: renderChanges, subject: share, values: { share },
+  "share-grant": (share) => withShare(share, (_row, basis) => openForm("share-grant", {
+    staysOpen: true, preview: renderChanges, subject: share, values: { share, ...basis },
     fields: [
       { ...ACCOUNT, suggest: suggestNames },
       { name: "read_only", label: "Only let them read", value: false },
       { name: "include_closed", label: "Also let them into closed folders (--include-closed)", value: false },
       INCLUDE_OTHERS,
     ],
-  }),
-  "share-revoke": (share) => openForm("share-revoke", {
-    staysOpen: true, preview: renderChanges, subject: share, values: { share },
-    fields: [{ ...ACCOUNT, suggest: () => ["write", "read", "allow"].flatMap((each) => shareOf(share)[each]) }, INCLUDE_OTHERS],
-  }),
+  })),
+  "share-revoke": (share) => withShare(share, (row, basis) => openForm("share-revoke", {
+    staysOpen: true, preview: renderChanges, subject: share, values: { share, ...basis },
+    fields: [{ ...ACCOUNT, suggest: () => ["write", "read", "allow"].flatMap((each) => row[each]) }, INCLUDE_OTHERS],
+  })),
   "share-snapshot": (share) => openForm("share-snapshot", { subject: share, values: { share } }),
-  "share-continuous": (share) => openForm("share-continuous", {
-    staysOpen: true, subject: share, values: { share, off: shareOf(share).is_continuous },
-    fields: shareOf(share).is_continuous ? [] : [
+  "share-continuous": (share) => withShare(share, (row) => openForm("share-continuous", {
+    staysOpen: true, subject: share, values: { share, off: row.is_continuous },
+    fields: row.is_continuous ? [] : [
       { name: "durable", label: "Only for planned moves (durable handles)", value: false, help: "smbd does not restart, and writes are not synced." },
     ],
-    question: shareOf(share).is_continuous
+    question: row.is_continuous
       ? "this turns it off: open files will no longer survive the loss of a node. Have clients close their files first"
       : "this turns it on: open files and locks will survive the loss of a node. For the first such share smbd restarts, which ends all SMB connections",
-  }),
-  "share-remove": (share) => openForm("share-remove", { subject: share, values: { share } }),
+  })),
+  "share-remove": (share) => withShare(share, (_row, basis) => openForm("share-remove", { subject: share, values: { share, ...basis } })),
   "export-add": () => openForm("export-add", { staysOpen: true, fields: [pathField(), ...OWNERS, ...exportFields({ clients: [], is_read_only: false, root_squash: true, privileged_port: true })] }),
-  "export-set": (path) => openForm("export-set", {
-    staysOpen: true, subject: path, values: { path },
-    fields: exportFields(lists.exports.rows.find((row) => row.is_managed && row.path === path)),
-  }),
+  "export-set": (path) => withExport(path, (row, basis) => openForm("export-set", {
+    staysOpen: true, subject: path, values: { path, ...basis }, fields: exportFields(row),
+    caution: ({ clients = [] }) => [clients.some(isEverybody) && !row.clients.some(isEverybody) && "any host may mount this export."],
+  })),
   "export-snapshot": (path) => openForm("export-snapshot", { subject: path, values: { path } }),
-  "export-remove": (path) => openForm("export-remove", { subject: path, values: { path } }),
+  "export-remove": (path) => withExport(path, (_row, basis) => openForm("export-remove", { subject: path, values: { path, ...basis } })),
 };

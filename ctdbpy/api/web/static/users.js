@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-3.0-or-later
 // Local users and groups, and the forms that change them.
 
-import { formButton, openForm } from "./actions.js";
+import { formButton, openForm, withStored } from "./actions.js";
 import { byId, cardTable, h, note, pluralize, show, withNodeNames } from "./dom.js";
 
 const SHOWN_MAX = 8;
@@ -47,20 +47,21 @@ const userFields = (description, groups) => [
   { name: "group", label: "Groups (optional)", value: groups, suggest: () => list.groups.map((each) => each.group), help: "With commas between them. A user who leaves one is disconnected." },
 ];
 
+const withUser = (name, open) => withStored(name, "users", (row) => row.user === name, open);
+// As for ctdbctl, a group may be written with its @, and in any case.
+const folded = (group) => group.replace(/^@/, "").toLowerCase();
+const without = (groups, others) => groups.filter((each) => !others.map(folded).includes(folded(each)));
+
 export const FORMS = {
   "user-add": () => openForm("user-add", { staysOpen: true, fields: [{ name: "user", label: "Name", required: true }, PASSWORD, ...userFields("", [])] }),
-  "user-set": (user) => {
-    const { description, groups: [, ...old] } = list.users.find((each) => each.user === user);
-    openForm("user-set", {
-      staysOpen: true, subject: user, values: { user }, fields: userFields(description, old),
-      convert: ({ group = old, ...entries }) =>
-        ({ ...entries, add_group: group.filter((each) => !old.includes(each)), remove_group: old.filter((each) => !group.includes(each)) }),
-    });
-  },
-  "user-password": (user) => openForm("user-password", { staysOpen: true, subject: user, values: { user }, fields: [PASSWORD] }),
+  "user-set": (user) => withUser(user, ({ description, groups: [, ...old] }, basis) => openForm("user-set", {
+    staysOpen: true, subject: user, values: { user, ...basis }, fields: userFields(description, old),
+    convert: ({ group = old, ...entries }) => ({ ...entries, add_group: without(group, old), remove_group: without(old, group) }),
+  })),
+  "user-password": (user) => withUser(user, (_row, basis) => openForm("user-password", { staysOpen: true, subject: user, values: { user, ...basis }, fields: [PASSWORD] })),
   "user-disable": (user) => openForm("user-disable", { subject: user, values: { user } }),
-  "user-enable": (user) => openForm("user-enable", { subject: user, values: { user } }),
-  "user-remove": (user) => openForm("user-remove", { subject: user, values: { user } }),
+  "user-enable": (user) => withUser(user, (_row, basis) => openForm("user-enable", { subject: user, values: { user, ...basis } })),
+  "user-remove": (user) => withUser(user, (_row, basis) => openForm("user-remove", { subject: user, values: { user, ...basis } })),
   "group-add": () => openForm("group-add", { staysOpen: true, fields: [{ name: "group", label: "Name", required: true }] }),
   "group-remove": (group) => openForm("group-remove", { subject: group, values: { group } }),
 };

@@ -55,6 +55,17 @@ def has_names(patterns: Iterable[str]) -> bool:
     return any(each.names for each in samples(patterns))
 
 
+def why_no_hosts(entry: str) -> str:
+    """Why an entry of `hosts allow` that looks like an address can match no client, or ""."""
+    word = entry.lower()
+    is_numeric = re.fullmatch(r"[\d./-]+", word) or re.fullmatch(r"[\da-f:./\[\]-]*:[\da-f:./\[\]-]*", word)
+    if not is_numeric or word.startswith(".") or _parse_network(word):
+        return ""
+    if "-" in word:
+        return "Samba knows no ranges; give networks, such as 192.0.2.0/25"
+    return "that is no address or network; give one such as 192.0.2.7 or 192.0.2.0/24"
+
+
 def check_hosts(client: Client, allow: Sequence[str], deny: Sequence[str]) -> Decision:
     """Whether smbd admits a client by these two lists."""
     is_allowed = _is_listed(client, allow)

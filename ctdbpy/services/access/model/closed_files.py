@@ -1,160 +1,246 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Finds the files and folders that are closed to some users of their parent.
+"""Decides whether a file or a folder is closed, so that a grant has to leave it alone.
 
-Only the rights to read and to enter count, because the usual umask takes the right to write from most files.
-The verdict is the same before and after the parent has got a grant, so a grant can be resumed and repeated.
+With a Windows ACL, it is closed if its inheritance is disabled. Otherwise it is closed if some user, with any
+combination of groups, can enter its parent but cannot read or enter it. The right to write does not count,
+because the usual umask takes that from most files.
+
+Below a parent that few users enter, that test finds nothing. So what looks reserved is closed, too: a private
+file, and a folder that names an account which its parent does not.
+
+A grant or a revoke changes these very permissions. Where that would change the verdict, the file gets a
+`VerdictNote` first.
 """
 
 from __future__ import annotations
 
 import stat
-from collections.abc import Collection
+from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass, replace
+from enum import Enum, auto
+from itertools import product
+from typing import Final
 
 from ctdbpy.services.access.model.file_settings import FileSettings, enforced_acl
-from ctdbpy.services.access.model.permissions import Permissions
+from ctdbpy.services.access.model.permissions import Permissions, VerdictNote
+from ctdbpy.services.access.model.posix_acl import PosixAcl
 from ctdbpy.services.access.model.windows_acl import WindowsAcl
 from ctdbpy.services.storage import acls
-from ctdbpy.services.storage.acls import EXECUTE, READ, EffectiveRights, Trustee
+from ctdbpy.services.storage.acls import EXECUTE, READ, Trustee
+
+CLOSED: Final = "it is closed to some users of its folder"
+PROTECTED: Final = "its inheritance is disabled"
+ROOT: Final = frozenset({Trustee(is_group=False, id=0), Trustee(is_group=True, id=0)})
+#: Stands for the users whom no entry names.
+_ANY_USER: Final = -1
+
+
+class _Finding(Enum):
+    OPEN = auto()
+    #: A user of the parent is refused. No note overrides that.
+    REFUSES = auto()
+    LOOKS_RESERVED = auto()
 
 
 @dataclass(frozen=True, slots=True)
-class FileRights:
-    """default: those of its default ACL. has_windows_acl: it has one that smbd goes by."""
+class Rule:
+    """The rule for one share.
 
-    uid: int
-    gid: int
-    mode: int
-    access: EffectiveRights
-    default: EffectiveRights | None
-    has_windows_acl: bool = False
-
-    @classmethod
-    def of(cls, file: Permissions, group_bits: int = 0) -> FileRights:
-        """group_bits: further rights of its group."""
-        access = acls.effective_rights(file.access)
-        access = access._replace(group=access.group | group_bits)
-        default = None
-        if file.default:
-            default = acls.effective_rights(file.default)
-            default = default._replace(group=default.group | group_bits)
-        return cls(file.uid, file.gid, file.mode, access, default)
-
-    @property
-    def is_directory(self) -> bool:
-        return stat.S_ISDIR(self.mode)
-
-    @property
-    def is_setgid(self) -> bool:
-        return self.is_directory and bool(self.mode & stat.S_ISGID)
-
-    @property
-    def passed_on(self) -> EffectiveRights:
-        """The rights on a directory that are meant for its files, too."""
-        access, default = self.access, self.default
-        if default is None:
-            return EffectiveRights(access.group, access.others, {})
-        named = {each: bits & default.named.get(each, 0) for each, bits in access.named.items()}
-        return EffectiveRights(access.group & default.group, access.others & default.others, named)
-
-    def bits_of(self, trustee: Trustee) -> int:
-        """What a user or a group may do, other than as the owner."""
-        if trustee == Trustee(is_group=True, id=self.gid):
-            return self.access.group | self.access.named.get(trustee, 0)
-        return self.access.named.get(trustee, self.access.others)
-
-    def falls_short(self, bits: int, parent_bits: int) -> bool:
-        """Whether `bits` on this file keep out somebody who has `parent_bits` on its parent."""
-        needed = parent_bits & (READ | EXECUTE)
-        if needed and not self.is_directory:
-            needed = READ
-        return bool(needed & ~bits)
-
-
-def is_closed(
-    file: Permissions,
-    parent: Permissions,
-    grantee: Collection[Trustee],
-    settings: FileSettings,
-    windows: WindowsAcl | None,
-) -> bool:
-    """Whether a file or a folder admits fewer users than its parent.
-
-    grantee: the account that the parent may just have got. windows: the file's ACL, if smbd goes by that.
+    Attributes:
+        ignored: The accounts that do not count: root, and the administrators of the share.
+        is_primary_group: Whether a user, by uid, gives new files this gid.
     """
-    if windows and (windows.has_inherited_entries or not windows.has_hash):
-        return False  # Windows closes a file by disabling its inheritance.
-    # The revoke of a tree's own group must not blur which files were private.
-    own = replace(FileRights.of(file, file.revoked_group_bits), has_windows_acl=windows is not None)
-    above = FileRights.of(parent)
-    if parent.notes.was_for_group and not (file.gid == parent.gid and _has_grants(own, above)):
-        above = FileRights.of(parent, READ | EXECUTE)
-    return _is_narrower(own, above, grantee, settings.creation_mask(is_directory=file.is_directory))
+
+    settings: FileSettings
+    ignored: frozenset[Trustee] = ROOT
+    is_primary_group: Callable[[int, int], bool] = lambda _uid, _gid: False
+
+    def ignoring(self, trustees: Collection[Trustee]) -> Rule:
+        return replace(self, ignored=self.ignored.union(trustees))
+
+    def why_closed(self, file: Permissions, parent: Permissions, *, trusts_hash: bool = False) -> str:
+        """CLOSED, PROTECTED, or "" if it is open. Raises ValueError for a damaged Windows ACL.
+
+        trusts_hash: its Windows ACL counts although the hash does not fit, as after a change that was cut
+        off.
+        """
+        if file.windows and WindowsAcl(file.windows).is_protected:
+            return PROTECTED
+        if self._follows_windows(file):
+            return ""
+        note = file.valid_verdict
+        if note is not None and note.is_closed:
+            return CLOSED
+        if trusts_hash and self.settings.has_acl_xattr and WindowsAcl(file.windows).has_inherited_entries:
+            return ""
+        finding = self._examine(file, parent)
+        is_open = finding is _Finding.OPEN or (finding is _Finding.LOOKS_RESERVED and note is not None)
+        return "" if is_open else CLOSED
+
+    def note_before_change(
+        self,
+        before: tuple[Permissions, Permissions],
+        after: tuple[Permissions, Permissions],
+        subject: Trustee,
+        aliases: Collection[Trustee],
+        *,
+        includes_closed: bool,
+    ) -> VerdictNote | None:
+        """The note that keeps a file's verdict through a change of the subject's rights, if it needs one.
+
+        With it, the rule that ignores the subject gives the present verdict at any point of the change, and
+        this rule gives it afterwards. before, after: the file and its parent.
+        """
+        file = before[0]
+        if self._follows_windows(file):
+            return None
+        meanwhile = self.ignoring(aliases)._examine(*before)
+        later = {meanwhile, self._examine(*after)}
+        known = file.valid_verdict
+        closed_to = known.closed_to if known and known.is_closed else None
+        if closed_to is None and meanwhile is _Finding.OPEN:
+            closed_to = subject
+
+        is_closed = self.why_closed(*before) == CLOSED
+        if includes_closed and closed_to in aliases:
+            is_closed = False  # The administrator lets in the only account that it has refused.
+        if (_Finding.OPEN if is_closed else _Finding.LOOKS_RESERVED) not in later:
+            return None
+        return VerdictNote(
+            is_closed, closed_to if is_closed else None, file.fingerprint, after[0].fingerprint
+        )
+
+    def _follows_windows(self, file: Permissions) -> bool:
+        """Whether it has a Windows ACL that takes part in inheritance, or that stands in place of POSIX."""
+        try:
+            acl = enforced_acl(file, self.settings) if file.windows else None
+        except ValueError:
+            return False
+        return acl is not None and (acl.has_inherited_entries or not acl.has_hash)
+
+    def _examine(self, file: Permissions, parent: Permissions) -> _Finding:
+        own = _Rights.of(file, self.ignored)
+        above = _Rights.of(parent, self.ignored | _entries_of_owner(parent))
+        if not PosixAcl.of(parent.access).limit:
+            # Linux skips an ACL whose mask is empty.
+            above = replace(above, users={}, groups={gid: 0 for gid in above.groups if gid == parent.gid})
+        users = {_ANY_USER, file.uid, *own.users, *above.users} - {parent.uid}
+        users -= {each.id for each in self.ignored if not each.is_group}
+
+        for bit in (READ, EXECUTE) if file.is_directory else (READ,):
+            for uid, gids in product(users, _combinations(own, above, bit)):
+                if above.bits_of(uid, gids) & EXECUTE and not own.bits_of(uid, gids) & bit:
+                    return _Finding.REFUSES
+
+        if self._is_private(file) and not (self._is_private(parent) and file.uid == parent.uid):
+            return _Finding.LOOKS_RESERVED
+        if file.is_directory and self._teams_of(file) - _accounts_of(parent):
+            return _Finding.LOOKS_RESERVED
+        return _Finding.OPEN
+
+    def _is_private(self, file: Permissions) -> bool:
+        """Whether only its owner has rights. After a revoke of its group by release 0.5, it only looks so."""
+        rights = _Rights.of(file, self.ignored - {Trustee(is_group=True, id=0)})
+        has_more = rights.others or any(rights.users.values()) or any(rights.groups.values())
+        was_revoked = file.revoked_group_bits and not PosixAcl.of(file.access).named
+        return not (has_more or was_revoked)
+
+    def _teams_of(self, folder: Permissions) -> set[Trustee]:
+        """The accounts that a folder names, other than because of who has created it."""
+        # smbd repeats the owner and the group as named entries.
+        named = _named_in(folder) - _entries_of_owner(folder) - {folder.group}
+        rights = acls.effective_rights(folder.access)
+        has_own_rights = (
+            (rights.group | rights.named.get(folder.group, 0)) & ~rights.others & (READ | EXECUTE)
+        )
+        if folder.mode & stat.S_ISGID or (
+            has_own_rights and not self.is_primary_group(folder.uid, folder.gid)
+        ):
+            named.add(folder.group)
+        return named - self.ignored
 
 
 def grantees(folder: Permissions) -> set[Trustee]:
     """The accounts whose entries on a folder look like those of a grant."""
-    named = FileRights.of(folder).passed_on.named
-    return {each for each, bits in named.items() if bits & READ and bits & EXECUTE}
+    if not folder.default:
+        return set()
+    own, passed_on = (acls.effective_rights(each).named for each in (folder.access, folder.default))
+    needed = READ | EXECUTE
+    return {each for each, bits in own.items() if bits & passed_on.get(each, 0) & needed == needed}
 
 
-def unexpected_grantees(folder: Permissions, parent: Permissions, settings: FileSettings) -> set[Trustee]:
+def unexpected_grantees(folder: Permissions, parent: Permissions, rule: Rule) -> set[Trustee]:
     """The grantees of its parent who can enter a closed folder, although no grant was told to include it."""
     found = (grantees(folder) & grantees(parent)) - {folder.owner, folder.group, *folder.notes.included}
-    if not found:
-        return found
     try:
-        windows = enforced_acl(folder, settings)
+        # No release has opened a folder whose inheritance is disabled.
+        return found if found and rule.why_closed(folder, parent) == CLOSED else set()
     except ValueError:
         return set()
-    if windows and windows.is_protected:
-        return set()  # No release has opened such a folder unasked.
-    return found if is_closed(folder, parent, (), settings, windows) else set()
 
 
-def _has_grants(file: FileRights, parent: FileRights) -> bool:
-    return any(bits and file.access.named.get(each) for each, bits in parent.passed_on.named.items())
+@dataclass(frozen=True, slots=True)
+class _Rights:
+    """The effective bits of each entry of an access ACL. Source: acl(5), "Access check algorithm"."""
+
+    uid: int
+    owner: int
+    users: dict[int, int]
+    groups: dict[int, int]
+    others: int
+
+    @classmethod
+    def of(cls, file: Permissions, ignored: Collection[Trustee]) -> _Rights:
+        effective = acls.effective_rights(file.access)
+        entries = {**effective.named, file.group: effective.group | effective.named.get(file.group, 0)}
+        rights = cls(file.uid, file.mode >> 6 & 7, {}, {}, effective.others)
+        for trustee, bits in entries.items():
+            if trustee not in ignored:
+                (rights.groups if trustee.is_group else rights.users)[trustee.id] = bits
+        return rights
+
+    def bits_of(self, uid: int, gids: Collection[int]) -> int:
+        if uid == self.uid:
+            return self.owner
+        if uid in self.users:
+            return self.users[uid]
+        matching = [self.groups[each] for each in gids if each in self.groups]
+        if not matching:
+            return self.others
+        bits = 0
+        for each in matching:
+            bits |= each
+        return bits
 
 
-def _is_narrower(
-    file: FileRights, parent: FileRights, grantee: Collection[Trustee], creation_mask: int
-) -> bool:
-    expected = parent.passed_on
-    for trustee, bits in expected.named.items():
-        is_new = trustee in grantee and trustee not in file.access.named
-        if not is_new and file.falls_short(file.bits_of(trustee), bits):
-            return True
-
-    has_grants = _has_grants(file, parent)
-    others = expected.others
-    if has_grants:
-        others &= creation_mask
-    if file.falls_short(file.access.others, others):
-        return True
-
-    if not (has_grants or file.access.group or file.access.others):
-        # In a tree that one user has to themselves, these are the usual permissions.
-        return bool(parent.access.group or parent.access.others) or file.uid != parent.uid
-    return _is_closed_to_group(file, parent, has_grants=has_grants)
+def _combinations(file: _Rights, parent: _Rights, bit: int) -> Iterator[tuple[int, ...]]:
+    """The sets of groups that have to be tried. One group lets a user in, and one keeps the user out."""
+    refused = [gid for gid, bits in file.groups.items() if not bits & bit]
+    yield ()
+    for gid in refused:
+        yield (gid,)
+    for gid, bits in parent.groups.items():
+        if bits & EXECUTE:
+            yield (gid,)
+            yield (gid, *refused[:1])
 
 
-def _is_closed_to_group(file: FileRights, parent: FileRights, *, has_grants: bool) -> bool:
-    bits = file.bits_of(Trustee(is_group=True, id=parent.gid))
-    if file.gid != parent.gid:
-        if has_grants and file.has_windows_acl:
-            return False  # smbd has passed the grants on, and may have given its creator's group nothing.
-        if _has_creators_group(file, parent, has_grants=has_grants):
-            bits |= file.access.group
-        elif file.is_setgid and not bits & READ:
-            return True  # It is a team's folder, even if the parent gives its own group nothing.
-    return file.falls_short(bits, parent.passed_on.group)
+def _entries_of_owner(file: Permissions) -> set[Trustee]:
+    """With winbind, an id can be both a user and a group, and smbd then writes an entry for each."""
+    if file.windows:
+        return {file.owner, Trustee(is_group=True, id=file.uid)}
+    return {file.owner}
 
 
-def _has_creators_group(file: FileRights, parent: FileRights, *, has_grants: bool) -> bool:
-    """Whether a file's group differs from its parent's only because a user of the share has made it."""
-    if file.is_setgid or parent.is_setgid:
-        return False
-    if has_grants:
-        return True
-    # All grants may have been revoked since. They leave a default ACL, and root's group is no team.
-    return parent.gid == 0 and (file.default is not None or not file.is_directory)
+def _named_in(folder: Permissions) -> set[Trustee]:
+    named: set[Trustee] = set()
+    for entries in filter(None, (folder.access, folder.default)):
+        named.update(PosixAcl.of(entries).named)
+    return named
+
+
+def _accounts_of(parent: Permissions) -> set[Trustee]:
+    accounts = _named_in(parent) | _entries_of_owner(parent)
+    if parent.mode & stat.S_ISGID or acls.effective_rights(parent.access).group or parent.revoked_group_bits:
+        accounts.add(parent.group)
+    return accounts

@@ -6,21 +6,28 @@ Most files of a tree have the same permissions as many others. So each kind of f
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import chain, islice, product
 from typing import Final, Generic, NamedTuple, Protocol, TypeVar
 
-from ctdbpy.services.access.model import new_files
+from ctdbpy.services.access.model import files, new_files
 from ctdbpy.services.access.model.clients import Client, samples
 from ctdbpy.services.access.model.decisions import Decision, Right, Verdict, all_of
 from ctdbpy.services.access.model.effects import Effect, Goal, Miss, Report
 from ctdbpy.services.access.model.nfs import NfsExport
 from ctdbpy.services.access.model.people import GUESTS, Accounts, Login, Person
-from ctdbpy.services.access.model.permissions import Permissions
-from ctdbpy.services.access.model.sessions import Location, Parts, Session, format_path, is_within
+from ctdbpy.services.access.model.permissions import NfsChecks, Permissions
+from ctdbpy.services.access.model.sessions import (
+    REMEMBERED_MAX,
+    Location,
+    Parts,
+    Session,
+    format_path,
+    is_within,
+)
 from ctdbpy.services.access.model.smb import SmbShare
-from ctdbpy.services.storage.acls import Account
+from ctdbpy.services.storage.acls import Account, Trustee
 
 #: In each folder, the files that so many users could make are compared.
 _CREATORS_MAX: Final = 10
@@ -116,6 +123,22 @@ def decide(
     return all_of(server.check_names(location.parts), session.decide(location, right, accounts.name_of))
 
 
+def _decide_when_ready(
+    server: Server,
+    person: Person,
+    client: Client | None,
+    location: Location,
+    right: Right,
+    accounts: Accounts,
+) -> Decision:
+    """The effective access once the user has a password, and the share is available."""
+    if isinstance(server, SmbShare):
+        server = replace(server, parameters={**server.parameters, "available": "Yes"})
+    if person.login is not Login.GUEST:
+        person = replace(person, login=Login.ENABLED)
+    return decide(server, server.connect(person, client, accounts), location, right, accounts)
+
+
 @dataclass(slots=True)
 class Comparison:
     """Adds the differences of the files below one directory to a report.
@@ -123,6 +146,7 @@ class Comparison:
     Attributes:
         share: The share or export that the goals are about.
         subject: The user or @group that the command names, or "".
+        twins: The other shares of the same directory. All that changes through them is a side effect.
         unknown: Why some access is unknown both before and after, or "".
     """
 
@@ -132,6 +156,7 @@ class Comparison:
     share: str
     subject: str = ""
     goals: Sequence[Goal] = ()
+    twins: Collection[str] = ()
     unknown: str = ""
     _sessions: dict[tuple[Route, str], Pair[Session]] = field(default_factory=dict)
     _known: dict[object, list[tuple[Route, Effect | Miss]]] = field(default_factory=dict)
@@ -145,6 +170,8 @@ class Comparison:
         exact = (file.before.chain, file.after.chain, circumstances)
         findings = self._known.get(exact)
         if findings is None:
+            if len(self._known) > REMEMBERED_MAX:
+                self._known.clear()
             kind = (self._kind_of(file, routes), circumstances)
             if kind not in self._known:
                 self._known[kind] = list(self._evaluate(file, routes, is_left_alone=is_left_alone))
@@ -175,12 +202,34 @@ class Comparison:
         """The access by SMB after the change, once the user has a password and the share is available."""
         share = self.routes[0].servers.after
         assert isinstance(share, SmbShare), "a share's own route comes first"
-        share = replace(share, parameters={**share.parameters, "available": "Yes"})
-        person = self.population.find(name).after
-        if person.login is not Login.GUEST:
-            person = replace(person, login=Login.ENABLED)
-        accounts = self.population.accounts.after
-        return decide(share, share.connect(person, None, accounts), top, right, accounts)
+        person, accounts = self.population.find(name).after, self.population.accounts.after
+        return _decide_when_ready(share, person, None, top, right, accounts)
+
+    def could_write(self, name: str, top: Location) -> bool:
+        """Like `foresee`, but before the change. In doubt, and for NFS, the user's own ids decide."""
+        person, accounts = self.population.find(name).before, self.population.accounts.before
+        by_own_ids = files.check(top.chain[-1], person.credentials, Right.WRITE, None, str).verdict
+        for route in routes_to(top.parts, self.routes):
+            if route.share == self.share and route.is_for(name):
+                server = route.servers.before
+                verdict = _decide_when_ready(server, person, route.client, top, Right.WRITE, accounts).verdict
+                if verdict is Verdict.YES and isinstance(server, SmbShare):
+                    return True
+                if Verdict.NO not in (verdict, by_own_ids):
+                    return True
+        return False
+
+    def may_concern_others(self, top: Location, trustees: Collection[Trustee]) -> bool:
+        """Whether a change of these accounts' entries can change what somebody else can do."""
+        for route, name in product(self.routes, self.population.names(top.chain)):
+            if self.population.is_meant(name, self.subject) or not route.is_for(name):
+                continue
+            who = self._connect(route, name).after.credentials
+            if any(each.id in (who.gids if each.is_group else {who.uid}) for each in trustees):
+                return True
+            if who.nfs_checks is NfsChecks.MODE:
+                return True  # It takes the mask for the rights of the file's group.
+        return bool(self.twins)
 
     def keeps_setting(self, share: str, name: str, right: Right) -> bool:
         """Whether the new settings of a share may still give a user a right."""
@@ -198,7 +247,8 @@ class Comparison:
             for session, location in zip(self._connect(route, name), file, strict=True):
                 passages.append(session.may_pass(location.chain[:-1], name_of))
         tops = tuple(route.top == file.before.parts for route in routes)
-        return file.before.chain[-1:], file.after.chain[-1:], tuple(names), tuple(passages), tops
+        # Its folder decides about deleting.
+        return file.before.chain[-2:], file.after.chain[-2:], tuple(names), tuple(passages), tops
 
     def _evaluate(
         self, file: Pair[Location], routes: list[Route], *, is_left_alone: bool
@@ -206,7 +256,8 @@ class Comparison:
         names = self.population.names(file.before.chain + file.after.chain)
         yield from self._compare(file, routes, names)
         for goal in self.goals:
-            if not (is_left_alone and goal.wanted is Verdict.YES):
+            is_waived = is_left_alone and goal.wanted is Verdict.YES
+            if goal.right in _rights_on(file.before, is_new=False) and not is_waived:
                 yield from self._check_goal(file, routes, names, goal)
         if file.before.chain and file.before.chain[-1].is_directory:
             yield from self._compare_new_files(file, routes, names)
@@ -214,7 +265,7 @@ class Comparison:
     def _compare(
         self, file: Pair[Location], routes: list[Route], names: list[str], creator: str = ""
     ) -> Iterator[tuple[Route, Effect]]:
-        for route, name, right in product(routes, names, Right):
+        for route, name, right in product(routes, names, _rights_on(file.before, is_new=bool(creator))):
             if not route.is_for(name):
                 continue
             decisions = self._decide(route, name, file, right)
@@ -227,6 +278,7 @@ class Comparison:
                     )
             if before is not after:
                 is_other = bool(self.subject) and not self.population.is_meant(name, self.subject)
+                is_other = is_other or route.share in self.twins
                 where = (route.share, name, route.protocol, route.client_label)
                 yield route, Effect(*where, right, before, after, creator, is_other)
 
@@ -292,3 +344,10 @@ class Comparison:
                 route.servers.after.connect(person.after, route.client, accounts.after),
             )
         return self._sessions[route, name]
+
+
+def _rights_on(file: Location, *, is_new: bool) -> Iterable[Right]:
+    """The rights to compare. Deleting is compared for the plain files that exist."""
+    if is_new or not file.chain or file.chain[-1].is_directory:
+        return Right.READ, Right.WRITE
+    return Right

@@ -8,10 +8,14 @@ from enum import StrEnum
 
 
 class Right(StrEnum):
-    """READ lists a folder, or reads a file. WRITE creates a file in a folder, or changes a file's data."""
+    """READ lists a folder, or reads a file. WRITE creates a file in a folder, or changes a file's data.
+
+    DELETE deletes a file. In a folder, it deletes a file that another user makes there.
+    """
 
     READ = "read"
     WRITE = "write"
+    DELETE = "delete"
 
 
 class Verdict(StrEnum):

@@ -46,6 +46,10 @@ def first_default(folder: Permissions, granted: Permissions, smb: Mapping[str, s
         if folder.mode & stat.S_ISGID:
             acl.named[folder.group] = acl.named.get(folder.group, 0) | acl.group
         acl.group &= acl.others
+    if not folder.mode & stat.S_IXOTH:
+        # NFS-Ganesha refuses the members of a file's group if that has less than others, whatever else names
+        # them.
+        acl.others &= acl.group
     if acl.named:
         acl.mask = acl.used_bits
     return acl

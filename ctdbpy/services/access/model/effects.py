@@ -37,7 +37,7 @@ class Effect:
     before: Verdict
     after: Verdict
     creator: str = ""
-    is_side_effect: bool = False
+    is_side_effect: bool = field(default=False, compare=False)
 
     @property
     def is_gain(self) -> bool:

@@ -8,21 +8,24 @@ of the others exactly, these get less, never more. The owner's bits stay. Each c
 from __future__ import annotations
 
 import stat
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from typing import Final, NamedTuple
+from functools import reduce
+from operator import and_, or_
+from typing import NamedTuple
 
 from ctdbpy.services.access.model import closed_files, default_acls, file_settings
-from ctdbpy.services.access.model.permissions import Permissions
+from ctdbpy.services.access.model.permissions import Credentials, Permissions, VerdictNote
 from ctdbpy.services.access.model.posix_acl import ALL, PosixAcl
-from ctdbpy.services.access.model.windows_acl import PASSED_ON, WindowsAcl, unix_sid
+from ctdbpy.services.access.model.windows_acl import (
+    ALLOW,
+    EVERYONE,
+    PASSED_ON,
+    READ_DATA,
+    WindowsAcl,
+    unix_sid,
+)
 from ctdbpy.services.storage.acls import EXECUTE, READ, WRITE, Access, Account, Trustee
-
-#: The names from the top to a file.
-Place = tuple[str, ...]
-#: The reasons that `includes_closed` overrides.
-CLOSED: Final = "it is closed to some users of its folder"
-PROTECTED: Final = "its inheritance is disabled"
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,17 +36,26 @@ class TreeChange:
         access: None revokes it.
         aliases: The account as Samba also stores it: a local user has a second SID, and with winbind an id is
             both a user and a group.
-        spared: Directories to leave alone.
         smb: The share's parameters.
-        includes_closed: A grant also opens what is narrower than its folder. A Deny still holds.
+        includes_closed: A grant also opens what is closed. A Deny still holds.
+        is_lowering: It makes a reader of a writer, and so gives no right on any file.
+        is_exported: NFS serves some of these files, so the share's lists alone do not stop a reader's writes.
+        user: The groups and SIDs of an account that is a user.
+        admins, is_primary_group: See `closed_files.Rule`.
+        has_verdict_notes: All files have their `verdict_note`, so some may be changed already.
     """
 
     account: Account
     access: Access | None
     aliases: Sequence[Account] = ()
-    spared: Collection[Place] = ()
     smb: Mapping[str, str] = field(default_factory=dict)
     includes_closed: bool = False
+    is_lowering: bool = False
+    is_exported: bool = False
+    user: Credentials | None = None
+    admins: frozenset[Trustee] = frozenset()
+    is_primary_group: Callable[[int, int], bool] = lambda _uid, _gid: False
+    has_verdict_notes: bool = False
 
     @property
     def trustees(self) -> set[Trustee]:
@@ -52,6 +64,15 @@ class TreeChange:
     @property
     def sids(self) -> set[str]:
         return {each.sid for each in (self.account, *self.aliases)} | set(map(unix_sid, self.trustees))
+
+    @property
+    def gives(self) -> bool:
+        return self.access is not None and not self.is_lowering
+
+    @property
+    def rule(self) -> closed_files.Rule:
+        ignored = closed_files.ROOT | self.admins
+        return closed_files.Rule(file_settings.parse(self.smb), ignored, self.is_primary_group)
 
     @property
     def reaches_closed_files(self) -> bool:
@@ -66,42 +87,68 @@ class FileChange(NamedTuple):
     why_closed: str = ""
 
 
-def apply(
-    change: TreeChange, file: Permissions, parent: Permissions | None, why_closed: str = ""
-) -> FileChange:
-    """Change one file. parent: its folder after the change; None for the top.
+class Context(NamedTuple):
+    """What a walk knows about the folders above a file.
 
-    why_closed: the caller's reason not to open it. A writer who becomes a reader still becomes one there, and
-    the file's group gets back what a revoke has taken.
-
-    Raises ValueError if its Windows ACL cannot be changed.
+    Attributes:
+        parent: Its folder as the walk has found it; None for the top.
+        why_closed: The walk's reason not to open it.
+        is_reachable: After the change, a user can still pass these folders.
+        may_be_done: An earlier pass may have changed its folder, which then no longer shows who could enter.
     """
+
+    parent: Permissions | None = None
+    why_closed: str = ""
+    is_reachable: bool = True
+    may_be_done: bool = False
+
+
+def apply(change: TreeChange, file: Permissions, context: Context) -> FileChange:
+    """Change one file. Raises ValueError if its Windows ACL cannot be changed.
+
+    In what is closed, a writer who becomes a reader still becomes one, and the file's group gets back what a
+    revoke has taken.
+    """
+
+    def edit(*, has_valid_acl: bool) -> FileChange:
+        return _Editor(change, file, context, has_valid_acl=has_valid_acl).run()
+
     if not file.windows:
-        return _Editor(change, file, parent, has_valid_acl=False).run(why_closed)
+        return edit(has_valid_acl=False)
 
     stored = WindowsAcl(file.windows)
-    result = _Editor(change, file, parent, has_valid_acl=True).run(why_closed)
+    result = edit(has_valid_acl=True)
     needs_hash = stored.has_hash and not file_settings.parse(change.smb).ignores_system_acls
     # An interrupted change has left the hash of its result.
     if not needs_hash or file_settings.has_valid_hash(stored, file) or stored.digest == result.after.digest:
         return result
 
-    result = _Editor(change, file, parent, has_valid_acl=False).run(why_closed)
+    result = edit(has_valid_acl=False)
     if result.after.digest != file.digest and (stored.denies() or not stored.digest):
         # Usually a chmod has ended such an ACL. But smbd may still accept it by its other hash.
         raise ValueError("it may get lost; change the permissions in Explorer")
     return result
 
 
+def verdict_note(
+    change: TreeChange, before: tuple[Permissions, Permissions], after: tuple[Permissions, Permissions]
+) -> VerdictNote | None:
+    """What to note on a file before any file changes. before, after: the file and its folder."""
+    return change.rule.note_before_change(
+        before, after, change.account.trustee, change.trustees, includes_closed=change.includes_closed
+    )
+
+
 class _Editor:
     """The ACLs of a file during its change. has_valid_acl: it has a Windows ACL that smbd accepts."""
 
     def __init__(
-        self, change: TreeChange, file: Permissions, parent: Permissions | None, *, has_valid_acl: bool
+        self, change: TreeChange, file: Permissions, context: Context, *, has_valid_acl: bool
     ) -> None:
         self._change = change
         self._file = file
-        self._parent = parent
+        self._context = context
+        self._parent = context.parent
         self._settings = file_settings.parse(change.smb)
         self._access = PosixAcl.of(file.access)
         self._default = PosixAcl.of(file.default) if file.default else None
@@ -110,19 +157,28 @@ class _Editor:
         self._notes = file.notes
         self._is_owning_group = file.group in change.trustees
 
-    def run(self, why_closed: str) -> FileChange:
+    def run(self) -> FileChange:
         level = self._change.access
         if level is None:
             self._revoke()
             return FileChange(self._result())
 
-        why_closed = why_closed or self._why_closed(level)
+        own_reason = self._why_closed()
+        why_closed = self._context.why_closed or own_reason
         held = self._held_bits()
-        if not why_closed:
+        if self._change.is_lowering:
+            self._limit(is_closed=bool(why_closed))
+        elif not why_closed:
             self._grant(level)
-        elif self._is_owning_group and self._file.revoked_group_bits:
+        elif (
+            self._is_owning_group
+            and self._file.revoked_group_bits
+            and own_reason in ("", closed_files.CLOSED)
+        ):
             self._grant(level if self._file.revoked_group_bits & WRITE else Access.READ)
         if level is Access.READ:
+            if why_closed and self._is_owning_group and held & WRITE:
+                self._note_group(held)
             self._take_write(held)
         return FileChange(self._result(), why_closed)
 
@@ -137,28 +193,28 @@ class _Editor:
 
     # --- what stays closed --------------------------------------------------------------------------
 
-    def _why_closed(self, level: Access) -> str:
+    def _why_closed(self) -> str:
         if self._has_deny():
             return "it has a Deny for this name"
-        if self._parent is None or self._change.includes_closed:
-            return ""
-        if self._windows and self._windows.is_protected:
-            return PROTECTED
-        held = self._held_bits()
-        if self._is_owning_group:
-            held |= self._file.revoked_group_bits
-        would_gain = self._needed_bits(level) & ~held
-        return CLOSED if would_gain and self._is_closed() else ""
+        return "" if self._change.includes_closed else self._verdict()
 
-    def _is_closed(self) -> bool:
+    def _verdict(self) -> str:
         if self._parent is None:
-            return False
-        return closed_files.is_closed(
-            self._file, self._parent, self._change.trustees, self._settings, self._valid_windows
-        )
+            return ""
+        rule, is_resumed = self._change.rule, self._change.has_verdict_notes and self._context.may_be_done
+        # It may have inherited the grant from its folder a moment ago.
+        has_entry = self._change.has_verdict_notes and self._held_bits() & READ and not self._is_owning_group
+        if is_resumed or has_entry:
+            rule = rule.ignoring(self._change.trustees)
+        return rule.why_closed(self._file, self._parent, trusts_hash=is_resumed and bool(self._valid_windows))
 
     def _has_deny(self) -> bool:
-        if self._windows and any(map(self._windows.denies, self._change.sids)):
+        sids = self._change.sids
+        if self._change.user and self._parent:
+            # A POSIX entry for the user would override the Deny of a group for NFS.
+            denied_above = WindowsAcl(self._parent.windows).denies if self._parent.windows else None
+            sids |= {each for each in self._change.user.sids if not (denied_above and denied_above(each))}
+        if self._windows and any(map(self._windows.denies, sids)):
             return True
         if self._valid_windows:
             return False
@@ -172,6 +228,19 @@ class _Editor:
             bits |= self._access.named.get(each, 0)
         return bits & self._access.limit
 
+    def _bits_in(self, acl: PosixAcl) -> int:
+        """What an ACL gives the user, other than as the owner; or what it gives each member of the group."""
+        entries = [(self._file.group, acl.group), *acl.named.items()]
+        user = self._change.user
+        matching = [bits for each, bits in entries if each in self._change.trustees]
+        if user and not matching:
+            matching = [bits for each, bits in entries if each.is_group and each.id in user.gids]
+        if matching:
+            return reduce(or_, matching) & acl.limit
+        if user:
+            return acl.others
+        return reduce(and_, [bits & acl.limit | WRITE for each, bits in entries if each.is_group], acl.others)
+
     def _needed_bits(self, level: Access) -> int:
         bits = READ if level is Access.READ else READ | WRITE
         return bits | EXECUTE if self._file.is_directory else bits
@@ -184,7 +253,7 @@ class _Editor:
             # A first inheritable entry would be the only one of each new file. The default ACL serves then.
             passed_on = self._windows.passed_on if file.is_directory else 0
             self._windows.grant(account.sid, level, passed_on=passed_on, is_top=self._parent is None)
-        if self._change.includes_closed and file.is_directory and self._is_closed():
+        if self._change.includes_closed and file.is_directory and self._verdict():
             self._notes = self._notes._replace(included=self._notes.included | {account.trustee})
         bits = self._needed_bits(level)
         if self._windows or (access.owner | access.used_bits & access.limit | access.others) & EXECUTE:
@@ -199,7 +268,8 @@ class _Editor:
         access.put(account.trustee, bits)
         if self._is_owning_group:
             access.group |= bits & access.others  # NFS-Ganesha stops at a group that has less than others.
-            self._notes = self._notes._replace(revoked_gid=0, revoked_bits=0)
+            if not file.revoked_group_bits & WRITE & ~bits:
+                self._notes = self._notes._replace(revoked_gid=0, revoked_bits=0)
         if file.is_directory:
             self._pass_on(bits, uncovered)
 
@@ -247,6 +317,39 @@ class _Editor:
 
     # --- taking -------------------------------------------------------------------------------------
 
+    def _limit(self, *, is_closed: bool) -> None:
+        """Give the subject an entry with the rights that it has, other than to write.
+
+        Such an entry outranks those of a user's groups, and of all others. It also outlasts the user's
+        membership, so what is closed gets one only if nothing else stops the writes.
+        """
+        account, file = self._change.account, self._file
+        bits, needed = self._bits_in(self._access), self._needed_bits(Access.READ)
+        if bits & needed != needed or self._access.mask == 0:
+            return
+        writes_by_nfs = self._change.is_exported and bits & WRITE
+        if is_closed and (not writes_by_nfs or account.is_group or file.owner == account.trustee):
+            return
+        self._access.put(account.trustee, bits & ~WRITE)
+        if self._windows and not is_closed:
+            self._limit_in_windows(self._windows)
+        if file.is_directory and not is_closed:
+            default = self._default or self._first_default()
+            if (passed_on := self._bits_in(default) & ~WRITE) & READ:
+                self._pass_on(passed_on, 0)
+
+    def _limit_in_windows(self, windows: WindowsAcl) -> None:
+        """smbd derives the POSIX ACL of a new file from these entries."""
+        user = self._change.user
+        sids = self._change.sids | (user.sids if user else {EVERYONE})
+        entry = windows.deciding_entry(sids, READ_DATA)
+        if entry is not None and entry.kind == ALLOW:
+            inheritable = [each.flags for each in windows.aces if each.sid in sids and each.mask & READ_DATA]
+            passed_on = reduce(or_, inheritable, 0) & PASSED_ON if self._file.is_directory else 0
+            windows.grant(
+                self._change.account.sid, Access.READ, passed_on=passed_on, is_top=self._parent is None
+            )
+
     def _take_write(self, held: int) -> None:
         if self._windows:
             for sid in self._change.sids:
@@ -270,10 +373,11 @@ class _Editor:
         if self._is_owning_group:
             self._note_group(held)
             access.group &= access.others
-        for each in self._change.trustees & access.named.keys():
-            bits = access.named.pop(each)
-            if not bits or (each != self._file.group and access.others & ~bits & (READ | WRITE)):
-                access.named[each] = bits & access.others  # Without it, the subject would have more.
+        removed = {each: access.named.pop(each) for each in self._change.trustees & access.named.keys()}
+        left = self._bits_in(access) if self._change.user and self._context.is_reachable else access.others
+        for each, bits in removed.items():
+            if not bits or (each != self._file.group and left & ~bits & (READ | WRITE)):
+                access.named[each] = bits & left  # Without it, the subject would have more.
 
         if default:
             for each in self._change.trustees:
@@ -298,7 +402,8 @@ class _Editor:
         access, needed = self._access, self._needed_bits(Access.READ)
         if held & needed != needed or not held & ~access.others:
             return
-        self._notes = self._notes._replace(revoked_gid=self._file.gid, revoked_bits=held)
+        bits = held | self._file.revoked_group_bits
+        self._notes = self._notes._replace(revoked_gid=self._file.gid, revoked_bits=bits)
         if self._file.is_directory and access.group & needed == needed:
             self._notes = self._notes._replace(was_for_group=True)
 

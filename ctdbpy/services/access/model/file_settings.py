@@ -28,6 +28,8 @@ _DEFAULTS: Final = {
     "map archive": "yes",
     "store dos attributes": "yes",
     "dos filemode": "no",
+    "delete readonly": "no",
+    "acl check permissions": "yes",
     "nt acl support": "yes",
     "force unknown acl user": "no",
     "acl_xattr:ignore system acls": "no",
@@ -66,18 +68,14 @@ class FileSettings:
     maps_archive: bool
     stores_dos_attributes: bool
     has_dos_filemode: bool
+    deletes_read_only: bool
+    checks_deleting: bool
     supports_nt_acls: bool
     skips_unknown_sids: bool
     has_acl_xattr: bool
     ignores_system_acls: bool
     default_acl_style: str
     doubt: str
-
-    def creation_mask(self, *, is_directory: bool) -> int:
-        """The bits that smbd allows a new file or folder."""
-        if self.inherits_permissions:
-            return 0o777
-        return self.directory_mask if is_directory else self.create_mask
 
 
 def parse(smb: Mapping[str, str]) -> FileSettings:
@@ -110,6 +108,8 @@ def _parse(values: tuple[str, ...]) -> FileSettings:
         maps_archive=is_on("map archive"),
         stores_dos_attributes=is_on("store dos attributes"),
         has_dos_filemode=has_acl_xattr or is_on("dos filemode"),
+        deletes_read_only=is_on("delete readonly"),
+        checks_deleting=is_on("acl check permissions"),
         supports_nt_acls=is_on("nt acl support"),
         skips_unknown_sids=has_acl_xattr or is_on("force unknown acl user"),
         has_acl_xattr=has_acl_xattr,

@@ -13,6 +13,7 @@ src/FSAL/access_check.c and posix_acls.c.
 
 from __future__ import annotations
 
+import stat
 from collections.abc import Mapping
 from typing import Final, NamedTuple
 
@@ -37,7 +38,8 @@ _NFS4_ACL: Final = unknown("it has an NFSv4 ACL")
 def check(
     file: Permissions, who: Credentials, right: Right, smb: Mapping[str, str] | None, name_of: Namer
 ) -> Decision:
-    """Whether a user who has reached a file has a right on it. smb: the share's parameters; None for NFS."""
+    """Whether a user who has reached a file can read or write it. smb: the share's; None for NFS."""
+    assert right is not Right.DELETE, "that also depends on the folder"
     if right is Right.WRITE and file.is_immutable:
         return refused("it is immutable or append-only (chattr)")
     if smb is None:
@@ -52,6 +54,70 @@ def check_traverse(
     if smb is None:
         return _ask_nfs_server(folder, who, EXECUTE, name_of)
     return _ask_kernel(folder, who, EXECUTE, name_of)
+
+
+def check_delete(
+    folder: Permissions, file: Permissions, who: Credentials, smb: Mapping[str, str] | None, name_of: Namer
+) -> Decision:
+    """Whether a user who has passed a folder can delete a plain file in it.
+
+    With acl_xattr, smbd deletes as root what its own check allows, so the kernel has no say.
+    Source: Samba's source3/smbd/file_access.c, and source3/modules/vfs_acl_common.c.
+    """
+    if file.is_immutable or folder.is_immutable:
+        return refused("it is immutable or append-only (chattr)")
+    sticky = _NO_OBJECTION
+    if folder.mode & stat.S_ISVTX and who.uid not in (0, folder.uid, file.uid):
+        sticky = refused("its folder is sticky, so only the owner may delete it")
+    if smb is None:
+        return all_of(sticky, _in_folder(_check_nfs(folder, who, Right.WRITE, name_of)))
+
+    settings = file_settings.parse(smb)
+    if file.is_read_only and settings.stores_dos_attributes and not settings.deletes_read_only:
+        return refused("it has the DOS attribute 'read-only'")
+    if who.uid == 0:
+        return _ROOT
+    if settings.doubt:
+        return unknown(settings.doubt)
+    by_smbd = allowed("'acl check permissions' is off")
+    if settings.checks_deleting:
+        by_smbd = _any_of(
+            all_of(sticky, _in_folder(_ask_smbd_to_delete(folder, who, settings, name_of))),
+            _ask_smbd_to_delete(file, who, settings, name_of),
+        )
+    if settings.has_acl_xattr:
+        return by_smbd
+    return all_of(by_smbd, sticky, _in_folder(_ask_kernel(folder, who, WRITE | EXECUTE, name_of)))
+
+
+def _ask_smbd_to_delete(
+    file: Permissions, who: Credentials, settings: FileSettings, name_of: Namer
+) -> Decision:
+    """Whether the Windows ACL, stored or derived, has DELETE_CHILD for a folder or DELETE for a file."""
+    try:
+        acl = file_settings.enforced_acl(file, settings)
+    except ValueError as error:
+        return unknown(f"its Windows ACL is not understood: {error}")
+    if acl is not None and acl.has_dacl:
+        right = windows_acl.DELETE_CHILD if file.is_directory else windows_acl.DELETE
+        return _ask_windows_acl(acl, who, right, "delete", name_of)
+    if file.has_nfs4_acl:
+        return _NFS4_ACL
+    if not (file.is_directory or settings.has_dos_filemode):
+        return refused("only its folder can allow that")
+    # Unlike the kernel, smbd adds up all entries that apply to a user.
+    entries = [each.decide(WRITE, name_of) for each in _matching_entries(PosixAcl.of(file.access), file, who)]
+    return all_of(_check_token(file, who, WRITE), _any_of(*entries))
+
+
+def _in_folder(decision: Decision) -> Decision:
+    return Decision(decision.verdict, f"in its folder {decision.cause}")
+
+
+def _any_of(*checks: Decision) -> Decision:
+    """The result of checks of which one has to pass: the first that does, else a doubt, else the first."""
+    order = (Verdict.YES, Verdict.UNKNOWN, Verdict.NO)
+    return min(checks, key=lambda each: order.index(each.verdict))
 
 
 def _check_smb(
@@ -76,14 +142,21 @@ def _check_smb(
         return all_of(_check_token(file, who, wanted & ~EXECUTE), kernel)
 
     data_right = windows_acl.READ_DATA if right is Right.READ else windows_acl.WRITE_DATA
-    entry = acl.deciding_entry(who.sids, data_right)
+    by_windows = _ask_windows_acl(acl, who, data_right, right, name_of)
+    return by_windows if by_windows.verdict is Verdict.NO else all_of(kernel, by_windows)
+
+
+def _ask_windows_acl(
+    acl: windows_acl.WindowsAcl, who: Credentials, right: int, verb: str, name_of: Namer
+) -> Decision:
+    entry = acl.deciding_entry(who.sids, right)
     if entry is None:
-        return refused(f"no entry of its Windows ACL lets this user {right}")
+        return refused(f"no entry of its Windows ACL lets this user {verb}")
     if who.may_lack_everyone and entry.sid == windows_acl.EVERYONE:
-        return all_of(kernel, _WITHOUT_EVERYONE)
+        return _WITHOUT_EVERYONE
     if entry.kind == windows_acl.DENY:
         return refused(f"its Windows ACL has a Deny for '{name_of(entry.sid)}'")
-    return all_of(kernel, allowed(f"its Windows ACL lets '{name_of(entry.sid)}' {right}"))
+    return allowed(f"its Windows ACL lets '{name_of(entry.sid)}' {verb}")
 
 
 def _check_token(file: Permissions, who: Credentials, bit: int) -> Decision:

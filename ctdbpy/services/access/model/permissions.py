@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import stat
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
@@ -35,6 +36,20 @@ class GrantNotes(NamedTuple):
     revoked_gid: int = 0
     carried_over: frozenset[Trustee] = frozenset()
     included: frozenset[Trustee] = frozenset()
+
+
+class VerdictNote(NamedTuple):
+    """Whether a file was closed before a grant or a revoke that makes it look otherwise. See `closed_files`.
+
+    Attributes:
+        closed_to: The account without which it looks open, if there is one.
+        before, after: Its fingerprints around that change. Any other change of its permissions ends the note.
+    """
+
+    is_closed: bool
+    closed_to: Trustee | None
+    before: bytes
+    after: bytes
 
 
 class NfsChecks(StrEnum):
@@ -71,6 +86,7 @@ class Permissions:
     is_immutable: bool = False
     has_nfs4_acl: bool = False
     notes: GrantNotes = field(default=GrantNotes())
+    verdict: VerdictNote | None = None
 
     @property
     def is_directory(self) -> bool:
@@ -93,6 +109,17 @@ class Permissions:
     def digest(self) -> bytes:
         """The hash that a Windows ACL needs to be valid on this file."""
         return acls.hash_posix(self.access, self.default, self.uid, self.gid, self.mode)
+
+    @property
+    def fingerprint(self) -> bytes:
+        """A short hash of its owner, its group, its mode and its access ACL."""
+        text = f"{self.uid} {self.gid} {self.mode & 0o777}".encode() + acls.pack_posix(self.access)
+        return hashlib.sha256(text).digest()[:8]
+
+    @property
+    def valid_verdict(self) -> VerdictNote | None:
+        note = self.verdict
+        return note if note and self.fingerprint in (note.before, note.after) else None
 
     @property
     def revoked_group_bits(self) -> int:

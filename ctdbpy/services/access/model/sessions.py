@@ -5,13 +5,19 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
+from typing import Final
 
-from ctdbpy.services.access.model import files
+from ctdbpy.services.access.model import files, new_files
 from ctdbpy.services.access.model.decisions import Decision, Right, Verdict, all_of, allowed, unknown
+from ctdbpy.services.access.model.people import credentials_of
 from ctdbpy.services.access.model.permissions import Credentials, Namer, Permissions
 
 #: The names from the root of the file system to a file.
 Parts = tuple[str, ...]
+#: Memory must not grow with a tree in which each file has permissions of its own.
+REMEMBERED_MAX: Final = 4096
+#: Owns no file that exists, and is in none of its groups.
+_ANOTHER_USER: Final = credentials_of(2**32 - 4, 2**32 - 4, (), ())
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,6 +70,13 @@ class Session:
         if not location.chain:
             return unknown("its directory cannot be read, or differs between users")
 
+        if right is Right.DELETE and location.chain[-1].is_directory:
+            folder = location.chain[-1]
+            made = new_files.create(folder, _ANOTHER_USER, self.smb, is_directory=False)
+            if made is None:
+                return all_of(setting, unknown("the permissions of a new file cannot be foreseen"))
+            location = Location((*location.parts, "*"), (*location.chain, made))
+
         on_files = self._check_path(location, right, name_of)
         if self.identity.cause:
             on_files = Decision(on_files.verdict, f"{self.identity.cause}, and {on_files.cause}")
@@ -91,7 +104,10 @@ class Session:
         """Check each folder on the way, and then the file."""
         *folders, file = location.chain
         checks = self._check_folders(folders, name_of)
-        checks[len(folders)] = self._check(file, right, name_of)
+        if right is Right.DELETE:
+            checks[len(folders)] = files.check_delete(folders[-1], file, self.credentials, self.smb, name_of)
+        else:
+            checks[len(folders)] = self._check(file, right, name_of)
         if self.smb is not None and len(folders) == self.depth:
             entering = self._check(file, None, name_of, by_kernel=True)
             checks[self.depth] = all_of(entering, checks[self.depth])
@@ -112,6 +128,8 @@ class Session:
                 found = files.check_traverse(file, self.credentials, smb, name_of)
             else:
                 found = files.check(file, self.credentials, right, smb, name_of)
+            if len(self._checked) > REMEMBERED_MAX:
+                self._checked.clear()
             self._checked[file, right, by_kernel] = found
         return found
 

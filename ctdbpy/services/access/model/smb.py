@@ -18,7 +18,7 @@ from ctdbpy.services.access.model.decisions import Decision, Right, Verdict, all
 from ctdbpy.services.access.model.people import Accounts, Login, Person
 from ctdbpy.services.access.model.permissions import Credentials
 from ctdbpy.services.access.model.sessions import Parts, Session
-from ctdbpy.services.access.model.user_lists import ListCheck, UserLists
+from ctdbpy.services.access.model.user_lists import ListCheck, Names, UserLists
 from ctdbpy.services.facts.locations import CEPH
 from ctdbpy.services.smb.smb_conf import MODULES, split_list
 
@@ -58,6 +58,7 @@ class SmbShare:
         parameters: All that count for it, with those of [global] and the defaults.
         defaults: Those of [global].
         descriptor: Its own permissions; see `share_acl`.
+        strict_readers: See `UserLists`.
         yields_to_home: The user with its name gets the home instead.
         doubt: Why a client may get other parameters than these.
     """
@@ -71,10 +72,11 @@ class SmbShare:
     descriptor: bytes = b""
     yields_to_home: bool = False
     doubt: str = ""
+    strict_readers: Names = ()
 
     @cached_property
     def lists(self) -> UserLists:
-        return UserLists.from_parameters(self.parameters)
+        return replace(UserLists.from_parameters(self.parameters), strict_readers=self.strict_readers)
 
     @property
     def is_for_files(self) -> bool:

@@ -32,7 +32,8 @@ class UserLists:
     """The lists that count for a share, its own or those of [global].
 
     An empty `valid` admits everybody. `invalid` overrides it. `writers` overrides `readers` and
-    `is_read_only`. `admins` work as root.
+    `is_read_only`. `admins` work as root. `strict_readers` are not Samba's: they override `writers`, by a
+    Deny in the share's own permissions.
     """
 
     is_read_only: bool
@@ -41,6 +42,7 @@ class UserLists:
     readers: Names = ()
     writers: Names = ()
     admins: Names = ()
+    strict_readers: Names = ()
 
     @classmethod
     def from_parameters(cls, parameters: Mapping[str, str]) -> Self:
@@ -82,7 +84,8 @@ class UserLists:
             admins=without_name(self.admins, name),
         )
         # A reader whom another entry admits would become a writer, unless that entry says what it is.
-        if new.valid and all(has_name(new.readers + new.writers, each) for each in new.valid):
+        admitting = [each for each in new.valid if is_group(name) or not _is_one_user(each)]
+        if new.valid and all(has_name(new.readers + new.writers, each) for each in admitting):
             return replace(new, readers=without_name(self.readers, name))
         return new
 
@@ -92,6 +95,8 @@ class UserLists:
 
     def may_have_fewer_writers(self, old: UserLists) -> bool:
         if self.is_read_only and not old.is_read_only:
+            return True
+        if not set(self.strict_readers) <= set(old.strict_readers):
             return True
         return not (set(self.readers) <= set(old.readers) and set(old.writers) <= set(self.writers))
 
@@ -123,6 +128,8 @@ class ListCheck:
         return valid
 
     def may_write(self) -> Decision:
+        if any(map(self._is_member, self.lists.strict_readers)):
+            return refused("the user is a reader of the share, whatever the user's groups may do")
         writer = self._find("write list", self.lists.writers)
         reader = self._find("read list", self.lists.readers)
         if writer.verdict is Verdict.YES:
@@ -169,12 +176,20 @@ class ListCheck:
         return None if self.accounts.is_opaque(entry) else False
 
 
+def is_group(entry: str) -> bool:
+    return entry.startswith(tuple(_GROUP_SIGNS))
+
+
 def has_name(entries: Iterable[str], name: str) -> bool:
     return _folded(name) in map(_folded, entries)
 
 
 def without_name(entries: Iterable[str], name: str) -> Names:
     return tuple(each for each in entries if _folded(each) != _folded(name))
+
+
+def _is_one_user(entry: str) -> bool:
+    return not (is_group(entry) or "%" in entry or entry.upper().startswith("S-1-"))
 
 
 def _with(entries: Names, name: str) -> Names:

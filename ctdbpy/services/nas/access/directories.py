@@ -18,7 +18,8 @@ from ctdbpy.services.facts.locations import DirectLocation
 from ctdbpy.services.nas.core.steps import Operation, Step
 from ctdbpy.services.nas.entries import Share
 from ctdbpy.services.nas.hosts import share_storage
-from ctdbpy.services.storage import acls, direct_directory, shared_directory
+from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.services.storage import acls, direct_directory, expected_mounts, shared_directory
 from ctdbpy.services.storage.cephfs_sessions import Sessions
 from ctdbpy.services.storage.shared_directory import MountedDirectory, OpenDirectory, Status
 
@@ -26,7 +27,7 @@ _OPEN_FOLDER: Final = Permissions(0, 0, stat.S_IFDIR | 0o755, tuple(acls.posix_e
 
 
 @contextmanager
-def opened(top: Parts, location: DirectLocation | None) -> Iterator[OpenDirectory]:
+def opened(event: ScriptEvent, top: Parts, location: DirectLocation | None) -> Iterator[OpenDirectory]:
     """Open a directory as smbd reaches it: through the mount, or through libcephfs. Raises CtdbpyError."""
     path = format_path(top)
     if not top or "%" in path:
@@ -35,6 +36,8 @@ def opened(top: Parts, location: DirectLocation | None) -> Iterator[OpenDirector
         with Sessions() as sessions, direct_directory.opened(sessions, location, creates=False) as found:
             yield found
     else:
+        for mount_point in expected_mounts.missing_mount_points(event, [path]).values():
+            raise ServiceError(f"cannot read its directory: '{mount_point}' is not mounted")
         with shared_directory.opened(_without_roots_links(path), creates=False) as file:
             yield MountedDirectory(file)
 
@@ -115,6 +118,9 @@ class _Rehearsal:
 
     def folder_names(self) -> list[str]:
         return self._real.folder_names()
+
+    def sync(self) -> None:
+        self._real.sync()
 
     def scratch(self) -> AbstractContextManager[OpenDirectory]:
         return self._real.scratch()

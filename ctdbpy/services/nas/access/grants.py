@@ -1,84 +1,120 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The node actions with which `share grant` and `revoke` change the permissions of a share's files.
-
-A large tree takes longer than one node action may. So each call works for some seconds, and returns where it
-has stopped. Each change of a file is idempotent, so a command that was interrupted can simply be repeated.
-"""
+"""Turns a grant or a revoke into a change of files, and has the node actions around that."""
 
 from __future__ import annotations
 
-import time
-from dataclasses import replace
-from functools import partial
+import pwd
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from functools import lru_cache, partial
 from typing import Any, Final, TypedDict
 
-from ctdbpy.errors import NotFound, ServiceError
-from ctdbpy.services.access import connections, tree_permissions
+from ctdbpy.errors import ServiceError
+from ctdbpy.services.access import connections, share_permissions
 from ctdbpy.services.access.model.decisions import Verdict
-from ctdbpy.services.access.model.sessions import Location, Parts, format_path, is_within, split_path
+from ctdbpy.services.access.model.file_changes import TreeChange
+from ctdbpy.services.access.model.sessions import Location
 from ctdbpy.services.access.model.smb import SmbShare
-from ctdbpy.services.access.tree_permissions import TreeChange
-from ctdbpy.services.audit import trail
-from ctdbpy.services.audit.model import CHANGED, Change, Difference
+from ctdbpy.services.access.tree_permissions import Borders
 from ctdbpy.services.clients.smbstatus import SmbSession
 from ctdbpy.services.nas import store
-from ctdbpy.services.nas.access import directories
+from ctdbpy.services.nas.access import borders
+from ctdbpy.services.nas.access.borders import Surroundings
 from ctdbpy.services.nas.access.messages import Grant, Loser
 from ctdbpy.services.nas.access.snapshot import Snapshot
-from ctdbpy.services.nas.document import Document
 from ctdbpy.services.nas.entries import SAMBA, Share
-from ctdbpy.services.nas.kinds.share import effective, lists
-from ctdbpy.services.nas.kinds.share.model import canonical
 from ctdbpy.services.runtime import typed_json
 from ctdbpy.services.runtime.actions import action
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.smb import accounts, setup, smbd
-from ctdbpy.services.storage.acls import Access, Account
+from ctdbpy.services.storage.acls import Access, Account, Trustee
 
-#: A batch works for so long. A node action has 50 s.
-_BATCH_MIN_S, _BATCH_MAX_S = 5.0, 40.0
 _ID_MAX: Final = 2**32 - 2
 
 
-class BatchTimer:
-    """Says when a batch has to return. Ask after each file.
+@dataclass(frozen=True, slots=True)
+class PreparedGrant:
+    """A grant with all that its walk needs to know of this node."""
 
-    Each batch first lists the folders in which the last one has stopped. It then works at least ten times as
-    long as that took, so that the time for a huge folder grows only with its size.
-    """
+    grant: Grant
+    share: SmbShare
+    change: TreeChange
+    borders: Borders
+    surroundings: Surroundings
 
-    def __init__(self) -> None:
-        self._began_s = time.monotonic()
-        self._length_s: float | None = None
+    @property
+    def twins(self) -> list[SmbShare]:
+        return self.surroundings.twins
 
-    def is_over(self) -> bool:
-        elapsed_s = time.monotonic() - self._began_s
-        if self._length_s is None:
-            self._length_s = min(max(_BATCH_MIN_S, 10 * elapsed_s), _BATCH_MAX_S)
-        return elapsed_s > self._length_s
-
-
-class Batch(TypedDict):
-    """The result of one `pass_down`.
-
-    counts, examples: by `tree_permissions.Result`. after: where to go on; None at the end.
-    """
-
-    counts: dict[str, int]
-    examples: dict[str, str]
-    after: list[str] | None
+    def has_neighbour_with_grant(self) -> bool:
+        """Whether a hard link may lead to another share or export that is granted to the same account."""
+        return self.surroundings.has_neighbour_granted_to(self.change.trustees)
 
 
-@action("grants.check", script=SAMBA)
-def check(_event: ScriptEvent, *, name: str, takes_id: bool = False) -> str:
-    """Why files cannot have permissions for this user or @group, or "". takes_id: a number will do."""
+def prepare(event: ScriptEvent, snapshot: Snapshot, grant: Grant) -> PreparedGrant:
+    """Raises CtdbpyError and OSError."""
+    share = snapshot.share(grant.share)
+    user = None if grant.account.is_group else snapshot.accounts.by_uid(grant.account.id)
+    change = TreeChange(
+        grant.account,
+        Access(grant.access) if grant.access else None,
+        grant.aliases,
+        share.parameters,
+        includes_closed=grant.includes_closed,
+        is_lowering=grant.is_lowering,
+        is_exported=bool(snapshot.exports_near(share.top)),
+        user=user.credentials if user else None,
+        admins=admins_of(snapshot.document.get(Share, share.name)) - {grant.account.trustee},
+        is_primary_group=is_primary_group,
+    )
+    surroundings = borders.survey(event, snapshot, share)
+    found = surroundings.borders
+    for twin in surroundings.twins:
+        if not (grant.access or grant.includes_others) and twin.lists.grants(grant.name):
+            reason = f"the share {twin.name!r} still grants it to this name"
+            found = replace(found, places={**found.places, (): reason})
+    return PreparedGrant(grant, share, change, found, surroundings)
+
+
+def admins_of(share: Share | None) -> frozenset[Trustee]:
+    """Domain Admins, if they own a share's permissions. Only the top of an older tree names them."""
+    if share is None or not share.admins:
+        return frozenset()
+    gid = accounts.domain_admins().id
+    return frozenset({Trustee(is_group=True, id=gid)})
+
+
+@lru_cache(maxsize=4096)
+def is_primary_group(uid: int, gid: int) -> bool:
+    """For a user who is gone, that is the group which all users have."""
+    with suppress(KeyError):
+        return pwd.getpwuid(uid).pw_gid == gid
+    with suppress(ServiceError):
+        return (accounts.domain_users() or accounts.find("@users")).id == gid
+    return False
+
+
+class Resolved(TypedDict):
+    """accounts: an `Account` and its aliases. is_certain: False if the domain may yet know the name."""
+
+    accounts: Any
+    why_unknown: str
+    is_certain: bool
+
+
+@action("grants.resolve", script=SAMBA)
+def resolve(_event: ScriptEvent, *, name: str, takes_id: bool = False) -> Resolved:
+    """Look a user or @group up. takes_id: a number will do."""
     try:
-        _find_account(name, takes_id=takes_id)
+        account = _find_account(name, takes_id=takes_id)
     except ServiceError as error:
+        reason = str(error)
         if takes_id:
-            return f"{error}; for one that was removed, give the id that 'ctdbctl share access' shows"
-        return str(error)
-    return ""
+            reason += "; for one that was removed, give the id that 'ctdbctl share access' shows"
+        return Resolved(accounts=[], why_unknown=reason, is_certain=not accounts.is_domain_away())
+    return Resolved(
+        accounts=typed_json.encode([account, *_aliases(account, name)]), why_unknown="", is_certain=True
+    )
 
 
 @action("grants.guest", script=SAMBA)
@@ -88,38 +124,11 @@ def guest(_event: ScriptEvent) -> tuple[str, bool]:
     return parameters["guest account"], parameters["map to guest"].lower() != "never"
 
 
-@action("grants.pass_down", script=SAMBA)
-def pass_down(
-    event: ScriptEvent,
-    *,
-    share: str,
-    name: str,
-    access: int | None,
-    after: list[str] | None,
-    includes_closed: bool = False,
-) -> Batch:
-    """Change the next files; see `Grant`."""
-    timer = BatchTimer()
-    document, configuration = store.read(event), setup.current_configuration(event)
-    entry = document.get(Share, share)
-    served = effective.served_shares(configuration).get(canonical(share))
-    if entry is None or served is None:
-        raise NotFound(f"cannot find the share {share!r}")
-    change = tree_change(document, served, Grant(share, name, access, includes_closed))
-    batch = Batch(counts={}, examples={}, after=None)
-    with directories.opened(served.top, configuration.location_of(served.name)) as directory:
-        if after is None:
-            _record(event, entry, name, access)
-        start = None if after is None else tuple(after)
-        for visit in tree_permissions.walk(directory, change, writes=True, after=start):
-            batch["counts"][visit.result] = batch["counts"].get(visit.result, 0) + 1
-            if visit.reason:
-                path = format_path(served.top + visit.place)
-                batch["examples"].setdefault(visit.result, f"{path!r}: {visit.reason}")
-            if timer.is_over():
-                batch["after"] = list(visit.place)
-                break
-    return batch
+@action("grants.copy_share_permissions", script=SAMBA)
+def copy_share_permissions(event: ScriptEvent, *, source: str, target: str) -> None:
+    """For a share that is about to get another name."""
+    with store.locked(event), store.connect(event) as connection:
+        share_permissions.copy(connection, source, target)
 
 
 @action("grants.disconnect", script=SAMBA)
@@ -157,16 +166,6 @@ def _has_lost(snapshot: Snapshot, top: Location, losers: list[Loser], session: S
     return False
 
 
-def tree_change(document: Document, share: SmbShare, grant: Grant) -> TreeChange:
-    """What a grant does to each file of a share. Raises ServiceError."""
-    account = _find_account(grant.name, takes_id=not grant.access)
-    level = Access(grant.access) if grant.access else None
-    spared = _spared(document, share, grant)
-    return TreeChange(
-        account, level, _aliases(account, grant.name), spared, share.parameters, grant.includes_closed
-    )
-
-
 def _find_account(name: str, *, takes_id: bool) -> Account:
     try:
         return accounts.find(name)
@@ -175,25 +174,6 @@ def _find_account(name: str, *, takes_id: bool) -> Account:
         if not (takes_id and number.isdecimal() and int(number) <= _ID_MAX):
             raise
         return accounts.by_id(int(number), is_group=number != name)
-
-
-def _spared(document: Document, served: SmbShare, grant: Grant) -> list[Parts]:
-    """The places below a share's directory whose permissions belong to another share."""
-    share = document.get(Share, served.name)
-    assert share is not None, "only a managed share gets grants"
-    top = split_path(share.path)
-    spared = []
-    for other in document.values(Share):
-        if other == share or bool(other.client) != bool(share.client):
-            continue
-        path = split_path(other.path)
-        if path != top and is_within(path, top):
-            spared.append(path[len(top) :])
-        elif (
-            not grant.access and is_within(top, path) and lists.of(other, served.defaults).grants(grant.name)
-        ):
-            spared.append(())  # The other share still grants all these files.
-    return spared
 
 
 def _aliases(account: Account, name: str) -> list[Account]:
@@ -208,9 +188,3 @@ def _aliases(account: Account, name: str) -> list[Account]:
         if sid:
             aliases.append(replace(account, sid=sid))
     return aliases
-
-
-def _record(event: ScriptEvent, share: Share, name: str, access: int | None) -> None:
-    """Add a grant to the audit trail. The share's lists do not tell all: they may even stay the same."""
-    level = Access(access).name.lower() if access else "none"
-    trail.record(event, Change(share.key, CHANGED, (Difference(f"permissions.{name}", None, level),)))

@@ -13,9 +13,10 @@ from typing import Final, TypedDict
 
 from ctdbpy.errors import CtdbpyError
 from ctdbpy.services.access import node_accounts, opened_folders
+from ctdbpy.services.access.model import closed_files, file_settings
 from ctdbpy.services.access.model.sessions import format_path
 from ctdbpy.services.nas import store
-from ctdbpy.services.nas.access import directories
+from ctdbpy.services.nas.access import directories, grants
 from ctdbpy.services.nas.entries import SAMBA, Share
 from ctdbpy.services.nas.kinds.share import effective
 from ctdbpy.services.nas.kinds.share.model import canonical
@@ -51,7 +52,7 @@ Search = Callable[[str, int, float], Iterator[OpenedFolder]]
 @action("opened_folders.find", script=SAMBA)
 def find(event: ScriptEvent) -> Found:
     """Search the managed shares, because only these get grants."""
-    managed = [each.name for each in store.last_applied(event).values(Share) if not each.homes]
+    managed = {each.name: each for each in store.last_applied(event).values(Share) if not each.homes}
     if not managed:
         return Found(folders=[], unsearched=[])
     configuration = setup.current_configuration(event)
@@ -59,9 +60,11 @@ def find(event: ScriptEvent) -> Found:
 
     def search(name: str, depth_max: int, deadline_s: float) -> Iterator[OpenedFolder]:
         share = served[canonical(name)]
-        with directories.opened(share.top, configuration.location_of(share.name)) as top:
+        ignored = closed_files.ROOT | grants.admins_of(managed[name])
+        rule = closed_files.Rule(file_settings.parse(share.parameters), ignored, grants.is_primary_group)
+        with directories.opened(event, share.top, configuration.location_of(share.name)) as top:
             for place, grantees in opened_folders.search(
-                top, share.parameters, depth_max=depth_max, deadline_s=deadline_s
+                top, rule, depth_max=depth_max, deadline_s=deadline_s
             ):
                 names = sorted(map(node_accounts.name_of_id, grantees))
                 yield OpenedFolder(share=name, path=format_path(share.top + place), names=names)

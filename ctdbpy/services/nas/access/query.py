@@ -82,8 +82,8 @@ def list_share_permissions(event: ScriptEvent) -> dict[str, bool]:
 def _row(snapshot: Snapshot, route: Route, person: Person, location: Location) -> Row:
     server = route.servers.before
     session = server.connect(person, route.client, snapshot.accounts)
-    read, write = (decide(server, session, location, right, snapshot.accounts) for right in Right)
-    return Row(person.name, route.relative(location.parts), route.protocol, route.client_label, read, write)
+    decisions = [decide(server, session, location, right, snapshot.accounts) for right in Right]
+    return Row(person.name, route.relative(location.parts), route.protocol, route.client_label, *decisions)
 
 
 def _routes(snapshot: Snapshot, share: SmbShare, address: str) -> list[Route]:
@@ -128,7 +128,7 @@ def _locations(snapshot: Snapshot, share: SmbShare, below: Parts, answer: Rows) 
     location = snapshot.configuration.location_of(answer.share)
     with ExitStack() as stack:
         try:
-            file = stack.enter_context(directories.opened(share.top, location))
+            file = stack.enter_context(directories.opened(snapshot.event, share.top, location))
         except CtdbpyError as error:
             answer.warnings.append(str(error))
             yield Location(share.top + below, ())
@@ -138,7 +138,7 @@ def _locations(snapshot: Snapshot, share: SmbShare, below: Parts, answer: Rows) 
             parents += (tree_permissions.read_permissions(file),)
             parts += (_find_name(file, name, parts),)
             file = stack.enter_context(file.child(parts[-1]))
-        for visit in tree_permissions.walk(file, None, writes=False):
+        for visit in tree_permissions.walk(file):
             yield Location(parts + visit.place, parents + visit.before if visit.is_readable else ())
 
 

@@ -4,17 +4,21 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 from typing import Final
 
 from ctdbpy.services.access.model.comparison import Comparison, smb_routes
 from ctdbpy.services.access.model.decisions import Right, Verdict
 from ctdbpy.services.access.model.effects import Report
 from ctdbpy.services.access.model.people import GUESTS, OTHERS
-from ctdbpy.services.access.model.sessions import Location
+from ctdbpy.services.access.model.sessions import Location, is_within, split_path
+from ctdbpy.services.access.model.smb import SmbShare
 from ctdbpy.services.access.population import NodePopulation
+from ctdbpy.services.nas.access import borders
 from ctdbpy.services.nas.access.snapshot import Snapshot
 from ctdbpy.services.nas.entries import SAMBA
 from ctdbpy.services.nas.kinds.account.model import USERS
+from ctdbpy.services.runtime import configured
 from ctdbpy.services.runtime.actions import action
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.smb import share_list
@@ -28,10 +32,43 @@ _NAMES_MAX: Final = 10
 def describe(event: ScriptEvent, *, share: str) -> str:
     """The sentence for a share as it is now."""
     snapshot = Snapshot.read(event)
-    served = snapshot.share(share)
-    population = NodePopulation(snapshot.accounts, snapshot.accounts, served.lists.entries)
-    comparison = Comparison(Report(), smb_routes(served, served), population, served.name)
-    return describe_audience(event, comparison, snapshot.read_top(share))
+    return describe_audience(event, _at_present(snapshot, snapshot.share(share)), snapshot.read_top(share))
+
+
+@action("reach.review", script=SAMBA)
+def review(event: ScriptEvent, *, share: str) -> tuple[str, list[str]]:
+    """The sentence for a new share of a directory that has files, and warnings about what else it opens."""
+    snapshot = Snapshot.read(event)
+    served, top = snapshot.share(share), snapshot.read_top(share)
+    twins = borders.survey(event, snapshot, served).twins
+    named = [name for each in (served, *twins) for name in each.lists.entries]
+    own = _at_present(snapshot, served, named)
+    warnings = []
+    for twin in twins:
+        other = _at_present(snapshot, replace(twin, top=served.top), named)
+        gainers = [
+            name
+            for name in own.population.names(top.chain)
+            if own.foresee(name, top, Right.READ).verdict is not Verdict.NO
+            and other.foresee(name, top, Right.READ).verdict is Verdict.NO
+        ]
+        if gainers:
+            warnings.append(
+                f"the share {twin.name!r} has the same directory, and refuses {_format_names(gainers)}, whom "
+                f"{served.name!r} admits; to keep a share's lists under another name, use 'ctdbctl share "
+                "rename'"
+            )
+    lock = configured.settings(event).lock or ""
+    if lock.startswith("/") and is_within(split_path(lock), served.top):
+        warnings.append(
+            f"it contains the cluster lock {lock!r}; a user who moves or deletes that causes a recovery"
+        )
+    return describe_audience(event, own, top), warnings
+
+
+def _at_present(snapshot: Snapshot, share: SmbShare, named: Sequence[str] = ()) -> Comparison:
+    population = NodePopulation(snapshot.accounts, snapshot.accounts, [*share.lists.entries, *named])
+    return Comparison(Report(), smb_routes(share, share), population, share.name)
 
 
 def describe_audience(event: ScriptEvent, comparison: Comparison, top: Location) -> str:
@@ -56,9 +93,12 @@ def format_audience(readers: Sequence[str]) -> str:
     if OTHERS in names or f"@{USERS}" in names:
         text = "is open to all users, also without a grant"
     elif names:
-        text = "admits only " + ", ".join(f"'{each}'" for each in names[:_NAMES_MAX])
-        if len(names) > _NAMES_MAX:
-            text += f" and {len(names) - _NAMES_MAX} more"
+        text = f"admits only {_format_names(names)}"
     else:
         text = "admits no user yet"
     return f"{text}, and lets guests in without a password" if GUESTS in readers else text
+
+
+def _format_names(names: Sequence[str]) -> str:
+    text = ", ".join(f"'{each}'" for each in names[:_NAMES_MAX])
+    return text if len(names) <= _NAMES_MAX else f"{text} and {len(names) - _NAMES_MAX} more"

@@ -6,14 +6,16 @@ from __future__ import annotations
 import shutil
 from collections import Counter
 from collections.abc import Callable
+from contextlib import AbstractContextManager
 from dataclasses import dataclass, replace
 from typing import Final, Self
 
 from ctdbpy.config.schema.storage import CEPHFS, GLUSTERFS
 from ctdbpy.errors import NotFound
+from ctdbpy.services.access.model import share_acl
 from ctdbpy.services.access.model.nfs import NfsExport
 from ctdbpy.services.access.model.people import Login
-from ctdbpy.services.access.model.permissions import NfsChecks
+from ctdbpy.services.access.model.permissions import NfsChecks, Permissions
 from ctdbpy.services.access.model.sessions import Location, Parts, is_within, split_path
 from ctdbpy.services.access.model.smb import SmbShare
 from ctdbpy.services.access.node_accounts import NodeAccounts, PendingChanges
@@ -39,6 +41,7 @@ from ctdbpy.services.smb.section_files import SectionFiles
 from ctdbpy.services.smb.smb_conf import SambaConfiguration
 from ctdbpy.services.storage import locations
 from ctdbpy.services.storage.acls import Trustee
+from ctdbpy.services.storage.shared_directory import OpenDirectory
 
 _FSALS: Final = {CEPHFS: "CEPH", GLUSTERFS: "GLUSTER"}
 
@@ -47,6 +50,7 @@ _FSALS: Final = {CEPHFS: "CEPH", GLUSTERFS: "GLUSTER"}
 class Snapshot:
     """All that decides about access, apart from the files. shares: by their canonical names."""
 
+    event: ScriptEvent
     document: Document
     configuration: SambaConfiguration
     shares: dict[str, SmbShare]
@@ -60,18 +64,19 @@ class Snapshot:
         configuration = SambaConfiguration.parse("")
         if shutil.which("smbd"):
             configuration = setup.current_configuration(event)
+        defaults = configuration.sections["global"]
         with store.connect(event) as connection:
-            accounts = NodeAccounts(SambaAccounts.read(connection), configuration.sections["global"])
+            accounts = NodeAccounts(SambaAccounts.read(connection, defaults), defaults)
             descriptors = read_share_permissions(connection)
 
         shares = effective.served_shares(configuration)
         doubts = _find_doubts(configuration) if shares else {}
         for identity, share in shares.items():
             doubt = doubts.get(identity) or doubts.get("global", "")
-            shares[identity] = replace(
-                share, descriptor=descriptors.get(share.name.lower(), b""), doubt=doubt
-            )
-        return cls(document, configuration, shares, _read_exports(event, document), accounts)
+            descriptor = descriptors.get(share.name.lower(), b"")
+            readers = tuple(f"S-1-22-1-{uid}" for uid in share_acl.strict_readers(descriptor))
+            shares[identity] = replace(share, descriptor=descriptor, doubt=doubt, strict_readers=readers)
+        return cls(event, document, configuration, shares, _read_exports(event, document), accounts)
 
     def share(self, name: str) -> SmbShare:
         """Raises NotFound."""
@@ -81,14 +86,20 @@ class Snapshot:
 
     def read_top(self, name: str) -> Location:
         """The directory of a share, with its permissions. Raises CtdbpyError."""
-        share = self.share(name)
-        location = self.configuration.location_of(share.name)
-        with directories.opened(share.top, location) as directory:
-            return Location(
-                share.top, (*directories.read_parents(share.top, location), read_permissions(directory))
-            )
+        with self.opened(name) as directory:
+            return Location(self.share(name).top, (*self.read_parents(name), read_permissions(directory)))
 
-    def after(self, event: ScriptEvent, changes: Changes) -> Snapshot:
+    def opened(self, name: str) -> AbstractContextManager[OpenDirectory]:
+        """Open the directory of a share. Raises CtdbpyError."""
+        share = self.share(name)
+        return directories.opened(self.event, share.top, self.configuration.location_of(share.name))
+
+    def read_parents(self, name: str) -> tuple[Permissions, ...]:
+        """The permissions of the folders above a share. Raises OSError."""
+        share = self.share(name)
+        return directories.read_parents(share.top, self.configuration.location_of(share.name))
+
+    def after(self, changes: Changes) -> Snapshot:
         """The snapshot once a change is applied. It has no new shares, and removed ones are unavailable."""
         document = Document.from_data(self.document.to_data())
         document.propose(changes)
@@ -99,7 +110,8 @@ class Snapshot:
                 new = document.at(Share, key) or replace(old, options={"available": "no"})
                 shares[old.identity] = effective.changed(shares[old.identity], document, old, new)
         accounts = self.accounts.with_changes(self._pending(changes))
-        return Snapshot(document, self.configuration, shares, _read_exports(event, document), accounts)
+        exports = _read_exports(self.event, document)
+        return Snapshot(self.event, document, self.configuration, shares, exports, accounts)
 
     def exports_near(self, top: Parts) -> list[Parts]:
         """The exports that have files of a directory."""

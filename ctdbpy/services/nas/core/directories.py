@@ -51,6 +51,13 @@ def require_shared(plan: Plan, key: str, path: str, *, is_read_only: bool, inner
             )
 
 
+def require_mounted(plan: Plan, directory: str) -> None:
+    """Raise ServiceError if only the bare mount point is there."""
+    found = plan.facts.directories.get(directory)
+    if found is not None and found.missing_mount:
+        raise ServiceError(f"cannot use {directory!r}: '{found.missing_mount}' is not mounted")
+
+
 def require_coherent(plan: Plan, value: ServedDirectory, only: Container[str] | None = None) -> None:
     """Raise ServiceError if clients of two nodes would lose writes in a new directory, without any fault.
 
@@ -81,6 +88,7 @@ def plan_owners(
     plan: Plan, value: ServedDirectory, operation: Operation, *, has_grantees: bool = False
 ) -> bool:
     """Give a directory that is new to an entry its permissions. False if it keeps those that it has."""
+    require_mounted(plan, value.directory)
     facts = plan.facts
     directory = facts.directories[value.directory]
     if directory.has_files:

@@ -110,6 +110,8 @@ class DirectoryFacts:
 
     Attributes:
         mount: The mount point above it, or its file system's name.
+        missing_mount: The mount point on which it belongs, if nothing is mounted there. The rest is then
+            unknown.
         permissions: None if it does not exist.
         has_windows_acls: It has one, or something near its top has.
         kind, location: See `facts.locations`.
@@ -137,6 +139,7 @@ class DirectoryFacts:
     contents: list[Location] = field(default_factory=list)
     mounted_path: str = ""
     group: str = ""
+    missing_mount: str = ""
 
 
 @dataclass(frozen=True, slots=True)

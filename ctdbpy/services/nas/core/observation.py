@@ -84,6 +84,9 @@ class Observation:
     def probe(self, path: str, needs: Collection[str]) -> None:
         """Try whether the file system of a directory has these `storage_needs`."""
         directory = self.directory(path)
+        if directory.missing_mount:
+            directory.unsupported.update(dict.fromkeys(needs, f"'{directory.missing_mount}' is not mounted"))
+            return
         for need in needs:
             directory.unsupported[need] = self.observer.why_unsupported(need, path)
         if "snapshots" in needs and not directory.unsupported["snapshots"]:

@@ -180,6 +180,12 @@ class Samba(Protocol):
         restricted: each share with its old and its new settings.
         """
 
+    def has_strict_readers(self, readers: Mapping[str, Sequence[str]]) -> bool:
+        """Whether these shares, by name in lower case, have a Deny for just these users."""
+
+    def set_strict_readers(self, readers: Mapping[str, Sequence[str]]) -> None:
+        """Make that so."""
+
     def reloaded_stamp(self) -> str:
         """The stamp of the last `reload` since the daemon's start, or ""."""
 

@@ -11,7 +11,7 @@ from contextlib import AbstractContextManager, suppress
 from dataclasses import dataclass
 from typing import Final
 
-from ctdbpy.client.presence import local_path
+from ctdbpy.services.access.samba_databases import may_have_passwords
 from ctdbpy.services.clients.smbstatus import SmbStatus
 from ctdbpy.services.nas import account_notices, store
 from ctdbpy.services.nas.core.ports import Drift
@@ -19,7 +19,7 @@ from ctdbpy.services.nas.core.state import DesiredState
 from ctdbpy.services.nas.hosts import account_files
 from ctdbpy.services.runtime import commands
 from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.smb import passwords, smbd
+from ctdbpy.services.smb import passwords, setup, smbd
 
 _TIMEOUT_S: Final = 10
 
@@ -69,8 +69,8 @@ class HostAccounts:
 
 def smb_users(event: ScriptEvent) -> dict[str, bool]:
     """See `passwords.users`. This creates none of Samba's databases in a cluster that has none."""
+    defaults = setup.current_configuration(event).sections["global"] if shutil.which("smbd") else {}
     with store.connect(event) as connection:
-        exists = local_path(connection, "passdb.tdb") is not None
-    if not exists or not shutil.which("pdbedit"):
-        return {}
+        if not may_have_passwords(connection, defaults):
+            return {}
     return passwords.users()

@@ -22,7 +22,13 @@ from ctdbpy.services.nfs.servers import ganesha_acls
 from ctdbpy.services.runtime.actions import script_options
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.smb import installation
-from ctdbpy.services.storage import cephfs_sessions, direct_directory, locations, shared_directory
+from ctdbpy.services.storage import (
+    cephfs_sessions,
+    direct_directory,
+    expected_mounts,
+    locations,
+    shared_directory,
+)
 from ctdbpy.services.storage.cephfs_sessions import Sessions
 from ctdbpy.services.storage.shared_directory import MountedDirectory
 
@@ -37,6 +43,8 @@ class HostObserver:
 
     def directory(self, path: str) -> DirectoryFacts:
         """Describe a directory. Of a missing one, the nearest parent tells the file system and the space."""
+        for mount_point in expected_mounts.missing_mount_points(self.event, [path]).values():
+            return DirectoryFacts(mount_point, missing_mount=mount_point)
         nearest = shared_directory.nearest_existing(path)
         space = os.statvfs(nearest)
         found = DirectoryFacts(

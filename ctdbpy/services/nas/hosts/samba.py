@@ -14,7 +14,7 @@ from functools import partial
 from typing import Final
 
 from ctdbpy.errors import CheckError
-from ctdbpy.services.access import connections
+from ctdbpy.services.access import connections, share_permissions
 from ctdbpy.services.access.model.smb import SmbShare
 from ctdbpy.services.domain import winbind
 from ctdbpy.services.nas import continuous, samba_daemons, store
@@ -126,6 +126,14 @@ class Smbd:
                 with store.connect(event) as connection:
                     connections.disconnect_losers(connection, restricted)
         _RELOADED.write(self.event, stamp)
+
+    def has_strict_readers(self, readers: Mapping[str, Sequence[str]]) -> bool:
+        with store.connect(self.event) as connection:
+            return not share_permissions.plan_denies(connection, readers)
+
+    def set_strict_readers(self, readers: Mapping[str, Sequence[str]]) -> None:
+        with store.connect(self.event) as connection:
+            share_permissions.store_denies(share_permissions.plan_denies(connection, readers))
 
     def reloaded_stamp(self) -> str:
         return _RELOADED.read(self.event) or ""

@@ -12,7 +12,7 @@ import pytest
 
 from ctdbpy.services.access.model import file_changes, files, new_files
 from ctdbpy.services.access.model.decisions import Right, Verdict
-from ctdbpy.services.access.model.file_changes import TreeChange
+from ctdbpy.services.access.model.file_changes import Context, TreeChange
 from ctdbpy.services.access.model.permissions import NfsChecks, Permissions
 from ctdbpy.services.access.model.posix_acl import PosixAcl
 from ctdbpy.services.access.model.windows_acl import unix_sid
@@ -21,6 +21,7 @@ from tests.drawn_permissions import MEMBERS, TRUSTEES, credentials, draw_file, d
 
 SHIPPED = {"inherit permissions": "Yes"}
 WITH_ACLS = SHIPPED | {"vfs objects": "acl_xattr streams_xattr"}
+RIGHTS = (Right.READ, Right.WRITE)
 NINA, GUEST, SALES = Trustee(False, 2004), Trustee(False, 65534), Trustee(True, 3002)
 
 
@@ -32,7 +33,7 @@ def folder(mode, default=None):
 
 def changed(file, subject, access, smb):
     change = TreeChange(Account(*subject, unix_sid(subject)), access, smb=smb)
-    return file_changes.apply(change, file, None).after
+    return file_changes.apply(change, file, Context()).after
 
 
 def bystanders(subject):
@@ -42,7 +43,7 @@ def bystanders(subject):
 def rights(file, users, smb):
     return {
         (who.uid, right, "NFS" if protocol is None else "SMB")
-        for who, right, protocol in product(users, Right, (smb, None))
+        for who, right, protocol in product(users, RIGHTS, (smb, None))
         if files.check(file, who, right, protocol, str).verdict is Verdict.YES
     }
 
@@ -119,7 +120,7 @@ def test_the_last_revoke_leaves_no_trace_of_the_grants(before, smb):
 @pytest.mark.parametrize("checks", NfsChecks)
 def test_the_owning_group_is_revoked_and_granted_like_any_other(checks):
     member, file = replace(credentials(2002), nfs_checks=checks), folder(0o2770)
-    for access, expected in ((None, []), (Access.MODIFY, Right), (Access.READ, [Right.READ]), (None, [])):
+    for access, expected in ((None, []), (Access.MODIFY, RIGHTS), (Access.READ, [Right.READ]), (None, [])):
         file = changed(file, SALES, access, SHIPPED)
         assert rights(file, [member], SHIPPED) == set(product([member.uid], expected, ("SMB", "NFS")))
 

@@ -93,7 +93,8 @@ def test_a_new_file_inherits_the_windows_acl_of_a_new_share():
     for uid, expected in {2001: ["no", "no"], 2002: ["yes", "no"], 2004: ["yes", "yes"]}.items():
         for smb in (XATTR, None):
             assert [
-                files.check(new, credentials(uid), right, smb, str).verdict for right in Right
+                files.check(new, credentials(uid), right, smb, str).verdict
+                for right in (Right.READ, Right.WRITE)
             ] == expected
 
 

@@ -10,7 +10,10 @@ import signal
 import pytest
 
 from ctdbpy.services.access import opened_folders
-from ctdbpy.services.access.tree_permissions import TreeChange, walk
+from ctdbpy.services.access.model import file_settings
+from ctdbpy.services.access.model.closed_files import Rule
+from ctdbpy.services.access.model.file_changes import TreeChange
+from ctdbpy.services.access.tree_permissions import Mode, walk
 from ctdbpy.services.nas.access import opened_folders as node_action
 from ctdbpy.services.storage.acls import Access, Account
 from ctdbpy.services.storage.shared_directory import MountedDirectory
@@ -25,7 +28,7 @@ def top(tmp_path):
         (tmp_path / name).mkdir(exist_ok=True)
         (tmp_path / name).chmod(0o775)
     file = os.open(tmp_path, os.O_DIRECTORY)
-    list(walk(MountedDirectory(file), TreeChange(ERIK, Access.MODIFY, smb=SMB), writes=True))
+    list(walk(MountedDirectory(file), TreeChange(ERIK, Access.MODIFY, smb=SMB), Mode.WRITE))
     (tmp_path / "open/hr").chmod(0o770)
     (tmp_path / "private").chmod(0o700)
     yield MountedDirectory(file)
@@ -33,13 +36,15 @@ def top(tmp_path):
 
 
 def search(top, depth_max=9, deadline_s=math.inf):
-    return list(opened_folders.search(top, SMB, depth_max=depth_max, deadline_s=deadline_s))
+    return list(
+        opened_folders.search(top, Rule(file_settings.parse(SMB)), depth_max=depth_max, deadline_s=deadline_s)
+    )
 
 
 def test_a_closed_folder_with_an_effective_grant_is_named_until_the_grant_is_renewed(top):
     assert search(top) == [(("open", "hr"), {ERIK.trustee})]
     for access in (None, Access.MODIFY):
-        list(walk(top, TreeChange(ERIK, access, smb=SMB), writes=True))
+        list(walk(top, TreeChange(ERIK, access, smb=SMB), Mode.WRITE))
     assert not search(top)
 
 

@@ -67,7 +67,9 @@ def share_of(text="", **fields):
 
 def rights_of(server, person):
     session = server.connect(person, CLIENT, Accounts())
-    verdicts = [all_of(session.setting(right), session.identity).verdict for right in Right]
+    verdicts = [
+        all_of(session.setting(right), session.identity).verdict for right in (Right.READ, Right.WRITE)
+    ]
     return "".join(
         {"yes": sign, "no": "-", "unknown": "?"}[each] for sign, each in zip("rw", verdicts, strict=True)
     )

@@ -5,14 +5,27 @@ from __future__ import annotations
 
 import errno
 import os
+import subprocess
+import tracemalloc
 from dataclasses import replace
+from itertools import islice
 
 import pytest
 
-from ctdbpy.services.access import file_attributes
+from ctdbpy.services.access import file_attributes, tree_passes
+from ctdbpy.services.access.model.file_changes import TreeChange
+from ctdbpy.services.access.model.people import credentials_of
 from ctdbpy.services.access.model.posix_acl import PosixAcl
 from ctdbpy.services.access.model.windows_acl import WRITE_DATA, WindowsAcl
-from ctdbpy.services.access.tree_permissions import NO_ROOM, Result, TreeChange, fits, read_permissions, walk
+from ctdbpy.services.access.tree_permissions import (
+    NO_ROOM,
+    Borders,
+    Mode,
+    Result,
+    fits,
+    read_permissions,
+    walk,
+)
 from ctdbpy.services.storage import acls
 from ctdbpy.services.storage.acls import Access, Account
 from ctdbpy.services.storage.shared_directory import MountedDirectory, attribute
@@ -20,6 +33,7 @@ from tests.privileges import obstacle
 
 CLARA, SALES = Account(False, 70001, "S-1-22-1-70001"), Account(True, 70000, "S-1-22-2-70000")
 SMB = {"inherit permissions": "Yes"}
+NO_BORDERS = Borders()
 GRANT, REVOKE = TreeChange(CLARA, Access.MODIFY, smb=SMB), TreeChange(CLARA, None, smb=SMB)
 NINA = Account(False, 70002, "S-1-22-1-70002")
 STAFF, HR = 70010, 70011
@@ -40,8 +54,14 @@ def top(tmp_path):
 
 
 def run(change, top, after=None):
-    for visit in walk(top, change, writes=True, after=after):
+    for visit in walk(top, change, Mode.WRITE, after=after):
         yield visit.place, visit.result, visit.reason
+
+
+def carry_out(change, top, borders=NO_BORDERS):
+    """Both stages, as the job runs them."""
+    census = tree_passes.check(top, change, borders, lambda _visit: None)
+    return tree_passes.change_files(top, change, borders, census)
 
 
 def with_acl(directory):
@@ -57,7 +77,7 @@ def test_a_grant_follows_no_link_and_a_revoke_restores_the_modes(top, tmp_path):
     assert [place for place, result, _ in run(GRANT, top) if result != Result.CHANGED] == [("hard",)]
     assert with_acl(tmp_path) == {"top", "a", "b", "file", "c", "a b", "z\udcff"}
     assert Result.CHANGED not in [result for _, result, _ in run(GRANT, top)]
-    list(run(REVOKE, top))
+    carry_out(REVOKE, top)
     assert not with_acl(tmp_path) and {each: each.lstat().st_mode for each in modes} == modes
 
 
@@ -94,12 +114,12 @@ def test_a_private_folder_and_a_deny_stay(top, tmp_path):
     os.setxattr(tmp_path / "top/a b", acls.ACCESS_XATTR, deny)
     for _ in range(2):
         assert [place for place, result, _ in run(GRANT, top) if result == Result.KEPT] == [("a",), ("a b",)]
-    list(run(REVOKE, top))
+    carry_out(REVOKE, top)
     assert attribute(str(tmp_path / "top/a b"), acls.ACCESS_XATTR) == deny
 
 
-def kept(change, top, after=None):
-    return ["/".join(place) for place, result, _ in run(change, top, after) if result == Result.KEPT]
+def kept(change, top):
+    return sorted(path[1:] for paths in carry_out(change, top).kept.values() for path in paths.first)
 
 
 def rights_of(account, path):
@@ -140,8 +160,8 @@ def test_a_grant_spares_what_is_narrower_than_its_parent(
     path = tmp_path / "top" / name
     os.chown(path, NINA.id, gid)
     path.chmod(mode)
-    for after in (None, (), None):  # It is resumed, and repeated.
-        assert kept(GRANT, top, after) == ([name] if is_closed else [])
+    for _ in range(2):
+        assert kept(GRANT, top) == ([name] if is_closed else [])
     assert all(bool(rights_of(CLARA, each)) != is_closed for each in (path, *path.rglob("*")))
     assert not kept(TreeChange(NINA, None), top)
     assert all(rights_of(NINA, each) is None for each in tmp_path.rglob("*"))
@@ -151,13 +171,13 @@ def test_a_grant_spares_what_is_narrower_than_its_parent(
 @pytest.mark.parametrize("is_revoked", [False, True])
 def test_a_grant_reaches_what_an_earlier_grantee_has_made_in_a_closed_share(top, tmp_path, is_revoked):
     top.chmod(0o770)
-    list(run(TreeChange(NINA, Access.MODIFY), top))
+    carry_out(TreeChange(NINA, Access.MODIFY), top)
     (tmp_path / "top/new").mkdir()
     for name in ("new", "new/file", "file"):
         (tmp_path / "top" / name).touch()
         os.chown(tmp_path / "top" / name, NINA.id, STAFF)
     if is_revoked:
-        list(run(TreeChange(NINA, None), top))
+        carry_out(TreeChange(NINA, None), top)
     assert not kept(GRANT, top)
 
 
@@ -170,7 +190,7 @@ def test_a_tree_that_one_user_has_alone_is_granted_whole(top, tmp_path):
 
 
 def test_in_a_closed_folder_a_grant_takes_rights_but_adds_none(top, tmp_path):
-    list(run(GRANT, top))
+    carry_out(GRANT, top)
     (tmp_path / "top/a").chmod(0o770)
     assert not kept(TreeChange(CLARA, Access.READ), top)
     assert kept(GRANT, top) == ["a"]
@@ -178,7 +198,7 @@ def test_in_a_closed_folder_a_grant_takes_rights_but_adds_none(top, tmp_path):
 
 
 def snapshot(top):
-    return {each.place: each.before[-1] for each in walk(top, None, writes=False)}
+    return {each.place: replace(each.before[-1], verdict=None) for each in walk(top)}
 
 
 def test_a_closed_folder_is_opened_on_request(top, tmp_path):
@@ -193,9 +213,9 @@ def test_a_dry_run_changes_nothing_and_foretells_each_file(top, tmp_path):
     at_first = snapshot(top)
     for change in (GRANT, replace(GRANT, access=Access.READ, includes_closed=True), REVOKE):
         before = snapshot(top)
-        foretold = {each.place: each.after[-1] for each in walk(top, change, writes=False)}
+        foretold = {each.place: replace(each.after[-1], verdict=None) for each in walk(top, change)}
         assert snapshot(top) == before != foretold
-        list(run(change, top))
+        carry_out(change, top)
         assert snapshot(top) == foretold
     assert snapshot(top) == at_first
 
@@ -208,11 +228,11 @@ def test_a_grant_gives_the_owning_group_back_what_a_revoke_took_and_no_more(top,
     (tmp_path / "top/a/b").chmod(0o700)
     (tmp_path / "top/a b").chmod(0o600)
     for _ in range(2):
-        list(run(TreeChange(SALES, None, smb=SMB), top))
+        carry_out(TreeChange(SALES, None, smb=SMB), top)
         assert not any(each.mode & 0o077 for each in snapshot(top).values())
-        assert kept(GRANT, top) == ["a/b", "a b"]
-        list(run(REVOKE, top))
-        list(run(TreeChange(SALES, Access.MODIFY, smb=SMB), top))
+        assert kept(GRANT, top) == ["a b", "a/b"]
+        carry_out(REVOKE, top)
+        carry_out(TreeChange(SALES, Access.MODIFY, smb=SMB), top)
         assert [place for place, each in snapshot(top).items() if not each.mode & 0o020] == [
             ("a", "b"),
             ("a b",),
@@ -245,7 +265,7 @@ def test_an_acl_that_is_too_long_is_foreseen_and_leaves_the_folder_as_it_was(top
             count += 2**step
         assert fill(count)
     before, names = read_permissions(top), top.names()
-    assert not fits(top, next(walk(top, GRANT, writes=False)).after[-1])
+    assert not fits(top, next(walk(top, GRANT)).after[-1])
     assert list(run(GRANT, top)) == [((), Result.FAILED, NO_ROOM)]
     assert (read_permissions(top), top.names()) == (before, names)
     assert fill(10) and fits(top, read_permissions(top))
@@ -281,8 +301,126 @@ def test_a_repeat_finishes_a_folder_after_a_crash_between_its_attributes(
         writes = []
         with monkeypatch.context() as patch:
             patch.setattr(file_attributes, "_store", lambda *each, writes=writes: writes.append(each))
-            wanted = next(walk(top, change, writes=True)).after[-1]
+            wanted = next(walk(top, change, Mode.WRITE)).after[-1]
         for each in writes[:stored]:
             file_attributes._store(*each)
-        list(run(change, top))
+        carry_out(change, top)
         assert replace(read_permissions(top), notes=wanted.notes) == wanted
+
+
+def lay_out(tmp_path, script):
+    subprocess.run(["sh", "-ec", script], cwd=tmp_path / "top", check=True)
+
+
+#: In each, `a` is closed.
+LAYOUTS = {
+    "a department": f"chmod 750 . a; setfacl -m g:{STAFF}:rx . a\\ b z*; setfacl -m g:{HR}:rwx a",
+    "a default ACL": f"setfacl -m d:o::--- .; setfacl -m o::---,g:{HR}:rwx a",
+    "a group is refused": f"setfacl -m g:{HR}:--- a",
+    "its own group is refused": f"chgrp {HR} a; chmod 705 a",
+    "only root enters the top": f"chmod 700 .; setfacl -m g:{HR}:rwx a",
+    "the grantee is taken out": f"chmod -R o= .; setfacl -Rm u:{CLARA.id}:rX .; setfacl -b a",
+}
+
+
+@needs_notes
+@pytest.mark.parametrize("layout", LAYOUTS)
+@pytest.mark.parametrize("done", range(4))
+def test_a_closed_folder_stays_closed_when_a_walk_is_resumed(top, tmp_path, layout, done):
+    lay_out(tmp_path, LAYOUTS[layout])
+    census = tree_passes.check(top, GRANT, NO_BORDERS, lambda _visit: None)
+    list(islice(walk(top, replace(GRANT, has_verdict_notes=True), Mode.WRITE), done))
+    tally = tree_passes.change_files(top, GRANT, NO_BORDERS, census, is_resumed=True)
+    assert [each.first for each in tally.kept.values()] == [["/a"]]
+    assert (
+        rights_of(CLARA, tmp_path / "top/a") is None and rights_of(CLARA, tmp_path / "top/a b") & acls.WRITE
+    )
+
+
+@needs_notes
+def test_the_last_revoke_changes_no_verdict(top, tmp_path):
+    lay_out(tmp_path, "chmod -R go= .")
+    carry_out(GRANT, top)
+    lay_out(tmp_path, f"chmod 700 a; mkdir made; chown {CLARA.id} made")
+    carry_out(REVOKE, top)
+    assert kept(TreeChange(NINA, Access.MODIFY), top) == ["a"]
+    lay_out(tmp_path, "chmod 700 made")
+    assert kept(GRANT, top) == ["a", "made"]
+
+
+@needs_notes
+def test_a_folder_that_is_closed_between_the_stages_stays_closed(top, tmp_path):
+    lay_out(tmp_path, f"chgrp {SALES.id} .; chmod 770 .")
+    grant = TreeChange(SALES, Access.MODIFY, is_primary_group=lambda _uid, _gid: True)
+    census = tree_passes.check(top, grant, NO_BORDERS, lambda _visit: None)
+    lay_out(tmp_path, "chmod 750 a; touch new")
+    tree_passes.change_files(top, grant, NO_BORDERS, census)
+    assert rights_of(SALES, tmp_path / "top/a") is None and rights_of(SALES, tmp_path / "top/new")
+
+
+@pytest.mark.parametrize("target", ["0", "a/b/moved"])
+def test_a_revoke_finds_a_folder_that_is_renamed_meanwhile(top, tmp_path, target):
+    lay_out(tmp_path, "mkdir late; touch late/file")
+    carry_out(GRANT, top)
+
+    def rename(visit):
+        if visit.place == ("a b",) and (tmp_path / "top/late").exists():
+            (tmp_path / "top/late").rename(tmp_path / "top" / target)
+
+    census = tree_passes.check(top, REVOKE, NO_BORDERS, lambda _visit: None)
+    assert tree_passes.change_files(top, REVOKE, NO_BORDERS, census, rename).is_complete
+    assert not with_acl(tmp_path)
+
+
+@needs_notes
+@pytest.mark.parametrize(("is_exported", "in_closed"), [(False, None), (True, 5)])
+def test_lowering_a_user_outranks_the_groups_and_gives_nothing(top, tmp_path, is_exported, in_closed):
+    lay_out(
+        tmp_path, f"chgrp {STAFF} .; chmod 775 .; chgrp {HR} a; chmod 2770 a; chmod 744 a\\ b; chmod 600 z*"
+    )
+    lay_out(tmp_path, "mkdir drop; setfacl -m d:g::---,d:o::--- drop")
+    user = credentials_of(CLARA.id, STAFF, [HR], ())
+    change = TreeChange(CLARA, Access.READ, smb=SMB, is_lowering=True, is_exported=is_exported, user=user)
+    carry_out(change, top)
+    (tmp_path / "top/drop/new").touch()
+    found = [rights_of(CLARA, tmp_path / "top" / each) for each in (".", "a", "a b", "z\udcff", "drop/new")]
+    assert found == [5, in_closed, acls.READ, None, None]
+
+
+@needs_notes
+def test_a_group_that_is_lowered_and_raised_writes_in_its_own_folder_again(top, tmp_path):
+    lay_out(tmp_path, f"chgrp {SALES.id} a; chmod 2770 a")
+    for access in (Access.READ, None, Access.READ, Access.MODIFY):
+        carry_out(TreeChange(SALES, access, smb=SMB), top)
+    assert rights_of(SALES, tmp_path / "top/a") == 7
+
+
+def test_a_revoke_can_spare_only_the_hard_links_that_leave_the_tree(top, tmp_path):
+    carry_out(GRANT, top)
+    lay_out(tmp_path, "ln a/c inside; ln a/b/file ../elsewhere")
+    census = tree_passes.check(top, REVOKE, NO_BORDERS, lambda _visit: None)
+    tally = tree_passes.change_files(top, REVOKE, NO_BORDERS, census, spares_outside_links=True)
+    assert with_acl(tmp_path) == {"file", "elsewhere"} and tally.linked.first == ["/a/c"]
+
+
+@needs_notes
+def test_memory_does_not_grow_with_the_folders(top, tmp_path):
+    def peak_bytes(folders):
+        for number in folders:
+            (tmp_path / f"top/a/{number // 40}/{number}").mkdir(parents=True)
+        tracemalloc.start()
+        try:
+            carry_out(GRANT, top)
+            return tracemalloc.get_traced_memory()[1]
+        finally:
+            tracemalloc.stop()
+
+    assert peak_bytes(range(200)) + 50_000 > peak_bytes(range(200, 2000))
+
+
+def test_new_files_in_a_private_top_give_their_group_no_less_than_others(top, tmp_path):
+    """NFS-Ganesha would refuse a grantee who is in that group."""
+    (tmp_path / "top").chmod(0o700)
+    carry_out(GRANT, top)
+    default = PosixAcl.of(read_permissions(top).default)
+    assert (default.group, default.others) == (0, 0)

@@ -9,6 +9,7 @@ from dataclasses import replace
 from ctdbpy.services.access.model.sessions import split_path
 from ctdbpy.services.access.model.smb import SmbShare
 from ctdbpy.services.nas.core.state import DesiredState
+from ctdbpy.services.nas.kinds.share import lists
 from ctdbpy.services.nas.kinds.share.model import HOMES, Share, canonical, with_lower_names
 from ctdbpy.services.nas.kinds.share.registry import RegistryShares
 from ctdbpy.services.smb.smb_conf import MANAGED, SambaConfiguration
@@ -44,7 +45,7 @@ def changed(served: SmbShare, document: DesiredState, old: Share, new: Share) ->
         parameters[name] = _as_printed(after.get(name, default), default)
     if new.path != old.path:
         served = replace(served, doubt="the share gets another directory")
-    return replace(served, parameters=parameters)
+    return replace(served, parameters=parameters, strict_readers=lists.strict_readers(new, served.defaults))
 
 
 def _as_printed(text: str, default: str) -> str:

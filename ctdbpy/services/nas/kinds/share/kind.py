@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Iterator
+from dataclasses import replace
 
 from ctdbpy.conditions import codes
 from ctdbpy.errors import ServiceError
@@ -27,7 +28,7 @@ from ctdbpy.services.nas.core.state import DesiredState
 from ctdbpy.services.nas.core.value import SAMBA, Changes, select
 from ctdbpy.services.nas.kinds import samba_setup
 from ctdbpy.services.nas.kinds.account.model import Account
-from ctdbpy.services.nas.kinds.share import effective, handles, observing, planning, writing
+from ctdbpy.services.nas.kinds.share import effective, handles, lists, observing, planning, writing
 from ctdbpy.services.nas.kinds.share.handles import Continuous, LocalOpenIds
 from ctdbpy.services.nas.kinds.share.model import Share, canonical
 from ctdbpy.services.nas.kinds.share.registry import DERIVED
@@ -102,6 +103,7 @@ class ShareKind(Kind):
             return
         configuration = run.host.samba.load()
         handles.report_drift(run, configuration)
+        _limit_readers(run, configuration, gone)
         _reload(run, configuration, due, gone)
 
         served = set(map(canonical, configuration.sections))
@@ -137,6 +139,22 @@ def _update_placeholders(run: Run) -> None:
         run.conditions.append(codes.NOT_APPLIED(what="the placeholders in smb.conf", error=error))
 
 
+def _limit_readers(run: Run, configuration: SambaConfiguration, gone: list[Share]) -> None:
+    """Give each of `lists.strict_readers` a Deny. All nodes share those, so the latest document decides."""
+    defaults = configuration.sections["global"]
+
+    def readers_in(document: DesiredState) -> dict[str, tuple[str, ...]]:
+        found: dict[str, tuple[str, ...]] = {share.name.lower(): () for share in gone}
+        for share in document.values(Share):
+            found[share.name.lower()] = lists.strict_readers(share, defaults)
+        return found
+
+    samba, cluster = run.host.samba, run.host.cluster
+    if not samba.has_strict_readers(readers_in(run.document)):
+        with cluster.locked():
+            samba.set_strict_readers(readers_in(cluster.read().prepared()))
+
+
 def _reload(run: Run, configuration: SambaConfiguration, due: list[Share], gone: list[Share]) -> None:
     """Have smbd use the shares, and disconnect the clients that would keep what they have lost."""
     samba = run.host.samba
@@ -155,6 +173,7 @@ def _reload(run: Run, configuration: SambaConfiguration, due: list[Share], gone:
         old, now = run.last_applied(share), served.get(share.identity)
         if old is None or now is None:
             continue
+        now = replace(now, strict_readers=lists.strict_readers(share, now.defaults))
         before = effective.changed(now, run.document, share, old)
         if old.path != share.path:
             closed.append(share.name)  # A connection keeps its directory.

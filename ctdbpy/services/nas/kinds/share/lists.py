@@ -9,13 +9,24 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import replace
+from typing import Final
 
 from ctdbpy.errors import InvalidArgument
-from ctdbpy.services.access.model.user_lists import PARAMETERS, UserLists, has_name, without_name
+from ctdbpy.services.access.model.user_lists import (
+    PARAMETERS,
+    Names,
+    UserLists,
+    has_name,
+    is_group,
+    without_name,
+)
 from ctdbpy.services.nas.kinds.share.model import DEFAULT, Share
 from ctdbpy.services.smb.smb_conf import join_list, split_list
 
 Defaults = Mapping[str, str]
+#: The option with the users whom a grant has made readers, if the share's field `read` cannot have them.
+#: Samba ignores it.
+GRANTED_READERS: Final = "ctdbctl:readers"
 
 
 def of(share: Share, defaults: Defaults) -> UserLists:
@@ -27,6 +38,21 @@ def of(share: Share, defaults: Defaults) -> UserLists:
     return UserLists.from_parameters(
         {**defaults, **{name: text for name, text in own.items() if text != DEFAULT}}
     )
+
+
+def strict_readers(share: Share, defaults: Defaults) -> Names:
+    """The users who are readers by name, but whom a group in `write list` would let write.
+
+    A `read list` that was written by hand keeps the meaning that it has for Samba.
+    """
+    users = [name for name in (*share.read, *_granted_readers(share)) if not is_group(name)]
+    if not users:
+        return ()
+    listed = of(share, defaults)
+    readers = [
+        name for name in users if has_name(listed.readers, name) and not has_name(listed.writers, name)
+    ]
+    return tuple(readers) if listed.writers else ()
 
 
 def with_grant(share: Share, name: str, defaults: Defaults, *, may_write: bool) -> Share:
@@ -47,21 +73,24 @@ def with_grant(share: Share, name: str, defaults: Defaults, *, may_write: bool) 
         if not old.readers:
             # The writers of the fields stay writers, even if they are in a group of readers, too.
             wanted = replace(wanted, writers=wanted.writers or without_name(of(new, defaults).writers, name))
-    return _storing(new, wanted, defaults)
+    new = _storing(new, wanted, defaults)
+    is_granted_reader = not (may_write or share.grantees or is_group(name))
+    return _with_granted_reader(new, name, is_reader=is_granted_reader)
 
 
-def without(share: Share, name: str, defaults: Defaults, *, is_removed: bool = False) -> Share:
-    """The share without the rights of a name. is_removed: so is its account. Raises InvalidArgument."""
+def without(share: Share, name: str, defaults: Defaults, *, is_shut_out: bool = False) -> Share:
+    """The share without the rights of a name. is_shut_out: no group admits it. Raises InvalidArgument."""
     old = of(share, defaults)
     wanted = old.without(name)
-    if is_removed:
+    if is_shut_out:
         wanted = replace(wanted, readers=without_name(wanted.readers, name))
     if old.valid and not without_name(wanted.valid, share.admins):
         raise InvalidArgument(
             f"cannot take '{name}' out of {share}: without a name it would admit all users; "
             "first grant it to another one, or remove it"
         )
-    return _storing(_without_in_fields(share, name), wanted, defaults)
+    new = _storing(_without_in_fields(share, name), wanted, defaults)
+    return _with_granted_reader(new, name, is_reader=False)
 
 
 def with_new_writers(share: Share, old: Share, defaults: Defaults) -> Share:
@@ -78,6 +107,21 @@ def without_writers(share: Share, defaults: Defaults) -> Share:
     if share.options:
         share = replace(share, options={n: text for n, text in share.options.items() if n != "write list"})
     return _storing(share, replace(of(share, defaults), writers=()), defaults)
+
+
+def _granted_readers(share: Share) -> list[str]:
+    return split_list((share.options or {}).get(GRANTED_READERS, ""))
+
+
+def _with_granted_reader(share: Share, name: str, *, is_reader: bool) -> Share:
+    old = _granted_readers(share)
+    if has_name(old, name) == is_reader:
+        return share
+    names = [*old, name] if is_reader else without_name(old, name)
+    options = {each: text for each, text in (share.options or {}).items() if each != GRANTED_READERS}
+    if names:
+        options[GRANTED_READERS] = join_list(names)
+    return replace(share, options=options)
 
 
 def _without_in_fields(share: Share, name: str) -> Share:

@@ -163,7 +163,11 @@ def _require_lists(plan: Plan, share: Share, old: Share | None) -> None:
 def _require_storage(plan: Plan, share: Share, old: Share | None, directory: DirectoryFacts) -> None:
     """Raise unless its directory can have what the share asks for."""
     has_new_access = old is None or old.access != share.access
-    if share.grantees and has_new_access and not (share.acls or directory.has_files):
+    if (
+        share.grantees
+        and has_new_access
+        and not (share.acls or directory.has_files or directory.missing_mount)
+    ):
         raise InvalidArgument(f"cannot use {share}: for an empty directory, --read and --write need --acls")
     directories.require_supported(plan, share, "share")
     if share.time_machine and directory.exported_as:
@@ -175,6 +179,7 @@ def _require_storage(plan: Plan, share: Share, old: Share | None, directory: Dir
 
 def _plan_directory(plan: Plan, share: Share, directory: DirectoryFacts) -> None:
     """Plan the permissions of a directory that is new to a share."""
+    directories.require_mounted(plan, share.directory)
     if share.homes:
         if directory.has_files and directory.permissions and not directory.permissions["mode"] & stat.S_IXOTH:
             raise ServiceError(
@@ -192,6 +197,9 @@ def _plan_directory(plan: Plan, share: Share, directory: DirectoryFacts) -> None
 def _renew_permissions(plan: Plan, share: Share, old: Share, directory: DirectoryFacts) -> None:
     """Have an empty directory follow the share's lists, unless a client has changed its ACL."""
     now = directory.permissions
+    if directory.missing_mount:
+        _keep_permissions(plan, share, share.added("write", old) | share.added("grantees", old), directory)
+        return
     if now is None:
         raise ServiceError(f"cannot change the permissions of {share.path!r}: the directory is missing")
     is_edited = acls.is_set_by_samba(bytes.fromhex(now["acls"].get(acls.WINDOWS_XATTR, "")))

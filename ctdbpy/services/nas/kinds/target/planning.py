@@ -150,6 +150,7 @@ class _Luns:
 
     def _reserve(self, lun: Lun, size_bytes: int, verb: str) -> None:
         """Raise ServiceError unless the file system has this space, beside that of the other new LUNs."""
+        directories.require_mounted(self._plan, lun.directory)
         directory = self._plan.facts.directories[lun.directory]
         if directory.is_read_only:
             raise ServiceError(f"cannot {verb} {lun.file!r}: its file system is read-only")
