@@ -1,7 +1,9 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""`./dev bench grants`: the time of `share grant` on one folder, for several numbers of files.
+"""`./dev bench grants`: the time of `share grant` beside `setfacl -R`, on trees of several shapes.
 
-The command is timed whole, with its preview. Each folder is a share of its own on one node of the test bed.
+The command is timed whole. Each side gets a new tree of its own on one node of the test bed, and gives one
+user an entry on all files, and a default entry on all folders. The memory is the peak of the job that walks
+the tree.
 """
 
 from __future__ import annotations
@@ -17,48 +19,73 @@ from ctdbpy.lab.stack import StackSpec, images
 from ctdbpy.lab.stack.storage import FILE_SYSTEMS
 
 USER = "clara"
-PER_FILE = "ms per file"
+SECONDS, MEMORY = "seconds", "memory, MB"
 TIMEOUT_S = 3600
+_CREATE = """
+import os, sys
+top, folders, files = sys.argv[1], *map(int, sys.argv[2:])
+os.umask(0o022)
+for folder in range(folders):
+    os.makedirs(path := f"{top}/{folder // 100}/{folder}")
+    for file in range(files):
+        os.close(os.open(f"{path}/{file}", os.O_CREAT, 0o644))
+"""
+#: Prints the job's peak memory each second, in kB.
+_WATCH = """
+while sleep 1; do
+    for pid in $(pgrep -f '^ctdbpy job grant '); do grep VmHWM /proc/$pid/status; done
+done
+"""
 
 
-def _measure(bed: Bed, count: int) -> dict[str, float]:
-    share = f"files{count}"
-    path = f"/cluster/{share}"
+def _measure(bed: Bed, folders: int, files: int) -> dict[str, dict[str, float]]:
+    share = f"tree{folders}x{files}"
 
-    def timed(script: str) -> float:
+    def timed(name: str, script: str) -> float:
+        top = f"/cluster/{name}"
+        bed.lab.run("n0", ["python3", "-c", _CREATE, top, str(folders), str(files)], timeout_s=TIMEOUT_S)
+        bed.ctl(f"share add {name} {top}")
         began_s = time.monotonic()
         bed.lab.shell("n0", script, timeout_s=TIMEOUT_S)
-        return time.monotonic() - began_s
+        elapsed_s = time.monotonic() - began_s
+        last = f"{top}/{(folders - 1) // 100}/{folders - 1}"
+        if bed.lab.shell("n0", f"getfacl -Rp {last}").count(f"user:{USER}:rw") != files + 2:
+            raise LabError(f"cannot use the time of {script!r}: it has not reached all of {last!r}")
+        return elapsed_s
 
-    creation_s = timed(f"umask 022; mkdir {path}; cd {path}; for n in $(seq {count}); do : >file$n; done")
-    bed.ctl(f"share add {share} {path}")
-    grant_s = timed(f"ctdbctl share grant {share} {USER}")
+    reference_s = timed(
+        f"{share}.plain", f"setfacl -R -m u:{USER}:rwX,d:u:{USER}:rwX /cluster/{share}.plain; sync"
+    )
+    samples = bed.lab.path("n0", f"/tmp/{share}")
+    watcher = bed.lab.spawn("n0", ["sh", "-c", _WATCH], samples)
+    grant_s = timed(share, f"ctdbctl share grant {share} {USER}")
+    watcher.kill()
+    peak_kb = max(
+        (int(each.split()[1]) for each in samples.read_text().splitlines() if "VmHWM" in each), default=0
+    )
+    return {"setfacl": {SECONDS: reference_s, MEMORY: 0}, "grant": {SECONDS: grant_s, MEMORY: peak_kb / 1000}}
 
-    sample = [f"{path}/file{number}" for number in range(count, 0, -max(1, count // 100))]
-    granted = bed.lab.shell("n0", f"getfacl -p {' '.join(sample)}").count(f"user:{USER}:rw-")
-    if granted != len(sample):
-        raise LabError(f"cannot use the time: the grant has reached {granted} of {len(sample)} sampled files")
-    return {"creation, s": creation_s, "grant, s": grant_s, PER_FILE: 1000 * grant_s / count}
+
+def _parse_shape(text: str) -> tuple[int, int]:
+    folders, _, files = text.partition("x")
+    return int(folders), int(files)
 
 
 def main(argv: Sequence[str] | None = None) -> int:
     parser = argparse.ArgumentParser(prog="./dev bench grants", description=__doc__)
-    parser.add_argument("files", type=int, nargs="*", default=[10_000, 100_000])
+    shapes = [(1, 10_000), (1000, 9), (10_000, 0)]
+    parser.add_argument("shapes", type=_parse_shape, nargs="*", default=shapes, metavar="FOLDERSxFILES")
     parser.add_argument("--fs", choices=FILE_SYSTEMS, default="cephfs")
     parser.add_argument("--samba", choices=images.RELEASES, default="4.25")
     options = parser.parse_args(argv)
     spec = StackSpec(1, options.samba, options.fs)
     print(machine(), flush=True)
 
-    figures = {}
     with Bed(spec, []) as bed:
         bed.ctl(f"user add {USER} --no-password")
-        for count in options.files:
-            figures[f"{count:,}"] = measured = _measure(bed, count)
-            print(f"{count:,} files: {measured['grant, s']:.1f} s", flush=True)
-    first, *later = figures
-    targets = [Target(each, PER_FILE, 1.3, at_least=False, reference=first) for each in later]
-    table = Table(f"a grant on one folder; {spec}", targets)
-    table.add(figures)
-    print(table.render())
+        for folders, files in options.shapes:
+            target = Target("grant", SECONDS, 3, at_least=False, reference="setfacl")
+            table = Table(f"{folders:,} folders with {files:,} files each; {spec}", [target])
+            table.add(_measure(bed, folders, files))
+            print(table.render(), flush=True)
     return 0
