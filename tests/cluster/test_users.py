@@ -191,7 +191,7 @@ def test_neither_a_grant_nor_guests_open_what_is_closed(bed):
         ("setgid", "2775", "--acls"),
         (
             "masks",
-            "755",
+            "750",
             "--option 'inherit permissions=no' --option 'create mask=660' --option 'directory mask=770'",
         ),
     ],

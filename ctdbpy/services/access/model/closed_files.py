@@ -112,11 +112,14 @@ class Rule:
 
     def _follows_windows(self, file: Permissions) -> bool:
         """Whether it has a Windows ACL that takes part in inheritance, or that stands in place of POSIX."""
-        try:
-            acl = enforced_acl(file, self.settings) if file.windows else None
-        except ValueError:
-            return False
+        acl = self._valid_windows_acl(file)
         return acl is not None and (acl.has_inherited_entries or not acl.has_hash)
+
+    def _valid_windows_acl(self, file: Permissions) -> WindowsAcl | None:
+        try:
+            return enforced_acl(file, self.settings) if file.windows else None
+        except ValueError:
+            return None
 
     def _examine(self, file: Permissions, parent: Permissions) -> _Finding:
         own = _Rights.of(file, self.ignored)
@@ -134,7 +137,7 @@ class Rule:
 
         if self._is_private(file) and not (self._is_private(parent) and file.uid == parent.uid):
             return _Finding.LOOKS_RESERVED
-        if file.is_directory and self._teams_of(file) - _accounts_of(parent):
+        if file.is_directory and self._teams_of(file, parent) - _accounts_of(parent):
             return _Finding.LOOKS_RESERVED
         return _Finding.OPEN
 
@@ -145,7 +148,7 @@ class Rule:
         was_revoked = file.revoked_group_bits and not PosixAcl.of(file.access).named
         return not (has_more or was_revoked)
 
-    def _teams_of(self, folder: Permissions) -> set[Trustee]:
+    def _teams_of(self, folder: Permissions, parent: Permissions) -> set[Trustee]:
         """The accounts that a folder names, other than because of who has created it."""
         # smbd repeats the owner and the group as named entries.
         named = _named_in(folder) - _entries_of_owner(folder) - {folder.group}
@@ -153,9 +156,11 @@ class Rule:
         has_own_rights = (
             (rights.group | rights.named.get(folder.group, 0)) & ~rights.others & (READ | EXECUTE)
         )
-        if folder.mode & stat.S_ISGID or (
-            has_own_rights and not self.is_primary_group(folder.uid, folder.gid)
-        ):
+        is_creators = self.is_primary_group(folder.uid, folder.gid)
+        is_setgid = folder.mode & stat.S_ISGID
+        if is_creators and parent.mode & stat.S_ISGID and self._valid_windows_acl(folder):
+            is_setgid = False  # smbd passes that bit on, but gives the folder the creator's group.
+        if is_setgid or (has_own_rights and not is_creators):
             named.add(folder.group)
         return named - self.ignored
 
