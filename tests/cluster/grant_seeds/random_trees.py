@@ -85,6 +85,12 @@ class RandomTree:
         """A grant. Some trees then get a second command, which meets the traces of the first."""
         subject = self._draw_subject()
         first = before = self._ask_kernel()
+        # Linux skips an ACL whose mask is empty. A grant needs a mask, so the Denies then begin to count.
+        self._without_mask = {
+            path
+            for path in self._rights
+            if not self._bed.lab.path("n0", f"{self._top}/{path}").stat().st_mode & 0o70
+        }
         commands = [(self._random.choice(["write", "write", "read"]), subject)]
         if self._random.random() < 0.25:
             verb = self._random.choice(["write", "read", "revoke"])
@@ -226,7 +232,8 @@ class RandomTree:
             if not is_done:
                 self.complaints.append(f"a refusal has changed {what}")
             elif not (uid == number if kind == "u" else number in gids):
-                self.complaints.append(f"another user's rights have changed on {what}")
+                if new & ~old or not (path in self._without_mask and self._rights[path].entries):
+                    self.complaints.append(f"another user's rights have changed on {what}")
             elif any(PurePosixPath(path).is_relative_to(each) for each in self._foreign):
                 self.complaints.append(f"it has crossed a border to {what}")
             elif gained and path in self._linked and not is_taking:

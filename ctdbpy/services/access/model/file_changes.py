@@ -175,7 +175,8 @@ class _Editor:
             and self._file.revoked_group_bits
             and own_reason in ("", closed_files.CLOSED)
         ):
-            self._grant(level if self._file.revoked_group_bits & WRITE else Access.READ)
+            had = self._file.revoked_group_bits
+            self._grant(level if had & WRITE else Access.READ, at_most=had)
         if level is Access.READ:
             if why_closed and self._is_owning_group and held & WRITE:
                 self._note_group(held)
@@ -247,7 +248,7 @@ class _Editor:
 
     # --- giving -------------------------------------------------------------------------------------
 
-    def _grant(self, level: Access) -> None:
+    def _grant(self, level: Access, *, at_most: int = ALL) -> None:
         file, access, account = self._file, self._access, self._change.account
         if self._windows:
             # A first inheritable entry would be the only one of each new file. The default ACL serves then.
@@ -257,11 +258,11 @@ class _Editor:
             self._notes = self._notes._replace(included=self._notes.included | {account.trustee})
         bits = self._needed_bits(level)
         if self._windows or (access.owner | access.used_bits & access.limit | access.others) & EXECUTE:
-            bits |= EXECUTE
+            bits |= EXECUTE & at_most
 
         uncovered = bits & ~access.limit
         if access.mask == 0:
-            # Linux has skipped these entries. With a mask, they would turn into Denies.
+            # Linux has skipped all entries. Only the Denies stay, which NFS-Ganesha has applied all along.
             access.named = {
                 each: own for each, own in access.named.items() if not own or access.others & ~own
             }
