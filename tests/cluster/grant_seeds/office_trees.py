@@ -203,7 +203,7 @@ class OfficeTree:
             self._complain("it takes a right, and gives", [each for each in changed if after[each]])
         self._check_closed(after)
         for user in subjects:
-            self._check_level(user, verb, account, after)
+            self._check_level(user, verb, account, after, answer.warning or "")
         return after
 
     def _may_be_refused(self, verb, account):
@@ -220,18 +220,20 @@ class OfficeTree:
                 if attempt.user == user and attempt.path == folder:
                     self.complaints.append(f"{folder} is open despite its Deny: {attempt}")
 
-    def _check_level(self, user, verb, account, results):
+    def _check_level(self, user, verb, account, results, warning):
         """A level of the user's own outranks those of groups, of which the highest counts."""
         of_groups = {self._levels.get(f"@{team}") for team in GROUPS[user]}
         level = self._levels.get(user) or (
             "write" if "write" in of_groups else "read" * ("read" in of_groups)
         )
+        # In a domain, smbd names the creator of a folder in its default ACL. That entry outranks all groups.
+        has_own_entry = account != user and f"the ACL entry of '{self._office.name(user)}'" in warning
         for attempt, is_allowed in results.items():
             if attempt.user != user:
                 continue
             is_open = not any(_is_within(attempt.path, each) for each in (*self._closed, *self._denied))
             is_reading = attempt.operation in READING
-            is_granted = verb != "revoke" and (is_reading or verb == level == "write")
+            is_granted = verb != "revoke" and (is_reading or (verb == level == "write" and not has_own_entry))
             if is_open and is_granted and not is_allowed:
                 self.complaints.append(f"it stays closed: {attempt}")
             self.counts["opened"] += is_open and is_granted

@@ -122,7 +122,7 @@ class Rule:
             return None
 
     def _examine(self, file: Permissions, parent: Permissions) -> _Finding:
-        own = _Rights.of(file, self.ignored)
+        own = _Rights.of(file, self.ignored | _copies_in(file, {file.group}))
         above = _Rights.of(parent, self.ignored | _entries_of_owner(parent))
         if not PosixAcl.of(parent.access).limit:
             # Linux skips an ACL whose mask is empty.
@@ -137,7 +137,10 @@ class Rule:
 
         if self._is_private(file) and not (self._is_private(parent) and file.uid == parent.uid):
             return _Finding.LOOKS_RESERVED
-        if file.is_directory and self._teams_of(file, parent) - _accounts_of(parent):
+        known = _accounts_of(parent) | self.ignored
+        if file.is_directory and self._teams_of(file, parent) - known - _copies_in(
+            file, known | {file.group}
+        ):
             return _Finding.LOOKS_RESERVED
         return _Finding.OPEN
 
@@ -162,7 +165,7 @@ class Rule:
             is_setgid = False  # smbd passes that bit on, but gives the folder the creator's group.
         if is_setgid or (has_own_rights and not is_creators):
             named.add(folder.group)
-        return named - self.ignored
+        return named
 
 
 def grantees(folder: Permissions) -> set[Trustee]:
@@ -235,6 +238,12 @@ def _entries_of_owner(file: Permissions) -> set[Trustee]:
     if file.windows:
         return {file.owner, Trustee(is_group=True, id=file.uid)}
     return {file.owner}
+
+
+def _copies_in(file: Permissions, accounts: set[Trustee]) -> set[Trustee]:
+    """The second entries that smbd has written for these accounts, whose ids are both users and groups."""
+    named = _named_in(file) if file.windows else set()
+    return {Trustee(not each.is_group, each.id) for each in accounts & named} & named
 
 
 def _named_in(folder: Permissions) -> set[Trustee]:
