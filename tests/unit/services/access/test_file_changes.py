@@ -15,8 +15,7 @@ from ctdbpy.services.access.model.decisions import Right, Verdict
 from ctdbpy.services.access.model.file_changes import Context, TreeChange
 from ctdbpy.services.access.model.permissions import NfsChecks, Permissions
 from ctdbpy.services.access.model.posix_acl import PosixAcl
-from ctdbpy.services.access.model.windows_acl import unix_sid
-from ctdbpy.services.storage import acls
+from ctdbpy.services.access.model.windows_acl import WindowsAcl, unix_sid
 from ctdbpy.services.storage.acls import Access, Account, Trustee
 from tests.drawn_permissions import MEMBERS, TRUSTEES, credentials, draw_file, draw_parameters
 
@@ -133,7 +132,7 @@ def test_a_revoked_reader_does_not_fall_to_the_rights_of_the_others():
 
 def test_the_second_entry_that_smbd_writes_for_an_id_of_both_kinds_closes_nothing():
     """With autorid, it repeats each group as a user, also the file's own group, which has no rights."""
-    users, windows = Trustee(True, 513), acls.pack_windows(unix_sid(NINA), unix_sid(SALES), [], b"d" * 32)
+    users, windows = Trustee(True, 513), WindowsAcl.of_entries(unix_sid(NINA), unix_sid(SALES), []).pack()
     above = PosixAcl(7, 0, 0, {SALES: 7}, 7)
     own = PosixAcl(7, 0, 0, {SALES: 7, Trustee(False, SALES.id): 7, users: 0, Trustee(False, users.id): 0}, 7)
     parent, made = (Permissions(0, users.id, stat.S_IFDIR | e.mode, e.entries) for e in (above, own))

@@ -408,9 +408,13 @@ def test_memory_does_not_grow_with_the_folders(top, tmp_path):
     def peak_bytes(folders):
         for number in folders:
             (tmp_path / f"top/a/{number // 40}/{number}").mkdir(parents=True)
+        # At any time, Python may resize its table of interned strings.
+        return min(map(measure, (GRANT, REVOKE)))
+
+    def measure(change):
         tracemalloc.start()
         try:
-            carry_out(GRANT, top)
+            carry_out(change, top)
             return tracemalloc.get_traced_memory()[1]
         finally:
             tracemalloc.stop()
