@@ -226,7 +226,7 @@ class OfficeTree:
         level = self._levels.get(user) or (
             "write" if "write" in of_groups else "read" * ("read" in of_groups)
         )
-        # In a domain, smbd names the creator of a folder in its default ACL. That entry outranks all groups.
+        # smbd names the creator of a folder in its default ACL. That entry outranks all groups.
         has_own_entry = account != user and f"the ACL entry of '{self._office.name(user)}'" in warning
         for attempt, is_allowed in results.items():
             if attempt.user != user:
@@ -246,11 +246,11 @@ class OfficeTree:
                 self.complaints.append(f"{user} has the level {level!r} after {verb} {account}: {attempt}")
 
     def _is_excused(self, attempt, level, is_open):
-        """Without a list that limits a user, the owner of a file and of its folder can still change it."""
+        """Without a list that limits a user, the owner of a file or of a folder above can still change it."""
         if attempt.protocol == "SMB" and level == "read":
             return False
-        folder = attempt.path if attempt.path in FOLDERS else _parent(attempt.path)
-        return attempt.user in (self._owners.get(attempt.path), self._owners.get(folder)) or not is_open
+        owners = [user for path, user in self._owners.items() if _is_within(attempt.path, path)]
+        return attempt.user in owners or not is_open
 
     def _check_model(self, results):
         """`share access` says who can delete."""
