@@ -10,8 +10,8 @@ from ctdbpy.admin.alerts import watcher
 from ctdbpy.agent.job_process import JobFunction
 from ctdbpy.client.connection import Connection
 from ctdbpy.services.alerts import node as alerts
-from ctdbpy.services.domain import health, keytabs
-from ctdbpy.services.nas import node, previous_versions
+from ctdbpy.services.domain import health, keytabs, user_groups
+from ctdbpy.services.nas import domain_names, node, previous_versions
 from ctdbpy.services.nas.access import walker, walks
 from ctdbpy.services.network import address_conflict, natgw
 from ctdbpy.services.nfs import kerberos
@@ -54,6 +54,8 @@ JOBS: Final[dict[Job, JobFunction]] = {
     risks.JOB: risk_survey.survey,
     api_server.JOB: api_server.ensure_listening,
     health.JOB: health.check_in_background,
+    user_groups.JOB: user_groups.run,
+    domain_names.JOB: domain_names.run,
     keytabs.JOB: keytabs.update,
     backup.JOB: backup.back_up_if_due,
     nightly_backup.JOB: _back_up_cluster,

@@ -1695,6 +1695,32 @@ DOMAIN_NOT_LOCATED: Final = _code(
     "check DNS",
     subject="realm",
 )
+DOMAIN_AWAITED: Final = _code(
+    "domain_awaited",
+    _OK,
+    "this node takes addresses only in a failover, until its winbindd has reached a domain controller",
+    "winbindd has reached none since it has started. Clients that come to this node would wait for it, and "
+    "NFS clients could lose their locks.",
+    "none is needed; 'ctdbctl ip distribute --now' moves addresses there anyway",
+)
+DOMAIN_GROUPS_STALE: Final = _code(
+    "domain_groups_stale",
+    _WARNING,
+    "for {count} domain users, NFS has the groups of their last SMB login at this node; first {error}",
+    "The node cannot read their groups from a controller, as behind a one-way trust. So it keeps what it "
+    "has, and a change of their groups counts here only with their next login.",
+    "if the controller hides the groups, add the cluster's account to 'Windows Authorization Access Group'",
+    risk=Risk.POSSIBLE,
+)
+ACCOUNT_GONE: Final = _code(
+    "account_gone",
+    _WARNING,
+    "the share {share!r} names '{name}', which the domain does not have",
+    "The account was deleted, or its domain does not answer. A new account with that name gets no access by "
+    "this entry, but is refused by it.",
+    "take it out with 'ctdbctl share revoke' or 'share set'",
+    subject="share",
+)
 DOMAIN_DNS_FAILING: Final = _code(
     "domain_dns_failing",
     _WARNING,
@@ -2344,4 +2370,4 @@ RISKS_NOT_CHECKED: Final = _code(
 )
 
 #: What a node reports although nothing is wrong. A script that waits for the verdict OK has to go on.
-NOTES: Final = frozenset({FAILBACK_WAITS, GRANT_RUNNING})
+NOTES: Final = frozenset({FAILBACK_WAITS, GRANT_RUNNING, DOMAIN_AWAITED})

@@ -361,6 +361,8 @@ class State:
         self.parts = PartFacts()
         #: What this node's last health checks have found.
         self.faults = Faults()
+        #: By the last health check, winbindd has not reached a domain controller since it has started.
+        self.awaits_domain = False
         #: From `configuration.cluster_pause`.
         self.is_cluster_paused = False
         #: An event script for NFS has run.
@@ -461,6 +463,11 @@ class State:
     def is_faultless(self, pnn: int) -> bool:
         """Whether a node has no flag, and no check that hangs."""
         return not self.nodes[pnn].flags and not self.faults_of(pnn)
+
+    def awaiting_domain(self) -> frozenset[int]:
+        """The nodes whose winbindd has not reached a domain controller since it has started."""
+        others = {pnn for pnn, each in self.profiles.items() if each.awaits_domain and pnn != self.pnn}
+        return frozenset(others | {self.pnn} if self.awaits_domain else others)
 
     def has_feature(self, pnn: int, feature: str) -> bool:
         """True if this node knows that node `pnn` has the feature."""

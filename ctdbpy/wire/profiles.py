@@ -46,6 +46,8 @@ SHARE_PURPOSES: Final = "share-purposes"
 PLANNED_CHANGES: Final = "planned-changes"
 #: Feature: the node tells a share that is not to write through from one with the default.
 WRITE_THROUGH_DEFAULT: Final = "write-through-default"
+#: Feature: the node gives smbd the SIDs of the domain accounts that a share names.
+ACCOUNT_SIDS: Final = "account-sids"
 #: Feature: as leader, the node does not choose a copy that is reported as damaged.
 VERIFIED_COPIES: Final = "verified-copies"
 #: It keeps its own copy of a database if the announced history is UNDECIDED.
@@ -146,6 +148,11 @@ class Profile(Structure):
     def faults(self) -> Faults:
         """What its last health checks have found."""
         return parse_faults(self.get("failed"), self.get("hung"))
+
+    @property
+    def awaits_domain(self) -> bool:
+        """Its winbindd has not reached a domain controller since it has started."""
+        return self.get("domain") == "awaited"
 
     @property
     def quorum(self) -> str:

@@ -4,13 +4,14 @@
 from __future__ import annotations
 
 import compileall
+import shutil
 
 from ctdbpy.lab.bed import Bed
 from tests.releases import ROOT, build_release
 
 
 class OldBed(Bed):
-    """Its nodes start with an earlier release."""
+    """Its nodes start with an earlier release. A stack needs the same Python as this machine."""
 
     def __init__(self, release, *args, **options):
         self.old = build_release(release)
@@ -26,13 +27,17 @@ class OldBed(Bed):
 
         It waits for a health check that runs: one of release 0.4 fails if it imports modules of two releases.
         """
-        package = ROOT / "ctdbpy"
+        package, source = ROOT / "ctdbpy", tree
+        if self._has_image:
+            package, source = "/usr/lib/python3/dist-packages/ctdbpy", f"/var/local/{tree.name}"
+            for name in ("eventscripts", *["ctdbpy"] * (tree != ROOT)):
+                shutil.copytree(tree / name, self.lab.path(host, f"{source}/{name}"), dirs_exist_ok=True)
         self.lab.shell(
             host,
             f"""
             while pgrep -f ' monito[r]'; do sleep 0.1; done
-            {f"umount -l {package}" if tree == ROOT else f"mount --bind {tree}/ctdbpy {package}"}
-            cd {tree}/eventscripts
+            {f"umount -l {package}" if tree == ROOT else f"mount --bind {source}/ctdbpy {package}"}
+            cd {source}/eventscripts
             rsync -Ip *.script /usr/share/ctdb/events/legacy
             rsync -Ip functions statd-callout /usr/share/ctdb
             """,

@@ -21,13 +21,15 @@ from ctdbpy.lab.clients.iscsi import IscsiWriter
 from ctdbpy.lab.clients.nfs import MOUNTS, NfsHost
 from ctdbpy.lab.clients.nfs.lockers import Lockers
 from ctdbpy.lab.services import PASSWORD
+from ctdbpy.lab.stack import StackSpec, images
+from ctdbpy.lab.stack.domain import CONTROLLER
 from tests.cluster import nightly
 from tests.cluster.export_rules import RULES, make_directory, who_can_do_what
 from tests.cluster.handover import check
 from tests.cluster.initiators import INITIATOR, Initiator, target_of
 from tests.cluster.linux_lockers import LinuxLockers, ring
 from tests.cluster.old_bed import OldBed
-from tests.cluster.people import add_people, nfs_rights, rights, wait_for_status
+from tests.cluster.people import add_people, by_smb, nfs_rights, rights, wait_for_status
 from tests.releases import LAST_RELEASE, RELEASE_0_3, RELEASE_0_4, ROOT
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(2400)]
@@ -255,6 +257,33 @@ def test_a_release_is_upgraded_and_goes_back_while_clients_work(release, tmp_pat
         with connect(bed, bed.addresses[0], bed.share, "first"):
             pass
         assert not [host for host in lab.nodes if "Traceback" in bed.cluster.log(host).read_text()]
+
+
+def test_a_domain_member_gets_sids_with_its_last_node_and_loses_them_with_the_first_that_goes_back(tmp_path):
+    with OldBed(LAST_RELEASE, StackSpec(2, images.default_samba(), domain=True), logs=tmp_path) as bed:
+        lab = bed.lab
+        accounts = (f"user add hans {PASSWORD}", "group add interns", "group addmembers interns hans")
+        lab.shell(CONTROLLER, "\n".join(f"samba-tool {each}" for each in accounts))
+        lab.shell("n0", "mkdir -m 777 /cluster/staff; install -m 666 /etc/passwd /cluster/staff/file")
+        lists = r"--allow '@LAB\domain users' --option 'invalid users=@LAB\interns'"
+        bed.ctl(f"share add staff /cluster/staff {lists}")
+
+        with Lockers(bed, interval_s=1) as lockers, writers(bed) as new_errors:
+            for number, (tree, host) in enumerate(product((ROOT, bed.old), lab.nodes)):
+                print(f"{host} changes to {tree}")
+                bed.change_release(host, tree)
+                new_errors()
+                check(lockers)
+                has_sids = "net conf getparm staff 'invalid users' | grep S-1-5-21"
+                lab.wait_for("n0", has_sids if number == 1 else f"! {has_sids}", timeout_s=LIMIT_S)
+                if number == 1:
+                    lab.shell(CONTROLLER, "samba-tool group rename interns --samaccountname=trainees")
+                    lab.shell("n0", "net cache flush")
+                    lab.wait_for("n0", "ctdbctl dump | grep trainees", timeout_s=400)
+                for address in bed.addresses:
+                    found = [by_smb(bed, address, "staff", user, "file") for user in (bed.user, r"LAB\hans")]
+                    assert found == ["rw", "-"]
+                wait_for_status(bed, "OK")
 
 
 def test_linux_clients_keep_their_nfs_locks_through_the_upgrade_and_the_way_back():

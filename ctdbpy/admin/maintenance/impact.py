@@ -35,6 +35,10 @@ ACTIONS: Final = {
 _LOCK_FAILS: Final = (codes.LOCK_FAILING, codes.LOCK_TIMEOUT, codes.LOCK_UNMOUNTED)
 #: A node that reports one of these can still be healthy.
 _NOT_SERVED: Final = (codes.SHARE_CLOSED, codes.SHARE_READ_ONLY, codes.LUN_NOT_SERVED)
+_TO_AWAITING_NODE: Final = (
+    "would go to a node that has not reached a domain controller since its start; they would wait for one, "
+    "and NFS clients can lose their locks"
+)
 _TIMEOUT_S: Final = 2.0
 _ADDRESSES_SHOWN: Final = 5
 
@@ -54,6 +58,8 @@ class NodeFacts:
     has_arbiter: bool = False
     #: Its reports of shares, exports and LUNs that lack their storage.
     not_served: frozenset[str] = frozenset()
+    #: See `Profile.awaits_domain`.
+    awaits_domain: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,6 +102,7 @@ def collect(connection: Connection) -> ClusterFacts:
             data_status=profile.get("holding"),
             has_arbiter=pnn in arbiters and arbiters[pnn].status.can_vote,
             not_served=_not_served(pnn, report),
+            awaits_domain=profile.awaits_domain,
         )
     return ClusterFacts(nodes, quorum, leader != UNKNOWN_PNN)
 
@@ -212,7 +219,11 @@ def _losses(now: ClusterFacts, then: ClusterFacts) -> Iterator[tuple[str, str]]:
     yield from _lost_shares(now, healthy)
     stranded = {address for each in now.nodes.values() for address in each.held}
     stranded -= {address for each in then.nodes.values() for address in each.held}
-    stranded -= {address for each in healthy for address in each.available}
+    ready = {address for each in healthy if not each.awaits_domain for address in each.available}
+    awaiting = {address for each in healthy for address in each.available} - ready
+    if stranded & awaiting:
+        yield "domain", f"the clients of {min(stranded & awaiting)} {_TO_AWAITING_NODE}"
+    stranded -= ready | awaiting
     if stranded:
         more = f" and {len(stranded) - _ADDRESSES_SHOWN} more" if len(stranded) > _ADDRESSES_SHOWN else ""
         shown = ", ".join(sorted(stranded)[:_ADDRESSES_SHOWN])

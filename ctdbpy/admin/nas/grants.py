@@ -14,8 +14,10 @@ from ctdbpy.admin.nas.preview import Preview, describe_effects, preview
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.errors import ClientError, InvalidArgument
 from ctdbpy.services.access.model.effects import Effect, Goal, Paths
+from ctdbpy.services.facts.domain_accounts import KnownAccounts
 from ctdbpy.services.nas.access.messages import Grant, Walk, goals_of
 from ctdbpy.services.nas.entries import Share
+from ctdbpy.services.nas.kinds.share import identities
 from ctdbpy.services.runtime import typed_json
 from ctdbpy.services.storage.acls import Access, Account
 
@@ -33,12 +35,14 @@ class GrantRequest:
     """Its methods raise ClientError.
 
     Attributes:
+        listed: What the domain says of the share's lists; None if the account is a local one.
         is_for_guests: Whoever else works as their account gains or loses with them. That is only announced.
         preview: What the model has said. After `finish`, it has the findings of the walk.
     """
 
     cluster: Cluster
     grant: Grant
+    listed: KnownAccounts | None = None
     is_for_guests: bool = False
     preview: Preview = field(default_factory=Preview)
     _walk: Walk | None = None
@@ -46,11 +50,21 @@ class GrantRequest:
     @classmethod
     def resolve(cls, cluster: Cluster, share: str, name: str, access: Access | None) -> Self:
         """access: None revokes it. Raises UnknownAccount."""
-        found = run_here(cluster, actions.RESOLVE_GRANTEE, name=name, takes_id=access is None)
+        found = run_here(cluster, actions.RESOLVE_GRANTEE, name=name, takes_id=access is None, share=share)
         if found["why_unknown"]:
             raise UnknownAccount(found["why_unknown"], is_certain=found["is_certain"])
         account, *aliases = typed_json.decoder(list[Account])(found["accounts"])
-        return cls(cluster, Grant(share, name, access, account, tuple(aliases)))
+        listed = typed_json.decoder(KnownAccounts)(found["listed"]) if "listed" in found else None
+        return cls(cluster, Grant(share, name, access, account, tuple(aliases)), listed)
+
+    def find_in(self, share: Share) -> Share:
+        """The share with one spelling for the account in its lists. The grant gets that spelling, too."""
+        if self.listed is None:
+            return share
+        share = identities.followed(share, self.listed)
+        share, name = identities.spelled_once(share, self.grant.name, self.grant.account.sid)
+        self.grant = replace(self.grant, name=name)
+        return share
 
     # -- before the commit -----------------------------------------------------------------------
 

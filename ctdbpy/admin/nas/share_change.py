@@ -16,10 +16,11 @@ from ctdbpy.errors import ClientError, InvalidArgument
 from ctdbpy.services.access.model.decisions import Right, Verdict
 from ctdbpy.services.access.model.effects import Goal
 from ctdbpy.services.access.model.user_lists import has_name
+from ctdbpy.services.facts.domain_accounts import KnownAccounts
 from ctdbpy.services.nas.access.messages import goals_of
 from ctdbpy.services.nas.core.directories import KEPT
 from ctdbpy.services.nas.entries import SAMBA, Share, select
-from ctdbpy.services.nas.kinds.share import lists
+from ctdbpy.services.nas.kinds.share import identities, lists
 from ctdbpy.services.nas.kinds.share.planning import needs_grant
 from ctdbpy.services.storage.acls import Access
 
@@ -74,7 +75,7 @@ class ShareChange:
             # The planner would give an empty directory all new permissions. Only this account's may change.
             planned.steps, planned.directory_notes = {}, []
             # A name has to leave the lists even while the storage hangs, unless they limit a reader.
-            is_urgent = not (self.is_dry_run or self._is_strict_reader(planned, account))
+            is_urgent = not (self.is_dry_run or self._is_strict_reader(planned, request.grant.name))
             request.review(
                 planned, self._new_share(planned), is_deep=self.is_dry_run, may_go_unchecked=is_urgent
             )
@@ -82,12 +83,15 @@ class ShareChange:
             self._requests, self.preview = [request], request.preview
             if request.preview.is_shut_out:
                 # The name has stayed in `read list`, in case a group admits the user.
-                new = lists.without(self._new_share(planned), account, self._defaults, is_shut_out=True)
+                new = lists.without(
+                    self._new_share(planned), request.grant.name, self._defaults, is_shut_out=True
+                )
                 if new != self._new_share(planned):
-                    planned.changes |= put(new)
+                    planned.changes |= put(identities.followed(new, KnownAccounts()))
 
         def edit(current: Current) -> Changes:
-            return put(self._with_access(self._read(current), account, access))
+            share = request.find_in(self._read(current))
+            return put(self._with_access(share, request.grant.name, access))
 
         return self._run(edit, review, skips_unchanged=True)
 

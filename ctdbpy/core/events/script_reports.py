@@ -47,6 +47,8 @@ class ScriptReports:
             return
         obstacle = next((each for each in result.conditions if each.code == codes.CHECK_CANNOT_RUN), None)
         self._obstacles = (self._obstacles[1], obstacle)
+        if result.is_good:
+            self._state.awaits_domain = any(each.code == codes.DOMAIN_AWAITED for each in result.conditions)
         still_hung = result.verdicts.hung | (known.hung & result.verdicts.pending)
         self._set_hang(self._hang if self._hang and self._hang.fact("script") in still_hung else None)
         reports = sorted(

@@ -79,6 +79,13 @@ class Survey:
         kept = (each for each in self.addresses if each.may_stay or each.pnn in each.available_on)
         return self.with_available({each.ip: each.available_on & self.holders[each.ip] for each in kept})
 
+    def avoiding(self, pnns: frozenset[int]) -> Survey:
+        """The same survey, in which an address goes to one of these nodes only if no other can serve it."""
+        if not pnns:
+            return self
+        preferred = {each.ip: each.available_on - (pnns - {each.pnn}) for each in self.addresses}
+        return self.with_available({ip: nodes for ip, nodes in preferred.items() if nodes})
+
     def with_available(self, nodes: Mapping[str, frozenset[int]]) -> Survey:
         """The same survey, in which the addresses in `nodes` are available on the nodes named there."""
         addresses = (

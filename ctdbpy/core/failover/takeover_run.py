@@ -178,7 +178,7 @@ class TakeoverRun:
                 self.was_unnecessary = True
                 return None
             destinations = Destinations(state, self._comparison, self._carrier_wait, self.troubles, flags)
-            survey = destinations.restrict(survey)
+            survey = destinations.restrict(survey).avoiding(self._avoided())
             plan = await self._slicer.run(allocate(survey.addresses, self._rules(rebalance, homes, flags)))
             plan = await self._postpone_failback(survey, plan, nodes)
             if not self._check_continue():
@@ -186,6 +186,10 @@ class TakeoverRun:
             if is_last or not self._has_new_requests():
                 return _Decision(nodes, answers, survey, plan, destinations.waits)
         raise AssertionError("the last survey always ends the loop")
+
+    def _avoided(self) -> frozenset[int]:
+        """The nodes at which clients would wait for a domain controller."""
+        return frozenset() if self._is_forced() else self._state.awaiting_domain()
 
     async def _postpone_failback(
         self, survey: Survey, plan: AllocationPlan, nodes: list[int]
@@ -234,7 +238,9 @@ class TakeoverRun:
             resumes_failback=state.tunables.no_ip_failback == FAILBACK_WAITS,
             rebalance=rebalance,
             homes=homes,
-            unavailable_reasons=unavailable_reasons(flags) | dict.fromkeys(state.leaving, "shutting down"),
+            unavailable_reasons=dict.fromkeys(self._avoided(), "waiting for a domain controller")
+            | unavailable_reasons(flags)
+            | dict.fromkeys(state.leaving, "shutting down"),
             owners=self._reasons.owners(),
         )
 

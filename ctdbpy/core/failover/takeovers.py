@@ -83,6 +83,7 @@ class Takeovers:
         self._comparison = HealthComparison(self._state, self._runner, self._routing, self.schedule)
         self._carrier_wait = CarrierWait(self._state)
         self._failback = FailbackWaits(self._state, self._routing)
+        self._awaiting_domain: frozenset[int] = frozenset()
         self._requests: deque[_Request] = deque()
         self._disabled_since_s = 0.0
         self._disabled_until_s: float | None = None
@@ -240,6 +241,7 @@ class Takeovers:
             self._reset_as_follower()
             return
         self._check_flags()
+        self._check_domain()
         self._comparison.follow_faults()
         self._reenable_if_due()
         if self._moving is not None or self._retry_s is not None:
@@ -283,6 +285,13 @@ class Takeovers:
             self._comparison.flags_changed(self._last_flags, flags)
             self._last_flags = flags
             self.schedule()
+
+    def _check_domain(self) -> None:
+        """A node that has reached a domain controller can get its addresses back."""
+        awaiting = self._state.awaiting_domain()
+        if self._awaiting_domain - awaiting:
+            self.schedule()
+        self._awaiting_domain = awaiting
 
     def _may_run(self) -> bool:
         """True if this node leads, runs are enabled, and the last recovery's map matches the active nodes."""

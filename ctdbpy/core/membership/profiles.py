@@ -17,6 +17,7 @@ from ctdbpy.core.state import State
 from ctdbpy.errors import ProtocolError
 from ctdbpy.wire.constants import Capability
 from ctdbpy.wire.profiles import (
+    ACCOUNT_SIDS,
     CLUSTER_PAUSE,
     CONFIRMED_COPIES,
     DESIRED_STATE,
@@ -71,6 +72,7 @@ FEATURES: Final = (
     CONFIRMED_COPIES,
     NAMED_FAULTS,
     WRITE_THROUGH_DEFAULT,
+    ACCOUNT_SIDS,
 )
 
 
@@ -89,6 +91,7 @@ def own_profile(state: State) -> Profile:
         "parts": state.parts.text,
         "failed": join_names(state.faults.failed),
         "hung": join_names(state.faults.hung),
+        "domain": "awaited" if state.awaits_domain else "",
         "paused": "yes" if state.is_cluster_paused else "",
         "arbiter": _arbiter_field(state),
     }
@@ -159,6 +162,7 @@ class NodeProfiles:
             state.storage.mounts,
             state.parts.text,
             state.faults,
+            state.awaits_domain,
             state.is_cluster_paused,
             _arbiter_field(state),
         )

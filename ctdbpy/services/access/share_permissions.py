@@ -16,9 +16,12 @@ from contextlib import suppress
 from typing import Final, NamedTuple
 
 from ctdbpy.client.connection import Connection
+from ctdbpy.errors import ServiceError
 from ctdbpy.services.access.model import share_acl
 from ctdbpy.services.access.node_accounts import find_uid
 from ctdbpy.services.access.samba_databases import read_share_permissions
+from ctdbpy.services.domain import directory
+from ctdbpy.services.facts.domain_accounts import DOMAIN_SID
 from ctdbpy.services.runtime import commands
 
 _TIMEOUT_S: Final = 20
@@ -33,12 +36,15 @@ class DenyChange(NamedTuple):
 
 
 def plan_denies(connection: Connection, readers: Mapping[str, Sequence[str]]) -> list[DenyChange]:
-    """What has to change so that these shares, by name in lower case, deny changes to just these users."""
+    """What has to change so that these shares, by lower-case name, deny changes to just these readers."""
     descriptors = read_share_permissions(connection)
+    by_sid = {}
+    with suppress(ServiceError):  # winbindd may not run.
+        by_sid = directory.ids_of({e for names in readers.values() for e in names if DOMAIN_SID.fullmatch(e)})
     changes = []
     for share, names in readers.items():
         present = share_acl.strict_readers(descriptors.get(share, b""))
-        uids = set(map(find_uid, names))
+        uids = {by_sid.get(each) if DOMAIN_SID.fullmatch(each) else find_uid(each) for each in names}
         wanted = {uid for uid in uids if uid is not None}
         removed = present - wanted
         if None in uids:

@@ -7,7 +7,6 @@ A domain controller may be silent for minutes, so a detached process does the wo
 
 from __future__ import annotations
 
-import re
 import time
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
@@ -20,9 +19,9 @@ from ctdbpy.client.nodes import Cluster, connected
 from ctdbpy.conditions import codes, encoding
 from ctdbpy.conditions.condition import Condition, Level
 from ctdbpy.errors import CheckError, CtdbpyError, ServiceError
-from ctdbpy.services.domain import ads, host_files, membership
+from ctdbpy.services.domain import ads, directory, host_files, membership
 from ctdbpy.services.domain.membership import Membership
-from ctdbpy.services.runtime import checks, commands, jobs
+from ctdbpy.services.runtime import checks, jobs
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.jobs import Job, Outcome
 from ctdbpy.services.runtime.state import StateFile
@@ -30,6 +29,8 @@ from ctdbpy.wire.controls import Control
 from ctdbpy.wire.script_reports import format_advice
 
 _INTERVAL_S: Final = 60
+#: A health check waits so long for a new winbindd to reach a controller.
+_FIRST_PING_S: Final = 2.0
 #: As Windows does. DNS servers may scavenge records that were not refreshed for a week.
 _DNS_REFRESH_S: Final = 24 * 3600
 
@@ -55,6 +56,16 @@ class _Registration:
     day: float
 
 
+@dataclass(frozen=True, slots=True)
+class _Contact:
+    """Whether a winbindd has reached a controller. since_s: when a health check has first seen it."""
+
+    pid: int
+    since_s: float
+    has_reached: bool
+
+
+_CONTACT: Final = StateFile("domain/contact", _Contact)
 _REPORT: Final = StateFile("domain/report", Report)
 _REGISTERED: Final = StateFile("domain/registered", _Registration)
 
@@ -81,6 +92,24 @@ def check_in_background(event: ScriptEvent) -> Outcome:
     report = check(event)
     conditions = [encoding.decode(each) for each in report["conditions"]]
     return Outcome(conditions, needs_retry=bool(report["error"]))
+
+
+def has_reached_controller(event: ScriptEvent, pid: int) -> bool:
+    """Whether the winbindd with this pid has reached a controller since it has started.
+
+    Until then it cannot map any user, and makes the servers wait. The first call asks it, so that a node
+    which starts in a sound domain loses no time. Later ones go by the reports.
+    """
+    contact = _CONTACT.read(event)
+    if contact is None or contact.pid != pid:
+        contact = _Contact(pid, time.time(), has_reached=bool(directory.ping(_FIRST_PING_S)))
+        if not contact.has_reached:
+            jobs.trigger(event, JOB)
+    elif not contact.has_reached and (report := last_report(event)):
+        is_recent = report["time_s"] > contact.since_s
+        contact = replace(contact, has_reached=is_recent and bool(report["controller"]))
+    _CONTACT.try_write(event, contact)
+    return contact.has_reached
 
 
 def last_report(event: ScriptEvent) -> Report | None:
@@ -134,7 +163,7 @@ def _check_member(event: ScriptEvent, parameters: Mapping[str, str], report: Rep
 def _find_login_error(parameters: Mapping[str, str], join_command: str, report: Report) -> Condition | None:
     """Why logins fail, or None. Adds the controller and lesser findings to the report."""
     realm = ads.configured_realm(parameters)
-    connected_to = report["controller"] = _ping_controller()
+    connected_to = report["controller"] = directory.ping(ads.TIMEOUT_S)
     try:
         controller = ads.find_controller()
     except CheckError:
@@ -152,7 +181,7 @@ def _find_login_error(parameters: Mapping[str, str], join_command: str, report: 
         return codes.DOMAIN_TRUST_BROKEN(realm=realm, command=join_command)
     except ServiceError as error:
         _add(report, codes.CHECK_FAILED(error=f"cannot check the trust with {realm}: {error}"))
-    report["controller"] = connected_to or _ping_controller()
+    report["controller"] = connected_to or directory.ping(ads.TIMEOUT_S)
     return None if report["controller"] else codes.DOMAIN_DISCONNECTED(realm=realm)
 
 
@@ -162,16 +191,6 @@ def _add(report: Report, condition: Condition) -> None:
         report["error"] = format_advice(condition)
     else:
         report["warnings"].append(format_advice(condition))
-
-
-def _ping_controller() -> str:
-    """The controller that answers on winbindd's connection, or ""."""
-    try:
-        output = commands.run(["wbinfo", "--ping-dc"], timeout_s=ads.TIMEOUT_S).output
-    except ServiceError:
-        return ""
-    found = re.search(r'"(.+)"', output)
-    return found[1] if found else "unknown"
 
 
 def _test_machine_password(parameters: Mapping[str, str]) -> None:

@@ -10,11 +10,12 @@ from typing import Final
 
 from ctdbpy.conditions import codes
 from ctdbpy.errors import ServiceError
-from ctdbpy.services.domain import ads, health
-from ctdbpy.services.runtime import checks, commands, service_control, supervisor
+from ctdbpy.services.domain import ads, directory, health, user_groups
+from ctdbpy.services.runtime import checks, commands, jobs, service_control, supervisor
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.service_control import Daemon
 from ctdbpy.services.runtime.supervisor import SupervisedService
+from ctdbpy.services.smb import configuration_cache
 
 WINBINDD: Final = Daemon(("winbind",), ("winbindd", "-D"), "winbindd", Path("/run/samba/winbindd.pid"))
 _PING: Final = ("wbinfo", "--ping")
@@ -41,7 +42,7 @@ def run(event: ScriptEvent) -> None:
             service_control.reload(event, winbindd)
         case "monitor":
             supervisor.monitor(event, _supervised(event, winbindd), lambda: _check(event, winbindd))
-            health.monitor(event)
+            _monitor_domain(event, winbindd)
         case supervisor.EXIT_EVENT:
             supervisor.handle_exit(event, _supervised(event, winbindd))
         case _:
@@ -51,6 +52,18 @@ def run(event: ScriptEvent) -> None:
 def is_running(event: ScriptEvent) -> bool:
     """Whether winbindd runs on this node. Raises ServiceError."""
     return service_control.is_running(event, _daemon(event))
+
+
+def _monitor_domain(event: ScriptEvent, winbindd: Daemon) -> None:
+    """None of this makes the node unhealthy."""
+    health.monitor(event)
+    with checks.tolerate_check_errors(event):
+        configuration = configuration_cache.load(event)
+        if configuration is None or not directory.is_member(configuration):
+            return
+        jobs.follow(event, user_groups.JOB)
+        if not health.has_reached_controller(event, service_control.reported_pid(event, winbindd) or 0):
+            event.conditions.append(codes.DOMAIN_AWAITED())
 
 
 def _daemon(event: ScriptEvent) -> Daemon:

@@ -81,7 +81,7 @@ KINDS: Final[tuple[Kind, ...]] = (
 #: The classes of values, by the first part of their keys.
 CLASSES: Final = {each.KIND: each for kind in KINDS for each in kind.CLASSES}
 #: The fields that are found out when an entry is added, because they depend on the hosts.
-DERIVED: Final = ("fileid", "admins", "primary_group", "fsal", "replaces_section")
+DERIVED: Final = ("fileid", "admins", "primary_group", "fsal", "replaces_section", "sids")
 
 
 def encode(value: Value) -> Fields:

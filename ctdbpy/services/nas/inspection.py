@@ -17,6 +17,7 @@ from typing import Any, Final, NotRequired, TypedDict
 from ctdbpy.config.schema import mounts
 from ctdbpy.errors import CtdbpyError, InvalidArgument, ServiceError
 from ctdbpy.services.access.model import user_lists
+from ctdbpy.services.domain import directory as domain_directory
 from ctdbpy.services.facts.directories import DirectoryView
 from ctdbpy.services.facts.file_ids import ALGORITHMS
 from ctdbpy.services.facts.locations import DirectLocation
@@ -196,7 +197,7 @@ def check(
             _describe_servers(event, host, servers, result)
         _view_directories(directories, token, result)
         if result["samba"]:
-            _check_accounts(names, grantees or {}, result)
+            _check_accounts(event, names, grantees or {}, result)
             _check_options(options or {}, result)
         for path in identified:
             with _blaming(result, ""):
@@ -248,8 +249,16 @@ def _add_mount_faults(view: DirectoryView, path: str) -> None:
     view["has_local_locks"] = mount_options.has_local_locks(mount)
 
 
-def _check_accounts(names: dict[str, list[str]], grantees: dict[str, list[str]], result: NodeCheck) -> None:
+def _check_accounts(
+    event: ScriptEvent, names: dict[str, list[str]], grantees: dict[str, list[str]], result: NodeCheck
+) -> None:
     """Check that Samba knows these names. Those that get permissions also need an id."""
+    with _blaming(result, ""):
+        asked = [name for each in (*names.values(), *grantees.values()) for name in each]
+        if not domain_directory.are_local(asked):
+            domain_directory.require_controller(setup.current_configuration(event))
+    if result["refusal"]:
+        return
     for key, allowed in names.items():
         with _blaming(result, key):
             for name in allowed:

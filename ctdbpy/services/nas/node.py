@@ -15,7 +15,7 @@ from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition
 from ctdbpy.errors import CtdbpyError
 from ctdbpy.services.alerts import node as alerts_node
-from ctdbpy.services.nas import account_notices, previous_versions, reconciler, store
+from ctdbpy.services.nas import account_notices, domain_names, previous_versions, reconciler, store
 from ctdbpy.services.nas.access import walks
 from ctdbpy.services.runtime import checks, configured, jobs, supervisor
 from ctdbpy.services.runtime.actions import action
@@ -111,6 +111,7 @@ def _monitor(event: ScriptEvent) -> None:
     event.conditions.extend(account_notices.conditions(event))
     jobs.follow(event, previous_versions.JOB)
     jobs.follow(event, walks.SUPERVISE)
+    domain_names.monitor(event)
     alerts_node.run(event)
     risks.run(event)
 

@@ -9,13 +9,15 @@ from __future__ import annotations
 
 import secrets
 import shutil
+from collections.abc import Collection
 from contextlib import ExitStack, suppress
 from typing import TypedDict
 
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.nodes import Cluster, absent, active
 from ctdbpy.errors import CtdbpyError, ServiceError
-from ctdbpy.services.nas import inspection, new_accounts, planner, store
+from ctdbpy.services.facts.domain_accounts import KnownAccounts
+from ctdbpy.services.nas import domain_names, inspection, new_accounts, planner, store
 from ctdbpy.services.nas.core.facts import Directory, Facts, Questions
 from ctdbpy.services.nas.core.observation import Observation
 from ctdbpy.services.nas.core.plan import Plan
@@ -25,6 +27,7 @@ from ctdbpy.services.nas.core.value import ServedDirectory
 from ctdbpy.services.nas.document import Document
 from ctdbpy.services.nas.entries import SAMBA, Fields, Share, decode_changes, encode_changes, select
 from ctdbpy.services.nas.hosts.observer import HostObserver
+from ctdbpy.services.nas.kinds.share import identities
 from ctdbpy.services.nfs.locking import nlm_forwarding
 from ctdbpy.services.runtime.actions import action
 from ctdbpy.services.runtime.event import ScriptEvent
@@ -167,7 +170,26 @@ def _observe_here(event: ScriptEvent, observation: Observation, questions: Quest
     if observation.facts.is_member:
         with suppress(ServiceError):  # The plan refuses a share that needs them.
             observation.facts.domain_admins = accounts.domain_admins().sid
+        _observe_accounts(event, observation, questions.coming)
     planner.observe(observation)
+
+
+def _observe_accounts(event: ScriptEvent, observation: Observation, coming: Collection[str]) -> None:
+    """Look up the names of shares that have new ones. Without a controller, these get their SIDs later.
+
+    coming: the local accounts that the change adds.
+    """
+    shares = select(Share, observation.changes).values()
+    if not (shares and domain_names.has_sids(event)):
+        return
+    new = [each for each in shares if identities.new_entries(each, observation.document.find(each))]
+    try:
+        known = domain_names.look_up(new, setup.current_configuration(event))
+    except ServiceError as error:
+        known = KnownAccounts(error=str(error))
+    for name in coming:
+        known.sids.pop(name.casefold(), None)
+    observation.facts.accounts = known
 
 
 def _observe_served(event: ScriptEvent, observation: Observation, questions: Questions) -> None:

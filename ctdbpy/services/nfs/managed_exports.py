@@ -28,6 +28,7 @@ from ctdbpy.services.nfs.servers.kernel import KernelServer
 from ctdbpy.services.nfs.servers.selection import configured_server
 from ctdbpy.services.runtime import addresses, checks, script_setup, supervisor
 from ctdbpy.services.runtime.actions import action
+from ctdbpy.services.runtime.domain_state import GROUPS_CHANGED_S
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.runtime.state import StateFile
 from ctdbpy.services.storage import mount_guard
@@ -114,9 +115,11 @@ def apply(event: ScriptEvent) -> dict[str, str]:
 
 
 def follow_accounts(event: ScriptEvent) -> None:
-    """After a change of the node's users or groups, have the server look them up again."""
+    """After a change of the node's or the domain's users or groups, have the server look them up again."""
     changed_ns = [Path("/etc", name).stat().st_ctime_ns for name in ("passwd", "group")]
-    if _ACCOUNTS_NS.read(event) != changed_ns and _WANTED.read(event):
+    if in_domain_s := GROUPS_CHANGED_S.read(event):
+        changed_ns.append(round(in_domain_s * 1e9))
+    if _ACCOUNTS_NS.read(event) != changed_ns and (in_domain_s or _WANTED.read(event)):
         if _is_running(server := configured_server(event)):
             server.forget_groups()
         _ACCOUNTS_NS.write(event, changed_ns)

@@ -23,6 +23,8 @@ class DomainState:
 
 
 DOMAIN_STATE: Final = StateFile("domain.json", DomainState, Lifetime.LASTING)
+#: When this node has last seen that the groups of a domain user have changed.
+GROUPS_CHANGED_S: Final = StateFile("domain/groups-changed", float)
 
 
 def member_name(event: ScriptEvent) -> str:

@@ -15,7 +15,14 @@ from ctdbpy.services.runtime.domain_state import member_name
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.smb import configuration_cache, direct_shares, smbd
 from ctdbpy.services.smb.setup import SCRIPT, current_configuration
-from ctdbpy.services.smb.smb_conf import DURABLE_SHARE, MANAGED, MODULES, SambaConfiguration, split_list
+from ctdbpy.services.smb.smb_conf import (
+    DURABLE_SHARE,
+    MANAGED,
+    MODULES,
+    SambaConfiguration,
+    named_list,
+    split_list,
+)
 
 
 class ShareEntry(TypedDict):
@@ -94,17 +101,21 @@ def _describe(
     served = configuration.directory_of(name)
     location = configuration.location_of(name)
     is_probed = location is not None and not direct_shares.why_unchecked(configuration, name)
+
+    def users_of(parameter: str) -> list[str]:
+        return named_list(sections[name], configuration.text(name, parameter))
+
     return ShareEntry(
         share=name,
         path=path,
         comment=configuration.text(name, "comment"),
-        allow=split_list(configuration.text(name, "valid users")),
+        allow=users_of("valid users"),
         admits_guests=configuration.value(name, "guest ok") == "yes",
         forces_identity=any(configuration.text(name, each) for each in ("force user", "force group")),
         hosts_allow=split_list(configuration.text(name, "hosts allow")),
-        read_list=split_list(configuration.text(name, "read list")),
-        write_list=split_list(configuration.text(name, "write list")),
-        invalid_users=split_list(configuration.text(name, "invalid users")),
+        read_list=users_of("read list"),
+        write_list=users_of("write list"),
+        invalid_users=users_of("invalid users"),
         is_read_only=configuration.value(name, "read only") == "yes",
         is_browseable=configuration.value(name, "browseable") == "yes",
         is_continuous=configuration.value(name, "continuous availability") == "yes",

@@ -22,6 +22,8 @@ MODULES: Final = "vfs objects"
 FILEID: Final = "fileid"
 #: The mark of a share of the desired state. Samba stores a parameter with a colon, and ignores it.
 MANAGED: Final = "ctdbpy:managed"
+#: The mark with the name of each SID in the lists of such a share, as items `SID=NAME`.
+SID_NAMES: Final = "ctdbpy:names"
 CONTINUOUS: Final = "continuous availability"
 PERSISTENT: Final = "persistent handles"
 CLUSTERED_OPEN_IDS: Final = "ctdb:smbxsrv_open_global.tdb"
@@ -212,6 +214,18 @@ def split_list(text: str) -> list[str]:
 def join_list(items: Iterable[str]) -> str:
     """The reverse of `split_list`."""
     return " ".join(f'"{each}"' for each in items)
+
+
+def sids_by_name(parameters: Mapping[str, str]) -> dict[str, str]:
+    """The SIDs that stand for names in the lists of a share."""
+    items = (each.partition("=") for each in split_list(parameters.get(SID_NAMES, "")))
+    return {name: sid for sid, _, name in items}
+
+
+def named_list(parameters: Mapping[str, str], text: str) -> list[str]:
+    """The entries of one of a share's lists, with the names that its SIDs stand for."""
+    names = {sid: name for name, sid in reversed(sids_by_name(parameters).items())}
+    return list(dict.fromkeys(names.get(each, each) for each in split_list(text)))
 
 
 def programs_of(parameters: Iterable[tuple[str, str]]) -> list[str]:

@@ -238,6 +238,8 @@ class Harness:
         self.held: list[StartJob] = []
         #: The result of scripts by event name. Other events succeed.
         self.verdicts: dict[str, tuple[int, str]] = {}
+        #: What events that succeed report, beside the text of their verdict.
+        self.conditions: tuple[Condition, ...] = ()
         #: Every event that was run. With `hold_events`, they do not end.
         self.events: list[RunEvent] = []
         self.hold_events = False
@@ -403,9 +405,9 @@ class Harness:
                 self.events.append(effect)
                 if not self.hold_events and name not in self.held_events:
                     ended = EventEnded(event_id, *self.verdicts.get(name, (0, "")))
-                    return [
-                        ended if ended.status else replace(ended, text="", conditions=_reports(ended.text))
-                    ]
+                    if ended.status:
+                        return [ended]
+                    return [replace(ended, text="", conditions=_reports(ended.text) + self.conditions)]
             case RunAction(request_id) if self.action_result is not None:
                 return [replace(self.action_result, request_id=request_id)]
             case AddAddress() | RemoveAddress():

@@ -8,11 +8,11 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
-from typing import Final, Self
+from typing import Any, Final, Self
 
 from ctdbpy.services.access.model.decisions import Decision, Verdict, allowed, refused, unknown
 from ctdbpy.services.access.model.people import Accounts, Person
-from ctdbpy.services.smb.smb_conf import split_list
+from ctdbpy.services.smb.smb_conf import named_list, sids_by_name
 
 #: For each list, the field that has it.
 PARAMETERS: Final = {
@@ -22,6 +22,8 @@ PARAMETERS: Final = {
     "write list": "writers",
     "admin users": "admins",
 }
+#: The lists that take a right.
+REFUSING: Final = ("invalid users", "read list")
 _GROUP_SIGNS: Final = "@+&"
 
 Names = tuple[str, ...]
@@ -33,7 +35,7 @@ class UserLists:
 
     An empty `valid` admits everybody. `invalid` overrides it. `writers` overrides `readers` and
     `is_read_only`. `admins` work as root. `strict_readers` are not Samba's: they override `writers`, by a
-    Deny in the share's own permissions.
+    Deny in the share's own permissions. `sids` has the entries for which smbd has a SID, each with that SID.
     """
 
     is_read_only: bool
@@ -43,10 +45,13 @@ class UserLists:
     writers: Names = ()
     admins: Names = ()
     strict_readers: Names = ()
+    sids: tuple[tuple[str, str], ...] = ()
 
     @classmethod
     def from_parameters(cls, parameters: Mapping[str, str]) -> Self:
-        lists = {field: tuple(split_list(parameters.get(name, ""))) for name, field in PARAMETERS.items()}
+        lists: dict[str, Any] = {"sids": tuple(sids_by_name(parameters).items())}
+        for name, field in PARAMETERS.items():
+            lists[field] = tuple(named_list(parameters, parameters.get(name, "")))
         return cls(parameters.get("read only", "yes").lower() == "yes", **lists)
 
     @property
@@ -148,8 +153,11 @@ class ListCheck:
 
     def _find(self, parameter: str, entries: Iterable[str]) -> Decision:
         result = refused(f"'{parameter}' has neither the user nor one of the user's groups")
+        sids = dict(self.lists.sids)
         for entry in entries:
-            is_member = self._is_member(entry.replace("%S", self.share))
+            is_member: bool | None = sids.get(entry) in self.person.credentials.sids
+            if not is_member and (entry not in sids or parameter in REFUSING):
+                is_member = self._is_member(entry.replace("%S", self.share))
             if is_member:
                 return allowed(f"'{parameter}' has '{entry}'")
             if is_member is None:

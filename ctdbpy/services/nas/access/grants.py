@@ -7,7 +7,7 @@ import pwd
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import lru_cache, partial
-from typing import Any, Final, TypedDict
+from typing import Any, Final, NotRequired, TypedDict
 
 from ctdbpy.errors import ServiceError
 from ctdbpy.services.access import connections, share_permissions
@@ -15,9 +15,11 @@ from ctdbpy.services.access.model.decisions import Verdict
 from ctdbpy.services.access.model.file_changes import TreeChange
 from ctdbpy.services.access.model.sessions import Location
 from ctdbpy.services.access.model.smb import SmbShare
+from ctdbpy.services.access.model.user_lists import is_group
 from ctdbpy.services.access.tree_permissions import Borders
 from ctdbpy.services.clients.smbstatus import SmbSession
-from ctdbpy.services.nas import store
+from ctdbpy.services.domain import directory
+from ctdbpy.services.nas import domain_names, store
 from ctdbpy.services.nas.access import borders
 from ctdbpy.services.nas.access.borders import Surroundings
 from ctdbpy.services.nas.access.messages import Grant, Loser
@@ -95,26 +97,46 @@ def is_primary_group(uid: int, gid: int) -> bool:
 
 
 class Resolved(TypedDict):
-    """accounts: an `Account` and its aliases. is_certain: False if the domain may yet know the name."""
+    """What a name stands for.
+
+    Attributes:
+        accounts: An `Account` and its aliases.
+        is_certain: False if the domain may yet know the name.
+        listed: The `KnownAccounts` of the share's lists. Only an account of a domain has them.
+    """
 
     accounts: Any
     why_unknown: str
     is_certain: bool
+    listed: NotRequired[Any]
 
 
 @action("grants.resolve", script=SAMBA)
-def resolve(_event: ScriptEvent, *, name: str, takes_id: bool = False) -> Resolved:
-    """Look a user or @group up. takes_id: a number will do."""
+def resolve(event: ScriptEvent, *, name: str, takes_id: bool = False, share: str = "") -> Resolved:
+    """Look a user or @group up. takes_id: a number will do, and so will the share's SID for the name."""
+    wanted = store.read(event).get(Share, share)
+    sid = wanted.sid_of(name) if wanted and takes_id else ""
+    found = Resolved(accounts=[], why_unknown="", is_certain=True)
     try:
-        account = _find_account(name, takes_id=takes_id)
+        configuration = setup.current_configuration(event)
+        is_local = name.removeprefix("@").isdecimal() or directory.are_local([name])
+        if sid:
+            found["listed"] = {}
+        elif directory.is_member(configuration) and not is_local:
+            directory.require_controller(configuration)
+            if wanted and directory.look_up([name], (), configuration).sids:
+                found["listed"] = typed_json.encode(domain_names.look_up([wanted], configuration))
+        account = _find_by_sid(name, sid) if sid else _find_account(name, takes_id=takes_id)
+        found["accounts"] = typed_json.encode([account, *_aliases(account, name)])
+    except directory.NoController as error:
+        found["why_unknown"], found["is_certain"] = f"cannot look up '{name}': {error}", False
     except ServiceError as error:
-        reason = str(error)
+        found["why_unknown"], found["is_certain"] = str(error), not accounts.is_domain_away()
         if takes_id:
-            reason += "; for one that was removed, give the id that 'ctdbctl share access' shows"
-        return Resolved(accounts=[], why_unknown=reason, is_certain=not accounts.is_domain_away())
-    return Resolved(
-        accounts=typed_json.encode([account, *_aliases(account, name)]), why_unknown="", is_certain=True
-    )
+            found["why_unknown"] += (
+                "; for one that was removed, give the id that 'ctdbctl share access' shows"
+            )
+    return found
 
 
 @action("grants.guest", script=SAMBA)
@@ -164,6 +186,14 @@ def _has_lost(snapshot: Snapshot, top: Location, losers: list[Loser], session: S
             if now.decide(top, loser.right, snapshot.accounts.name_of).verdict is not Verdict.YES:
                 return True
     return False
+
+
+def _find_by_sid(name: str, sid: str) -> Account:
+    """This works for an account that was renamed or deleted, and mostly without a controller."""
+    number = directory.ids_of([sid]).get(sid)
+    if number is None:
+        raise ServiceError(f"cannot use '{name}': its SID has no id")
+    return Account(is_group(name), number, sid)
 
 
 def _find_account(name: str, *, takes_id: bool) -> Account:

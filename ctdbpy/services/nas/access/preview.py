@@ -41,7 +41,7 @@ def compare(event: ScriptEvent, *, proposal: Any, cursor: Any) -> Any:
     """The next `PreviewBatch` of a `Proposal`, from a `Cursor` on."""
     asked = typed_json.decoder(Proposal)(proposal)
     timer = _BatchTimer()
-    before = Snapshot.read(event)
+    before = Snapshot.read_for_command(event)
     preview = _Preview(event, asked, before, before.after(decode_changes(asked.changes)), timer)
     return typed_json.encode(preview.run(typed_json.decoder(Cursor)(cursor)))
 

@@ -10,20 +10,23 @@ import time
 from collections.abc import Iterator
 from contextlib import ExitStack, suppress
 from dataclasses import replace
+from functools import cache
 from itertools import product
 from typing import Any, Final
 
-from ctdbpy.errors import CtdbpyError, InvalidArgument, NotFound
+from ctdbpy.errors import CtdbpyError, InvalidArgument, NotFound, ServiceError
 from ctdbpy.services.access import tree_permissions
 from ctdbpy.services.access.connections import client_at
 from ctdbpy.services.access.model import share_acl
 from ctdbpy.services.access.model.comparison import Pair, Route, decide, nfs_routes, routes_to, smb_routes
 from ctdbpy.services.access.model.decisions import Right
-from ctdbpy.services.access.model.people import Person
+from ctdbpy.services.access.model.people import Login, Person
 from ctdbpy.services.access.model.sessions import Location, Parts, format_path, is_within, split_path
 from ctdbpy.services.access.model.smb import SmbShare
 from ctdbpy.services.access.population import NodePopulation
 from ctdbpy.services.access.samba_databases import read_share_permissions
+from ctdbpy.services.domain import directory
+from ctdbpy.services.facts.domain_accounts import DOMAIN_SID
 from ctdbpy.services.nas import store
 from ctdbpy.services.nas.access import directories
 from ctdbpy.services.nas.access.messages import Row, Rows
@@ -33,6 +36,7 @@ from ctdbpy.services.nas.kinds.share.model import HOMES
 from ctdbpy.services.runtime import typed_json
 from ctdbpy.services.runtime.actions import action
 from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.services.smb.accounts import by_id, name_of_sid
 from ctdbpy.services.storage.shared_directory import OpenDirectory
 
 #: The answer has to fit into the result of a node action, and into its timeout.
@@ -44,7 +48,7 @@ _TIMEOUT_S: Final = 30
 def query(event: ScriptEvent, *, share: str, user: str, path: str, client: str, is_recursive: bool) -> Any:
     """The `Rows` of one user or of all, for a path of a share. client: an address, or "" for any."""
     deadline_s = time.monotonic() + _TIMEOUT_S
-    snapshot = Snapshot.read(event)
+    snapshot = Snapshot.read_for_command(event)
     accounts, served = snapshot.accounts, snapshot.share(share)
     answer = Rows(served.name)
     population = NodePopulation(accounts, accounts, served.lists.entries)
@@ -56,6 +60,7 @@ def query(event: ScriptEvent, *, share: str, user: str, path: str, client: str, 
         answer.warnings.append("the share admits only some client hosts; give --client to ask for one")
 
     routes = _routes(snapshot, served, client)
+    find = cache(lambda name: _with_domain_login(snapshot, population.find(name).before, answer))
     for location in _locations(snapshot, served, _parse_path(path, served.top), answer):
         if len(answer.rows) > _ROWS_MAX or time.monotonic() > deadline_s:
             answer.warnings.append("there are more files; ask for one user, or for a folder further down")
@@ -63,7 +68,7 @@ def query(event: ScriptEvent, *, share: str, user: str, path: str, client: str, 
         names = [user] if user else population.names(location.chain[len(served.top) :])
         for name, route in product(names, routes_to(location.parts, routes)):
             if route.is_for(name):
-                answer.rows.append(_row(snapshot, route, population.find(name).before, location))
+                answer.rows.append(_row(snapshot, route, find(name), location))
         if not is_recursive:
             break
     return typed_json.encode(answer)
@@ -77,6 +82,22 @@ def list_share_permissions(event: ScriptEvent) -> dict[str, bool]:
     return {
         name: share_acl.has_writers(each) for name, each in descriptors.items() if share_acl.has_limits(each)
     }
+
+
+def _with_domain_login(snapshot: Snapshot, person: Person, answer: Rows) -> Person:
+    """Only its controller knows whether a domain's account is disabled."""
+    if person.is_stand_in or person.login is not Login.ENABLED or not snapshot.accounts.is_in_domain:
+        return person
+    sid = by_id(person.credentials.uid, is_group=False).sid
+    if not DOMAIN_SID.fullmatch(sid) or person.name.lower() in snapshot.accounts.samba.users:
+        return person
+    try:
+        domain = directory.domain_in(name_of_sid(sid), snapshot.configuration)
+        if directory.read_user(sid, domain).is_disabled:
+            return replace(person, login=Login.DISABLED)
+    except ServiceError as error:
+        answer.warnings.append(f"the account '{person.name}' may be disabled: {error}")
+    return person
 
 
 def _row(snapshot: Snapshot, route: Route, person: Person, location: Location) -> Row:

@@ -31,14 +31,14 @@ _NAMES_MAX: Final = 10
 @action("reach.describe", script=SAMBA)
 def describe(event: ScriptEvent, *, share: str) -> str:
     """The sentence for a share as it is now."""
-    snapshot = Snapshot.read(event)
+    snapshot = Snapshot.read_for_command(event)
     return describe_audience(event, _at_present(snapshot, snapshot.share(share)), snapshot.read_top(share))
 
 
 @action("reach.review", script=SAMBA)
 def review(event: ScriptEvent, *, share: str) -> tuple[str, list[str]]:
     """The sentence for a new share of a directory that has files, and warnings about what else it opens."""
-    snapshot = Snapshot.read(event)
+    snapshot = Snapshot.read_for_command(event)
     served, top = snapshot.share(share), snapshot.read_top(share)
     twins = borders.survey(event, snapshot, served).twins
     named = [name for each in (served, *twins) for name in each.lists.entries]

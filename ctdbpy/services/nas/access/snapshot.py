@@ -21,6 +21,7 @@ from ctdbpy.services.access.model.smb import SmbShare
 from ctdbpy.services.access.node_accounts import NodeAccounts, PendingChanges
 from ctdbpy.services.access.samba_databases import SambaAccounts, read_share_permissions
 from ctdbpy.services.access.tree_permissions import read_permissions
+from ctdbpy.services.domain.directory import require_controller
 from ctdbpy.services.facts.nfs_servers import AclFault
 from ctdbpy.services.nas import store
 from ctdbpy.services.nas.access import directories
@@ -77,6 +78,13 @@ class Snapshot:
             readers = tuple(f"S-1-22-1-{uid}" for uid in share_acl.strict_readers(descriptor))
             shares[identity] = replace(share, descriptor=descriptor, doubt=doubt, strict_readers=readers)
         return cls(event, document, configuration, shares, _read_exports(event, document), accounts)
+
+    @classmethod
+    def read_for_command(cls, event: ScriptEvent) -> Self:
+        """Like `read`, but raises NoController at once if the lookups of accounts would wait for one."""
+        if shutil.which("smbd"):
+            require_controller(setup.current_configuration(event))
+        return cls.read(event)
 
     def share(self, name: str) -> SmbShare:
         """Raises NotFound."""

@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 from typing import NotRequired, TypedDict
 
 from ctdbpy.services.facts.directories import DirectoryView
+from ctdbpy.services.facts.domain_accounts import KnownAccounts
 from ctdbpy.services.facts.file_ids import FileSystems
 from ctdbpy.services.facts.locations import Location
 from ctdbpy.services.facts.nfs_servers import NfsState
@@ -163,6 +164,7 @@ class Facts:
         views: By key and directory, how each node sees a directory that is new to an entry.
         files: Those of LUNs that exist.
         domain_admins: Their SID, if it is needed and known.
+        accounts: Those that the changed shares name; None if they are to have no SIDs.
         why_not_forward: Why lock traffic cannot be forwarded between the nodes' addresses.
         mounted: See `direct_shares.locate_mounted`.
         samba_version, ceph_version: The releases on the planning node, if a share gets vfs_ceph_new.
@@ -179,6 +181,7 @@ class Facts:
     files: dict[str, FileFacts] = field(default_factory=dict)
     configuration: SambaConfiguration = field(default_factory=lambda: SambaConfiguration.parse(""))
     domain_admins: str = ""
+    accounts: KnownAccounts | None = None
     why_not_forward: str = ""
     file_systems: FileSystems = field(default_factory=FileSystems)
     mounted: dict[str, list[Location]] = field(default_factory=dict)

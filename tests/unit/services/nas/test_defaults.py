@@ -69,10 +69,10 @@ def test_an_older_share_begins_to_write_through_unless_it_was_changed_by_hand():
     share = replace(DOCS, options={})
     document = settled(share)
     section = RegistryShares(document, {}, {}).render(share)
-    (changed,) = RegistryShares(document, {"docs": section}, {}).with_cluster_defaults().values()
+    (changed,) = RegistryShares(document, {"docs": section}, {}).updated(Share.with_cluster_defaults).values()
     assert changed == replace(share, write_through=True)
     for sections in ({"docs": section | {"invalid users": "guest"}}, {}):
-        assert not RegistryShares(document, sections, {}).with_cluster_defaults()
+        assert not RegistryShares(document, sections, {}).updated(Share.with_cluster_defaults)
 
 
 @pytest.mark.parametrize("fault", [AclFault.IGNORES_ACLS, AclFault.IGNORES_MODE])

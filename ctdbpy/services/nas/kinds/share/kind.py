@@ -6,6 +6,7 @@ planning   decides, with `file_ids`, `direct_shares` and `served`
 registry   turns a share into parameters, and finds drift
 writing    stores those, and rolls back what Samba rejects
 lists      stores who may connect and write
+identities ties the names of a domain's accounts to their SIDs
 effective  gives the model of access a share with all its parameters
 handles    continuous shares, and local open ids
 """
@@ -146,7 +147,8 @@ def _limit_readers(run: Run, configuration: SambaConfiguration, gone: list[Share
     def readers_in(document: DesiredState) -> dict[str, tuple[str, ...]]:
         found: dict[str, tuple[str, ...]] = {share.name.lower(): () for share in gone}
         for share in document.values(Share):
-            found[share.name.lower()] = lists.strict_readers(share, defaults)
+            readers = lists.strict_readers(share, defaults)
+            found[share.name.lower()] = tuple(share.sid_of(each) or each for each in readers)
         return found
 
     samba, cluster = run.host.samba, run.host.cluster

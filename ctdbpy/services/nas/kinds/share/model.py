@@ -73,6 +73,7 @@ class Share(ServedDirectory):
         global_modules: It has those of [global], too. Otherwise `modules` may also say where fileid stands.
         replaces_section: It was adopted, so a section with its name that was made by hand gives way to it.
         variables: Its comment and `allow` may have Samba's variables, as those of an adopted share can.
+        sids: By each name of a domain's account in its lists, in lower case, its SID. See `identities`.
     """
 
     KIND = "share"
@@ -106,6 +107,7 @@ class Share(ServedDirectory):
     global_modules: bool = True
     replaces_section: bool = False
     variables: bool = False
+    sids: dict[str, str] = field(default_factory=dict)
 
     @classmethod
     def key_for(cls, name: str) -> str:
@@ -187,6 +189,10 @@ class Share(ServedDirectory):
         if self.admins and self.grantees:
             names.append(self.admins)
         return list(dict.fromkeys(names))
+
+    def sid_of(self, entry: str) -> str:
+        """The SID that an entry of its lists stands for, or ""."""
+        return self.sids.get(entry.casefold(), "")
 
     @property
     def all_modules(self) -> list[str]:
@@ -294,6 +300,7 @@ class Share(ServedDirectory):
             name=old.name,
             fileid=old.fileid,
             admins=old.admins,
+            sids=old.sids,
             primary_group=old.primary_group,
             replaces_section=old.replaces_section,
         )

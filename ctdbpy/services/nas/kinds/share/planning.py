@@ -21,7 +21,7 @@ from ctdbpy.services.nas.core.facts import DirectoryFacts
 from ctdbpy.services.nas.core.plan import Plan
 from ctdbpy.services.nas.core.refusal import blaming
 from ctdbpy.services.nas.core.steps import Operation
-from ctdbpy.services.nas.kinds.share import direct_shares, file_ids, lists
+from ctdbpy.services.nas.kinds.share import direct_shares, file_ids, identities, lists
 from ctdbpy.services.nas.kinds.share.model import HOMES, Share, canonical
 from ctdbpy.services.nas.kinds.share.served import ServedDirectories
 from ctdbpy.services.storage import acls
@@ -80,6 +80,7 @@ def _plan_share(plan: Plan, share: Share, served: ServedDirectories) -> None:
     if share.client and plan.has_new_path(share):
         direct_shares.require_possible(plan, share)
     _require_lists(plan, share, old)
+    plan.put(_with_sids(plan, share, old))
 
     directory = plan.facts.directories.get(share.directory)
     if directory is None:
@@ -104,6 +105,20 @@ def _complete(plan: Plan, share: Share, old: Share | None, served: ServedDirecto
         share = replace(share, admins=_choose_admins(plan, share))
         share = replace(share, primary_group=direct_shares.choose_primary_group(plan, share))
     return share
+
+
+def _with_sids(plan: Plan, share: Share, old: Share | None) -> Share:
+    """The share with the SIDs of its names. An outdated name in a list that refuses would refuse nobody."""
+    known = plan.facts.accounts
+    if known is None:
+        return replace(share, sids={})
+    added = identities.new_entries(share, old)
+    if known.error and old and added and identities.refused_sids(old) - identities.refused_sids(share):
+        raise ServiceError(f"cannot look up '{added[0]}', which may replace a refused account: {known.error}")
+    for name in added:
+        if name in known.unknown and not share.sid_of(name):
+            raise InvalidArgument(f"cannot use '{name}': the domain has no such user or @group")
+    return identities.followed(share, known)
 
 
 def _choose_acls(plan: Plan, share: Share, served: ServedDirectories) -> bool:

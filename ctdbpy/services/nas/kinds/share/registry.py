@@ -10,16 +10,18 @@ computed value, so that a value that differs is known to be the administrator's.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
 from ctdbpy.errors import InvalidArgument
+from ctdbpy.services.access.model.user_lists import PARAMETERS
 from ctdbpy.services.facts.locations import CEPH_NEW
 from ctdbpy.services.nas.core.ports import Sections
 from ctdbpy.services.nas.core.state import DesiredState, Phase
 from ctdbpy.services.nas.core.value import Value
 from ctdbpy.services.nas.kinds.export.model import Export
+from ctdbpy.services.nas.kinds.share import identities
 from ctdbpy.services.nas.kinds.share.handles import Continuous
 from ctdbpy.services.nas.kinds.share.model import (
     DEFAULT,
@@ -42,6 +44,7 @@ from ctdbpy.services.smb.smb_conf import (
     UNSET,
     is_remote_module,
     join_list,
+    named_list,
     split_list,
 )
 from ctdbpy.services.storage import snapshot_schedule
@@ -137,7 +140,7 @@ class RegistryShares:
         found.update(self._derived(share, options))
         if share.valid_users:
             found[_USERS] = join_list(share.valid_users)
-        return {name: text for name, text in found.items() if text is not None}
+        return identities.with_sids(share, {name: text for name, text in found.items() if text is not None})
 
     def plan(self, *, is_leader: bool) -> RegistryPlan:
         """Write the entries that are not settled. Of the others, only `vfs objects` and `_derived` change.
@@ -317,15 +320,15 @@ class RegistryShares:
                 found[share.key] = replace(share, options=options)
         return found
 
-    def with_cluster_defaults(self) -> dict[str, Value]:
-        """The shares that `Share.with_cluster_defaults` changes.
+    def updated(self, update: Callable[[Share], Share]) -> dict[str, Value]:
+        """The settled shares that a function changes.
 
         One with drift waits for the command that settles that. Writing it now would undo the edits by hand,
         and keeping them would make them wanted.
         """
         found: dict[str, Value] = {}
         for share in self._settled():
-            new = share.with_cluster_defaults()
+            new = update(share)
             if new != share and self._managed(share.key) and not self._edits(share):
                 found[share.key] = new
         return found
@@ -336,6 +339,7 @@ class RegistryShares:
         if not section:
             return share
         edits = self._edits(share)
+        section = _with_names(section)
         served = self._to_share(share.name, section)
         fields = {each: getattr(served, each) for name, each in FIELD_PARAMETERS.items() if name in edits}
         if _USERS in edits:
@@ -386,7 +390,7 @@ class RegistryShares:
         for key, name in self._names.items():
             section = self._managed(key)
             if section and key not in self.document.entries:
-                found[key] = self._to_share(name, section)
+                found[key] = self._to_share(name, _with_names(section))
                 if section.get(CONTINUOUS, section.get("durable handles")) == "yes":
                     found[Continuous.key_for(name)] = Continuous(name)
         return found
@@ -490,6 +494,15 @@ def describe_drift(share: Share, names: list[str]) -> str:
     if MODULES in names and share.fileid is not None:
         text += f" ({FILEID} is kept in it)"
     return text
+
+
+def _with_names(section: Section) -> Section:
+    """A section with the names that the SIDs in its lists stand for."""
+    found = dict(section)
+    for name in PARAMETERS.keys() & section.keys():
+        if (entries := named_list(section, section[name])) != split_list(section[name]):
+            found[name] = join_list(entries)
+    return found
 
 
 def _lists_within(share: Share, valid_users: list[str]) -> dict[str, Any]:

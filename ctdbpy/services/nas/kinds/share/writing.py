@@ -12,7 +12,7 @@ the node that has written. So any node can take it after a crash.
 from __future__ import annotations
 
 import math
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
 from typing import Final
 
 from ctdbpy.conditions import codes
@@ -60,7 +60,7 @@ def write_registry(run: Run) -> None:
         take_over(host, configuration)
     if not run.document.keys(Share):
         return
-    _apply_cluster_defaults(run, configuration)
+    _apply_cluster_defaults(run)
 
     # Most runs find that nothing differs, or that another node has written it. They need no lock.
     is_leader = host.cluster.is_leader()
@@ -119,7 +119,7 @@ def take_over(
             document.amend(shares.with_drift(whole))
 
 
-def _apply_cluster_defaults(run: Run, configuration: SambaConfiguration) -> None:
+def _apply_cluster_defaults(run: Run) -> None:
     """Have the shares write through that were added on a single server, or by release 0.5.
 
     That waits until all nodes are upgraded, because 0.5 cannot store the choice not to.
@@ -129,13 +129,19 @@ def _apply_cluster_defaults(run: Run, configuration: SambaConfiguration) -> None
         return
     if not host.cluster.has_other_nodes() or host.cluster.has_nodes_without(WRITE_THROUGH_DEFAULT):
         return
-    if not observe(host, configuration).with_cluster_defaults():
+    update_settled(host, Share.with_cluster_defaults)
+
+
+def update_settled(host: Host, update: Callable[[Share], Share]) -> None:
+    """Change shares without a command. See `RegistryShares.updated`."""
+    configuration = host.samba.load()
+    if not observe(host, configuration).updated(update):
         return
     with host.cluster.locked():
         sections = host.registry.read()
         with host.cluster.transaction() as document:
             shares = RegistryShares(document, sections, configuration.sections["global"])
-            document.adopt(shares.with_cluster_defaults())
+            document.adopt(shares.updated(update))
 
 
 def _write(run: Run, configuration: SambaConfiguration, *, is_leader: bool) -> RegistryShares:
