@@ -23,6 +23,10 @@ _WAIT_MAX_S: Final = 3.0
 NEXT_TRY_S: Final = 30.0
 #: A failover may take so much longer beside a standing fault: three checks may wait for a script that hangs.
 STANDING_MARGIN_S: Final = 10.0
+#: The nodes check the domain each minute, wait twice for a controller, and report at the next health check.
+DOMAIN_CHECK_LAG_S: Final = 100.0
+#: Without a login, a change in the domain counts within this time, if a controller answers.
+DOMAIN_LAG_S: Final = 600.0
 #: By field of `Size`: how much it may grow while one daemon runs.
 _GROWTH_MAX: Final = {
     "memory_kb": 8 << 10,
@@ -127,6 +131,8 @@ def false_verdicts(history: History) -> Iterator[Violation]:
     for each in history.verdicts:
         since_s = each.began_s - VERDICT_LAG_S
         if each.level is Level.OK:
+            if any(0 < each.began_s - at_s < DOMAIN_CHECK_LAG_S for at_s in history.controller_losses_s):
+                continue
             standing = (each.began_s - STANDSTILL_S, each.ended_s + _WAIT_MAX_S)
             writers = [history.progress[name] for name in history.writers.values()]
             # A writer may wait for its own TCP to retransmit, so a new client has to have failed, too.
@@ -154,6 +160,18 @@ def blocked_failovers(history: History) -> Iterator[Violation]:
             yield Violation(each.at_s, f"the failover after {each}")
 
 
+def wrong_rights(history: History) -> Iterator[Violation]:
+    """A domain's user gets what the controller's groups say: by SMB at once, and otherwise soon."""
+    for each in history.attempts:
+        since_s = max([each.changed_s, *(at_s for at_s in history.controller_returns_s if at_s < each.at_s)])
+        is_late = each.at_s - since_s > DOMAIN_LAG_S
+        is_wrong_login = each.protocol == "SMB" and each.is_allowed is not None
+        if each.is_allowed != each.is_due and (is_late or is_wrong_login):
+            answer = {True: "may write", False: "is refused", None: "gets no answer"}[each.is_allowed]
+            age = f"{each.at_s - each.changed_s:.0f} s after the last change of that user"
+            yield Violation(each.at_s, f"by {each.protocol}, {each.what} {answer}, {age}")
+
+
 def leaks(history: History) -> Iterator[Violation]:
     """Nothing keeps growing while a daemon runs: its last sizes are not all far above its first ones."""
     for sizes in _grouped(history.sizes, lambda each: (each.host, each.started_s)):
@@ -177,6 +195,7 @@ CHECKERS: Final[dict[str, Callable[[History], Iterator[Violation]]]] = {
     "an address on two hosts": two_hosts,
     "false verdicts": false_verdicts,
     "blocked failovers": blocked_failovers,
+    "wrong rights": wrong_rights,
     "leaks": leaks,
     "exits and tracebacks": crashes,
 }

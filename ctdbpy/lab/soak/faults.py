@@ -24,6 +24,7 @@ from ctdbpy.lab.soak.everyday import SceneAmongFaults
 from ctdbpy.lab.soak.hardware import Hardware
 from ctdbpy.lab.soak.nas import AGENT_PID_FILE, FIND_AGENT, FIND_DAEMON, Nas
 from ctdbpy.lab.soak.plan import COMMANDS, Fault, Kind
+from ctdbpy.lab.stack.domain import CONTROLLER
 
 _CLOCK_JUMPS_S: Final = (-86400, -3600, -90, 90, 3600, 86400)
 _HELPERS: Final = ("guard", "address_helper")
@@ -198,6 +199,8 @@ class Injector:
             case Kind.ARBITER_EMPTY_DISK:
                 with hardware.without_power(arbiter.HOST):
                     shutil.rmtree(nas.lab.path(arbiter.HOST, arbiter.STATE), ignore_errors=True)
+            case Kind.CONTROLLER_OUTAGE:
+                self._hold(fault.duration_s, hardware.cut(CONTROLLER, "public", "silent"))
             case Kind.EVERYDAY:
                 self._cause_event(fault)
             case Kind.STANDING:

@@ -143,6 +143,21 @@ class Failover:
         return f"{self.fault}: {usual}, and beside {self.standing} {beside}"
 
 
+@dataclass(frozen=True, slots=True)
+class Attempt:
+    """A user of the domain has tried to write. `changed_s`: when the controller has last changed the user.
+
+    `is_due`: by the controller's groups. `is_allowed`: None if there was no answer about access.
+    """
+
+    at_s: float
+    changed_s: float
+    protocol: str
+    what: str
+    is_due: bool
+    is_allowed: bool | None
+
+
 @dataclass(slots=True)
 class Burst:
     """A burst: from its first fault, to the end of its last one, to a cluster that is whole again."""
@@ -182,6 +197,11 @@ class History:
     read_backs: list[ReadBack] = field(default_factory=list)
     arp_rounds: list[ArpRound] = field(default_factory=list)
     failovers: list[Failover] = field(default_factory=list)
+    attempts: list[Attempt] = field(default_factory=list)
+    domain_changes: list[str] = field(default_factory=list)
+    #: When each outage of the domain controller has begun, and when each has ended.
+    controller_losses_s: list[float] = field(default_factory=list)
+    controller_returns_s: list[float] = field(default_factory=list)
     verdicts: list[Verdict] = field(default_factory=list)
     sizes: list[Size] = field(default_factory=list)
     crashes: list[Crash] = field(default_factory=list)

@@ -59,6 +59,7 @@ class Kind(StrEnum):
     ARBITER_CUT = "arbiter-cut"
     ARBITER_EMPTY_DISK = "arbiter-empty-disk"
     ARBITER_READ_ONLY = "arbiter-read-only"
+    CONTROLLER_OUTAGE = "controller-outage"
     EVERYDAY = "everyday"
     STANDING = "standing"
 
@@ -91,6 +92,7 @@ _WEIGHTS: Final = dict.fromkeys(Kind, 2) | {
     Kind.ONE_WAY_CUT: 3,
     Kind.NFS_KILL: 3,
     Kind.IP_MOVE: 3,
+    Kind.CONTROLLER_OUTAGE: 12,
     Kind.EVERYDAY: 12,
     Kind.BLACKOUT: 0,
 }
@@ -111,6 +113,7 @@ _HITS_ALL: Final = (
     Kind.APPLY,
     Kind.ALL_AGENTS_KILL,
     Kind.ALL_AGENTS_STOP,
+    Kind.CONTROLLER_OUTAGE,
     *ARBITER_KINDS - {Kind.ARBITER_CUT},
 )
 _INSTANT: Final = (
@@ -132,6 +135,7 @@ _SHORT, _LONG = (0.3, 0.7), (1.05, 1.3, 2.0)
 #: The cluster takes so much longer to act on the failure of a part.
 _STRETCH: Final = {
     **dict.fromkeys((Kind.STORAGE_CUT, Kind.DEAD_PUBLIC_PORT, Kind.LOSSY_PORT, Kind.STUCK_SMBD), 3),
+    Kind.CONTROLLER_OUTAGE: 4,
     **dict.fromkeys((Kind.DEAD_SWITCH, Kind.DEAD_DISK, Kind.ARBITER_READ_ONLY, *AGENT_KINDS), 2),
 }
 

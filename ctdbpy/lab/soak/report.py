@@ -31,6 +31,16 @@ def results(soak: Soak) -> Iterator[tuple[str, str, bool | None]]:
             yield "full rebuilds of locking.tdb", f"{count}: {reason}", None
         else:
             yield "directory rebuilds of locking.tdb", f"{count} of {len(history.rebuilds)}", None
+    if history.domain_changes:
+        outages = len(history.controller_returns_s)
+        yield (
+            "changes in the domain",
+            f"{len(history.domain_changes)}; outages of its controller: {outages}",
+            None,
+        )
+        lags_s = [each.at_s - each.changed_s for each in history.attempts if each.is_allowed != each.is_due]
+        outdated = f"{len(lags_s)} outdated, for at most {max(lags_s, default=0):.0f} s"
+        yield "attempts of its users", f"{len(history.attempts):,}; {outdated}", None
     if soak.commands:
         yield "administrators' commands", f"{sum(soak.commands)} of {len(soak.commands)} succeeded", None
     if soak.events:

@@ -9,11 +9,13 @@ import time
 from collections.abc import Callable, Collection, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
+from random import Random
 from typing import Final
 
 from ctdbpy.errors import LabError
 from ctdbpy.lab.everyday.table import EVENTS
-from ctdbpy.lab.soak.checkers import CHECKERS, Violation, longest_wait_s
+from ctdbpy.lab.soak.checkers import CHECKERS, DOMAIN_LAG_S, Violation, longest_wait_s
+from ctdbpy.lab.soak.domain import DomainUsers
 from ctdbpy.lab.soak.faults import Injector
 from ctdbpy.lab.soak.history import Burst, History, Level
 from ctdbpy.lab.soak.nas import Nas
@@ -31,6 +33,7 @@ from ctdbpy.lab.soak.plan import (
 from ctdbpy.lab.soak.standing import TwoFaults
 from ctdbpy.lab.soak.workloads import CONTESTED, Workloads
 from ctdbpy.lab.waiting import wait_until
+from ctdbpy.waiting import attempts
 from ctdbpy.wire.tunables import Tunables
 
 #: The name of the one check that the history does not decide.
@@ -42,6 +45,7 @@ _POLL_S: Final = 0.2
 _RETRY_S: Final = 3.0
 _NO_ADDRESS: Final = "has no address"
 _PROGRESS_S: Final = 60.0
+_SURVEY_INTERVAL_S: Final = 20.0
 #: The cluster powers a fenced host on again, but only a few times a day. A soak has far more faults.
 #: The lab's Pacemaker leaves a host off, so the soak does not wait for that.
 _FENCED_MAX_S: Final = Tunables().power_on_delay + 15.0
@@ -89,6 +93,7 @@ class Soak:
         self._injector = Injector(nas, self._stopping, log)
         self.commands = self._injector.commands
         self.events = self._injector.events
+        self._domain = DomainUsers(nas.bed, self.history, log) if nas.bed and nas.bed.spec.domain else None
 
     def run(self) -> None:
         """Run the campaign. Raises `LabError` if the lab fails, or the cluster does not begin to serve."""
@@ -97,6 +102,8 @@ class Soak:
             with self.nas.lab.network("c0"):
                 create, patience_s = self.workloads.create_contested, self._campaign.patience_s
                 wait_until("a client can write", create, timeout_s=patience_s, pause_s=_RETRY_S)
+                if self._domain:
+                    self._domain.create()
                 watchers = (observers.watch_addresses, observers.watch_recoveries, observers.watch_verdicts)
                 for loop in [*self.workloads.loops(), *watchers]:
                     threading.Thread(target=self._guard, args=(loop,), daemon=True).start()
@@ -110,12 +117,18 @@ class Soak:
         """End the NFS clients. Until then the cluster has their locks, for a diagnosis."""
         if self.workloads.nfs:
             self.workloads.nfs.close()
+        if self._domain:
+            self._domain.close()
 
     def _run_bursts(self) -> None:
         campaign, bursts = self._campaign, self.history.bursts
         until_s = time.monotonic() + campaign.duration_s
         while sum(len(each.faults) for each in bursts) < campaign.faults and time.monotonic() < until_s:
-            burst = Burst(campaign.first_burst + len(bursts), time.monotonic())
+            number = campaign.first_burst + len(bursts)
+            if self._domain:
+                self._domain.survey(with_logins=True)
+                self._domain.change(Random(f"domain/{campaign.seed}/{number}"))
+            burst = Burst(number, time.monotonic())
             bursts.append(burst)
             self._log(f"burst {burst.number}")
             self._inject(burst)
@@ -126,8 +139,18 @@ class Soak:
             self._check(burst, lacks)
             if lacks or (self.violations and not campaign.keep_going):
                 return
+        if self._domain:
+            self._wait_for_rights(self._domain)
         # A warning may outlast the next burst's beginning, but it has to end by itself, too.
         self._check(self._warned_since or bursts[-1], self._wait_whole(Level.OK))
+
+    def _wait_for_rights(self, domain: DomainUsers) -> None:
+        """Wait until the last changes in the domain count everywhere, or are overdue."""
+        self._log("waiting for the last changes in the domain")
+        for _ in attempts(_SURVEY_INTERVAL_S, DOMAIN_LAG_S + _SURVEY_INTERVAL_S):
+            if domain.survey(with_logins=False):
+                break
+        domain.survey(with_logins=True)
 
     def _inject(self, burst: Burst) -> None:
         """Cause the faults of a burst, and return when all hardware works again."""
@@ -164,7 +187,11 @@ class Soak:
             burst.faults.append(str(fault))
             burst.faults_at_recoveries += is_at_recovery
             self._log(f"  {fault}{', as a recovery begins' * is_at_recovery}")
+            if fault.kind is Kind.CONTROLLER_OUTAGE:
+                self.history.controller_losses_s.append(time.monotonic())
             self._injector.inject(fault)
+            if fault.kind is Kind.CONTROLLER_OUTAGE:
+                self.history.controller_returns_s.append(time.monotonic())
 
         with ThreadPoolExecutor(len(faults)) as pool:
             try:

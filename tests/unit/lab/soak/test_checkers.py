@@ -10,6 +10,7 @@ import pytest
 from ctdbpy.lab.soak import checkers
 from ctdbpy.lab.soak.history import (
     ArpRound,
+    Attempt,
     Burst,
     Crash,
     Failover,
@@ -109,6 +110,7 @@ WRONG = {
     "processes": ("leaks", grown("processes", range(20, 60, 4))),
     "database files": ("leaks", grown("databases", range(20, 40, 2))),
     "database sizes": ("leaks", grown("databases_kb", range(9000, 99_000, 9000))),
+    "a removed member writes": ("wrong rights", History(attempts=[Attempt(1, 0, "SMB", "ada", False, True)])),
     "an exit": ("exits and tracebacks", History(crashes=[Crash(0, "n0", "the daemon ended with status 75")])),
 }
 RIGHT = {
@@ -195,3 +197,21 @@ def test_an_iscsi_timeout_is_excused_only_while_the_storage_is_paused(timeout_s,
         pause = range(50, 90) if writer in paused else ()
         history.progress[writer] = [second for second in range(200) if second not in pause]
     assert any(checkers.lost_sessions(history)) == is_violation
+
+
+@pytest.mark.parametrize(
+    ("protocol", "at_s", "is_allowed", "returns_s", "is_violation"),
+    [
+        ("SMB", 1, True, [], True),
+        ("SMB", 1, None, [], False),
+        ("NFS", 599, True, [], False),
+        ("NFS", 601, True, [], True),
+        ("NFS", 601, None, [], True),
+        ("NFS", 601, False, [], False),
+        ("NFS", 601, True, [100], False),
+    ],
+)
+def test_a_removed_member_is_refused_at_once_or_soon(protocol, at_s, is_allowed, returns_s, is_violation):
+    attempt = Attempt(at_s, 0, protocol, "ada on 'team'", is_due=False, is_allowed=is_allowed)
+    history = History(attempts=[attempt], controller_returns_s=returns_s)
+    assert complaints(history) == ({"wrong rights"} if is_violation else set())
