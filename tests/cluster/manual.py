@@ -36,6 +36,7 @@ ANSWERS = {
     "continue connecting": "yes",
     "Go on?": "y",
     "Password of 'Administrator'": ADMIN_PASSWORD,
+    "Password for [LAB\\Administrator]": ADMIN_PASSWORD,
     "SMB password": PASSWORD,
     "Password for": PASSWORD,
     "Password of": PASSWORD,
