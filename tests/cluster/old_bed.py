@@ -23,7 +23,7 @@ class OldBed(Bed):
         self.use(host, self.old)
 
     def use(self, host, tree):
-        """Replace the files. Like dpkg, rsync renames, so a script that runs is not cut.
+        """Replace the files. Like dpkg, it renames them, so a script that runs is not cut.
 
         It waits for a health check that runs: one of release 0.4 fails if it imports modules of two releases.
         """
@@ -38,8 +38,9 @@ class OldBed(Bed):
             while pgrep -f ' monito[r]'; do sleep 0.1; done
             {f"umount -l {package}" if tree == ROOT else f"mount --bind {source}/ctdbpy {package}"}
             cd {source}/eventscripts
-            rsync -Ip *.script /usr/share/ctdb/events/legacy
-            rsync -Ip functions statd-callout /usr/share/ctdb
+            put() {{ cp -p $1 $2/.new; mv $2/.new $2/$1; }}
+            for file in *.script; do put $file /usr/share/ctdb/events/legacy; done
+            for file in functions statd-callout; do put $file /usr/share/ctdb; done
             """,
         )
 
