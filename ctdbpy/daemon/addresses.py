@@ -13,6 +13,7 @@ import os
 import re
 import signal
 from collections.abc import Callable, Iterable
+from pathlib import Path
 from typing import Final, Protocol
 
 from ctdbpy.core import effects, inputs
@@ -67,14 +68,17 @@ class AddressHelper:
         *,
         realtime: bool,
         endpoint: str = "node",
+        lock_file: Path | None = None,
     ) -> None:
         """Prepare a helper, which `start` then starts.
 
         `lease_fds`: the memory to which the guard writes the lease, and the eventfd that it signals when the
         lease became shorter. The caller keeps and closes both.
         `endpoint`: the node's private address and port, which no other node on this host has.
+        `lock_file`: by this file, the helper finds that of an earlier daemon, and takes over from it.
         """
         self._owner = re.sub(r"\W", "_", endpoint)
+        self._arguments = [str(lock_file)] if lock_file else []
         self._children = children
         self._lease_fds = lease_fds
         self._on_input = on_input
@@ -103,7 +107,10 @@ class AddressHelper:
         self._restarts.mark_started()
         # The helper must outlive the daemon, to remove the addresses. It ignores this signal.
         self._process = HelperProcess(
-            self._children, "ctdbpy.daemon.helpers.address_helper", death_signal=signal.SIGTERM
+            self._children,
+            "ctdbpy.daemon.helpers.address_helper",
+            *self._arguments,
+            death_signal=signal.SIGTERM,
         )
         self._received = b""
         self._process.listen(self._on_data, self._on_exit)

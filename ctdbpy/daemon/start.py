@@ -376,7 +376,12 @@ class _Daemon:
         else:
             endpoint = f"{configuration.nodes[self.pnn].address}:{configuration.port}"
             addresses = AddressHelper(
-                children, (guard.memory_fd, guard.wake_fd), step, realtime=realtime, endpoint=endpoint
+                children,
+                (guard.memory_fd, guard.wake_fd),
+                step,
+                realtime=realtime,
+                endpoint=endpoint,
+                lock_file=paths.run / "address-helper.lock",
             )
         guard.on_lease.append(addresses.require_lease)
         waiters = LockWaiters(records, forks, log.warning)
@@ -400,6 +405,8 @@ class _Daemon:
             threshold=settings.disk_threshold,
             pnn=self.pnn,
             lease_fd=guard.memory_fd,
+            pidfile=paths.pidfile,
+            lock_file=paths.run / "disk-heartbeat.lock",
             realtime=realtime,
         )
         storage = StorageDriverClient(

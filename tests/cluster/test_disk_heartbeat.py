@@ -124,6 +124,30 @@ def test_a_node_that_is_cut_off_gives_up_and_keeps_its_power(scene: SharedDisk) 
 
 
 @pytest.mark.long
+def test_a_daemon_that_was_killed_does_not_speak_for_the_next_one(scene: SharedDisk) -> None:
+    led, victim, _other = scene.leader_and_others()
+
+    def helpers() -> set[str]:
+        argv = ["pgrep", "-f", r"helpers\.(fencer\.disk|address_helper)"]
+        return set(scene.lab.run(victim, argv, timeout_s=LIMIT_S).stdout.split())
+
+    def is_on() -> bool:
+        return scene.lab.ctdbctl(led, "fence", "test", victim[1:], timeout_s=LIMIT_S).returncode == 0
+
+    wait_until("the disk tells of all", is_on, timeout_s=LIMIT_S)
+    old = helpers()
+    assert len(old) == 2
+    # If they woke up later, one would write `gone`, and the other would remove the new daemon's addresses.
+    scene.lab.run(victim, ["kill", "-STOP", *old], timeout_s=LIMIT_S)
+    scene.cluster.kill(victim)
+    scene.cluster.start(victim)
+    scene.cluster.wait_healthy()
+    assert len(helpers()) == 2 and not helpers() & old
+    assert all(is_on() for _ in range(10))
+    assert "another host writes" not in scene.log(victim)
+
+
+@pytest.mark.long
 def test_a_node_without_power_is_told_from_one_that_is_cut_off(scene: SharedDisk) -> None:
     led, victim, other = scene.leader_and_others()
     scene.lab.power_off(victim)

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import math
 from collections.abc import Callable, Mapping
+from pathlib import Path
 from typing import Final
 
 from ctdbpy.core import inputs
@@ -36,12 +37,14 @@ class DiskHeartbeat:
         threshold: int,
         pnn: int,
         lease_fd: int,
+        pidfile: Path,
+        lock_file: Path,
         realtime: bool,
     ) -> None:
         self._on_input = on_input
         self._path = path
         self._configured_threshold = self._threshold = threshold
-        self._hello = ipc.DiskHello(path or "", pnn, realtime)
+        self._hello = ipc.DiskHello(path or "", pnn, str(pidfile), str(lock_file), realtime)
         self._lease_fd = lease_fd
         self._process = PreallocatedProcess(
             children,

@@ -1,9 +1,12 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """The process that holds the node's public addresses on this host, and removes them when the daemon exits.
 
-Started as `python -m ctdbpy.daemon.helpers.address_helper FD`; FD is one end of a stream socket pair. A
-request to the kernel may have to wait while other programs change the network, and the daemon's loop must not
-wait for that.
+Started as `python -m ctdbpy.daemon.helpers.address_helper FD [LOCK_FILE]`; FD is one end of a stream socket
+pair. A request to the kernel may have to wait while other programs change the network, and the daemon's loop
+must not wait for that.
+
+The helper of an earlier daemon may still hold LOCK_FILE. This process begins when that one has ended, because
+it would remove the addresses and rules of this one.
 
 This process removes all its addresses as soon as the socket closes. When the lease expires, which a paused
 daemon cannot notice, it silences them: they stay assigned, but their packets are dropped until the daemon
@@ -58,6 +61,7 @@ import time
 from collections.abc import Collection, Iterable, Iterator
 from contextlib import suppress
 from itertools import chain
+from pathlib import Path
 from typing import Final
 
 from ctdbpy.errors import HostError
@@ -73,6 +77,7 @@ from ctdbpy.host.ip.resets import SUCCESSOR_FIRST_S, UNSERVED_MAX_S, ConnectionR
 from ctdbpy.host.ip.silence import PausedProcesses, SilencePolicies, TakeoverListener
 from ctdbpy.host.ip.table_watch import RulesetEvents
 from ctdbpy.host.process.realtime import lock_memory, raise_priority
+from ctdbpy.host.process.succession import take_over
 
 READ_BYTES: Final = 1 << 18
 #: Changes come in bursts, so they are reported this long after the first one.
@@ -87,6 +92,8 @@ CONNECTIONS_PER_LINE: Final = 100
 TAKEOVER_DELAY_S: Final = 0.3
 #: The longest time for which a process outlives the daemon, to reset clients.
 LINGER_MAX_S: Final = UNSERVED_MAX_S + REPEATS * INTERVAL_S
+#: The helper of an earlier daemon has this long to remove its addresses. The new daemon removes the rest.
+PREDECESSOR_GRACE_S: Final = 2.0
 #: The position of the lease's expiry time in the shared page.
 _HOLD_UNTIL_OFFSET: Final = 24
 _US_PER_S: Final = 1_000_000
@@ -710,11 +717,16 @@ def _now_us() -> int:
 
 
 def main() -> None:
-    """Serve the socket; its descriptor is the only argument."""
+    """Serve the socket; its descriptor is the first argument."""
     # Exit only when the socket closes. A signal to the whole group stops the daemon, which closes it.
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
         signal.signal(number, signal.SIG_IGN)
     with socket.socket(fileno=int(sys.argv[1])) as connection:
+        try:
+            if sys.argv[2:] and not take_over(Path(sys.argv[2]), connection, grace_s=PREDECESSOR_GRACE_S):
+                return
+        except HostError as error:
+            connection.sendall(os.fsencode(f"said {error}; the next daemon cannot end this helper\n"))
         try:
             helper = AddressServer(connection)
         except HostError as error:

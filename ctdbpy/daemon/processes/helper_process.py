@@ -173,12 +173,14 @@ class HelperProcess(HelperSocket):
         self,
         children: Children,
         module: str,
-        *,
+        *arguments: str,
         death_signal: signal.Signals = signal.SIGKILL,
         environ: Mapping[str, str] | None = None,
     ) -> None:
         """Start it. Raises HostError."""
-        self.child, connection = start_helper(children, module, death_signal=death_signal, environ=environ)
+        self.child, connection = start_helper(
+            children, module, *arguments, death_signal=death_signal, environ=environ
+        )
         super().__init__(connection, self.child.kill)
         self.pid = self.child.pid
 

@@ -148,6 +148,9 @@ class PreallocatedProcess:
     def _close(self, reason: str, *, kill: bool) -> None:
         if self._restart_timer is not None:
             self._restart_timer.cancel()
+        if self._child is not None and kill:
+            # Before its socket closes, from which it would conclude that the daemon has exited.
+            self._child.kill()
         if self._socket is not None:
             loop = asyncio.get_running_loop()
             loop.remove_reader(self._socket.fileno())
@@ -156,8 +159,6 @@ class PreallocatedProcess:
             if mailbox is not None:
                 asyncio.get_running_loop().remove_reader(mailbox.wake_fd)
                 os.close(mailbox.wake_fd)
-        if self._child is not None and kill:
-            self._child.kill()
         self._socket = self._child = self._requests = self._replies = None
         self._received.clear()
         for request_id, answer in self._pending.items():

@@ -48,18 +48,18 @@ def helper_command(module: str, *arguments: str) -> tuple[tuple[str, ...], dict[
 def start_helper(
     children: Children,
     module: str,
-    *,
+    *arguments: str,
     death_signal: signal.Signals = signal.SIGKILL,
     environ: Mapping[str, str] | None = None,
 ) -> tuple[Child, socket.socket]:
-    """Start `python -m module 0`. Returns it and our end of its socket, non-blocking. Raises HostError.
+    """Start `python -m module 0 ARGUMENTS`. Returns it and our end of its non-blocking socket.
 
-    environ: Variables in addition to the daemon's.
+    environ: Variables in addition to the daemon's. Raises HostError.
 
     The helper gets its end as standard input. `select` in the helper takes only descriptors below 1024, and a
     daemon with a thousand clients has none of these free.
     """
-    argv, variables = helper_command(module, "0")
+    argv, variables = helper_command(module, "0", *arguments)
     environ = {**variables, **(environ or {}), "PYTHONPATH": variables["PYTHONPATH"]}
     try:
         ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_STREAM)

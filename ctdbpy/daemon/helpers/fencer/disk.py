@@ -3,6 +3,9 @@
 
 Only this process accesses the shared disk, so only it blocks if the disk hangs. The daemon notices the
 missing reports. If the daemon is killed, this process tells the other nodes.
+
+A node's block has one writer. This process writes nothing while a later daemon runs, and the process of that
+daemon ends this one before its own first write.
 """
 
 from __future__ import annotations
@@ -14,6 +17,7 @@ import select
 import signal
 import sys
 import time
+from pathlib import Path
 from typing import Final
 
 from ctdbpy.core.fencing import disk_heartbeat
@@ -26,7 +30,10 @@ from ctdbpy.daemon.helpers.fencer.ipc import FenceReply, LogLine
 from ctdbpy.daemon.helpers.fencer.memory import reserve
 from ctdbpy.errors import HostError
 from ctdbpy.host.atomics import load_acquire
+from ctdbpy.host.process.pidfile import find_holder
 from ctdbpy.host.process.realtime import URGENT, lock_memory, raise_priority, set_io_flusher
+from ctdbpy.host.process.succession import take_over
+from ctdbpy.waiting import readable
 
 #: After the daemon was killed, this process confirms fence requests of other nodes for this long.
 LINGER_S: Final = 30.0
@@ -50,6 +57,7 @@ class DiskHeartbeatLoop:
         self._daemon_fd = daemon_fd
         self._lease = lease
         self._pnn = hello.pnn
+        self._pidfile = Path(hello.pidfile)
         self._disk = DiskFile(hello.path)
         self._protocol = DiskHeartbeatProtocol(hello.pnn, int.from_bytes(os.urandom(8), "little"))
         self._node_count = hello.pnn + 1
@@ -108,9 +116,11 @@ class DiskHeartbeatLoop:
                 self._disk.open()
             # The clock is read before the disk, because a slow disk shows old blocks.
             now_s = time.monotonic()
-            for event in self._protocol.read(
-                now_s, self._disk.read(self._node_count), has_lease=self._has_lease()
-            ):
+            slots = self._disk.read(self._node_count)
+            # After the read: a request may be confirmed only if no daemon has run at some time since then.
+            if self._is_superseded():
+                return
+            for event in self._protocol.read(now_s, slots, has_lease=self._has_lease()):
                 self._handle_event(event)
             if (slot := self._protocol.to_write(time.monotonic())) is not None:
                 self._disk.write(slot)
@@ -122,6 +132,10 @@ class DiskHeartbeatLoop:
         else:
             if slot is not None:
                 self._daemon.send(ipc.DiskIoResult())
+
+    def _is_superseded(self) -> bool:
+        """True while another daemon runs. One that fails to start leaves the block to this process again."""
+        return bool(readable([self._daemon_fd], 0)) and find_holder(self._pidfile) is not None
 
     def _has_lease(self) -> bool:
         until_us = load_acquire(self._lease, _LEASE_OFFSET)
@@ -155,6 +169,11 @@ def main(descriptor: int) -> int:
         return 0
     daemon, hello, (lease_fd,) = received
     assert isinstance(hello, ipc.DiskHello)
+    try:
+        if not take_over(Path(hello.lock_file), daemon.socket):
+            return 0
+    except HostError as error:
+        daemon.send(LogLine(False, f"{error}; the next daemon cannot end this process"))
     lease = mmap.mmap(lease_fd, mmap.PAGESIZE, prot=mmap.PROT_READ)
     heartbeat = DiskHeartbeatLoop(hello, daemon, daemon_fd, lease)
     reserve()

@@ -92,10 +92,13 @@ class DiskHello:
     """Names the shared disk. In requests to this process, `device` is a pnn.
 
     A fourth file descriptor is that of the page with this node's lease.
+    pidfile: The running daemon holds it. lock_file: The process that writes this node's block holds it.
     """
 
     path: str
     pnn: int
+    pidfile: str
+    lock_file: str
     realtime: bool = False
 
 

@@ -6,6 +6,10 @@ from __future__ import annotations
 import mmap
 import os
 import re
+import select
+import signal
+import subprocess
+import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -19,7 +23,9 @@ from ctdbpy.daemon.helpers.fencer.ipc import (
     DiskShutdown,
     FenceAction,
 )
+from ctdbpy.host.process.pidfile import PidFile
 from ctdbpy.wire.disk_slots import AREA_BYTES, BLOCK_BYTES, Slot, SlotFlag
+from tests.unit.daemon.conftest import wait_until
 from tests.unit.daemon.helpers.fencer.conftest import Process
 
 Begin = Callable[..., Process]
@@ -40,7 +46,8 @@ def begin(disk: Path) -> Iterator[Begin]:
     os.ftruncate(lease_fd, mmap.PAGESIZE)
 
     def start(pnn: int, path: Path = disk) -> Process:
-        running.append(Process(DiskHello(str(path), pnn), "ctdbpy.daemon.helpers.fencer.disk", [lease_fd]))
+        hello = DiskHello(str(path), pnn, f"{path}.{pnn}.pid", f"{path}.{pnn}.lock")
+        running.append(Process(hello, "ctdbpy.daemon.helpers.fencer.disk", [lease_fd]))
         running[-1].send(DiskNodeState(3, quiesced=False))
         return running[-1]
 
@@ -79,6 +86,69 @@ def test_a_node_that_ends_in_order_says_so(begin: Begin, disk: Path) -> None:
     assert process.process.wait(20) == 0
     found = block(disk, 1)
     assert found is not None and SlotFlag.GONE in found.flags
+
+
+_DAEMON = """
+import os, sys
+from ctdbpy.daemon.helpers.fencer.ipc import DiskHello, DiskIoResult, DiskNodeState
+from tests.unit.daemon.helpers.fencer.conftest import Process
+
+disk, lease = sys.argv[1], os.memfd_create("lease")
+os.ftruncate(lease, 1 << 16)
+hello = DiskHello(disk, 1, f"{disk}.1.pid", f"{disk}.1.lock")
+process = Process(hello, "ctdbpy.daemon.helpers.fencer.disk", [lease])
+process.send(DiskNodeState(3, quiesced=False))
+process.next(DiskIoResult)
+print(process.process.pid, flush=True)
+sys.stdin.read()
+"""
+
+
+@pytest.fixture
+def orphan(disk: Path) -> Iterator[int]:
+    """A pidfd of the process of node 1, whose daemon has been killed."""
+    argv, root = [sys.executable, "-c", _DAEMON, str(disk)], Path(__file__).parents[5]
+    with subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE, cwd=root) as daemon:
+        pidfd = os.pidfd_open(int(daemon.stdout.readline()))
+        daemon.kill()
+    wait_until(lambda: block(disk, 1).flags == SlotFlag.GONE, "the block says that the daemon has ended")
+    yield pidfd
+    if not has_exited(pidfd):
+        signal.pidfd_send_signal(pidfd, signal.SIGKILL)
+    os.close(pidfd)
+
+
+def has_exited(pidfd: int) -> bool:
+    return bool(select.select([pidfd], [], [], 0)[0])
+
+
+def test_the_process_of_a_new_daemon_ends_its_predecessor_before_it_writes(
+    begin: Begin, disk: Path, orphan: int
+) -> None:
+    signal.pidfd_send_signal(orphan, signal.SIGSTOP)
+    assert begin(1).next(DiskIoResult).error == ""
+    assert has_exited(orphan)
+    assert not block(disk, 1).flags
+
+
+@pytest.mark.release
+def test_a_dead_daemon_confirms_no_fence_while_another_one_runs(
+    begin: Begin, disk: Path, orphan: int
+) -> None:
+    leader = begin(0)
+    successor = PidFile.acquire(Path(f"{disk}.1.pid"))
+    number = leader.order(FenceAction.OFF, 1)
+    wait_until(
+        lambda: (found := block(disk, 0)) is not None and bool(found.requests), "the request is written"
+    )
+    asked = block(disk, 0).sequence
+    wait_until(lambda: block(disk, 0).sequence > asked, "node 1 has had four turns")
+    assert not block(disk, 1).answers
+
+    # The successor fails before it has a process of its own. Without an answer, the node would lose its power.
+    successor.release()
+    answer = leader.answer()
+    assert (answer.request_id, answer.state) == (number, "off")
 
 
 @pytest.mark.parametrize(
