@@ -3,10 +3,12 @@
 
 from __future__ import annotations
 
+import logging
 import re
 import secrets
+import threading
 import time
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Final
 
@@ -15,6 +17,8 @@ from ctdbpy.core.arbitration.voter import VoterRecord
 from ctdbpy.errors import ConfigError
 from ctdbpy.host.files.atomic import replace_file
 from ctdbpy.wire.cluster_keys import ID_LETTERS, ClusterKey, keys_text
+
+log = logging.getLogger("ctdbpy.arbiter")
 
 _ID: Final = re.compile(f"[0-9a-f]{{{ID_LETTERS}}}")
 _WRITTEN: Final = re.compile(r"^written (\d+)$", re.MULTILINE)
@@ -28,6 +32,10 @@ class ClusterFiles:
 
     keys: Path
     state: Path
+    #: By key id: the record that this process has last read or written, and the content of its file.
+    _known: dict[str, tuple[VoterRecord, bytes]] = field(default_factory=dict, init=False, compare=False)
+    #: By key id: held while its record is written.
+    _locks: dict[str, threading.Lock] = field(default_factory=dict, init=False, compare=False)
 
     def ids(self) -> list[str]:
         """The clusters that have a key here."""
@@ -64,7 +72,8 @@ class ClusterFiles:
         """
         path = self.state / key_id
         try:
-            status, text = path.stat(), path.read_text(encoding="utf-8-sig")
+            status, data = path.stat(), path.read_bytes()
+            text = data.decode("utf-8-sig").replace("\r\n", "\n")
             record = VoterRecord.parse(text)
         except FileNotFoundError:
             return None
@@ -73,15 +82,37 @@ class ClusterFiles:
         # Earlier releases write no time.
         written_s = int(found[1]) if (found := _WRITTEN.search(text)) else status.st_mtime
         if status.st_ctime - written_s > WRITE_S_MAX:
-            return replace(record, term=secrets.randbits(64), members=frozenset())
+            record = replace(record, term=secrets.randbits(64), members=frozenset())
+        self._known[key_id] = record, data
         return record
 
     def write_record(self, key_id: str, record: VoterRecord) -> None:
         """Store a record. It is on disk when this returns."""
-        self.state.mkdir(mode=0o700, parents=True, exist_ok=True)
-        replace_file(self.state / key_id, f"{record.text}written {int(time.time())}\n".encode(), 0o600)
+        with self._locks.setdefault(key_id, threading.Lock()):
+            self._write(key_id, record)
 
     def try_write(self) -> None:
-        """Do what `write_record` does, with a file that is no record."""
+        """Do what `write_record` does: with a record whose file is lost, or else with a file that is none.
+
+        A running arbiter does not read its records again. After its next start, it would not be enrolled.
+        """
+        for key_id in self.ids():
+            with self._locks.setdefault(key_id, threading.Lock()):
+                if self._is_lost(key_id):
+                    self._write(key_id, self._known[key_id][0])
+                    log.warning("cluster %s: its record was lost or changed, and is written again", key_id)
+                    return
         self.state.mkdir(mode=0o700, parents=True, exist_ok=True)
         replace_file(self.state / ".rehearsal", b"This file shows that the disk works.\n", 0o600)
+
+    def _is_lost(self, key_id: str) -> bool:
+        try:
+            return key_id in self._known and (self.state / key_id).read_bytes() != self._known[key_id][1]
+        except OSError:
+            return True
+
+    def _write(self, key_id: str, record: VoterRecord) -> None:
+        data = f"{record.text}written {int(time.time())}\n".encode()
+        self.state.mkdir(mode=0o700, parents=True, exist_ok=True)
+        replace_file(self.state / key_id, data, 0o600)
+        self._known[key_id] = record, data
