@@ -160,13 +160,19 @@ def test_a_kernel_mounts_ocfs2_with_these_files() -> None:
                 f"--node {name}={address}" for name, address in zip(names, addresses, strict=True)
             )
             limits = "--threshold 7 --idle-timeout 5000 --keepalive-delay 1000"
+            # The first node is online and has mounted before it learns of the second one.
+            first = f"--node {names[0]}={addresses[0]}"
+            ctdbctl(guests[0], f"o2cb configure --boot y --cluster store {limits} {first}")
+            ctdbctl(guests[0], "o2cb online")
+            make = "mkfs.ocfs2 -q -F -N 4 --cluster-stack=o2cb --cluster-name=store /dev/vda"
+            mount = f"mkdir -p {PLACE} && mount -t ocfs2 /dev/vda {PLACE}"
+            guests[0].run(f"{make} && {mount}", timeout_s=600)
             for guest in guests:
                 ctdbctl(guest, f"o2cb configure --boot y --cluster store {limits} {nodes}")
-                ctdbctl(guest, "o2cb online")
-            make = "mkfs.ocfs2 -q -F -N 4 --cluster-stack=o2cb --cluster-name=store /dev/vda"
-            guests[0].run(make, timeout_s=300)
+            assert list(lives(status(guests[0]))) == names[:1]
             for guest in guests:
-                guest.run(f"mkdir -p {PLACE} && mount -t ocfs2 /dev/vda {PLACE}", timeout_s=300)
+                ctdbctl(guest, "o2cb online")
+            guests[1].run(mount, timeout_s=300)
             guests[0].run(f"echo shared >{PLACE}/file && sync", timeout_s=60)
             assert guests[1].run(f"cat {PLACE}/file", timeout_s=60) == "shared"
             shown = status(guests[0])

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import os
 import socket
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import Final
 
@@ -18,8 +18,9 @@ from ctdbpy.config.parsing.addresses import is_local_address
 from ctdbpy.config.schema.mounts import mounts_of_type
 from ctdbpy.config.schema.nodes import ConfiguredNode
 from ctdbpy.config.services import o2cb
-from ctdbpy.config.services.o2cb import StackCluster
+from ctdbpy.config.services.o2cb import StackCluster, StackNode
 from ctdbpy.errors import ConfigError
+from ctdbpy.services.storage.ocfs2 import o2cb as kernel
 
 _KERNEL: Final = Path("/proc/sys/kernel")
 _FSTAB: Final = Path("/etc/fstab")
@@ -58,7 +59,7 @@ def link_note(count: int) -> str:
     )
 
 
-def panic_notes(kernel: Path = _KERNEL) -> Iterator[str]:
+def panic_notes(sysctls: Path = _KERNEL) -> Iterator[str]:
     """A node that stops with a kernel panic has to reboot by itself."""
     recommended = {
         "panic": ("after a panic this host stays down", 30),
@@ -66,7 +67,7 @@ def panic_notes(kernel: Path = _KERNEL) -> Iterator[str]:
     }
     missing = {}
     for name, (why, value) in recommended.items():
-        if read_or_empty(kernel / name).strip() == "0":
+        if read_or_empty(sysctls / name).strip() == "0":
             missing[f"kernel.{name} = {value}"] = why
     if missing:
         lines = " and ".join(f"'{line}'" for line in missing)
@@ -82,7 +83,29 @@ def port_notes(cluster: StackCluster) -> Iterator[str]:
         )
 
 
-def own_node(cluster: StackCluster) -> o2cb.StackNode | None:
+def is_addable(node: StackNode, registered: Iterable[StackNode]) -> bool:
+    """True if the kernel has no node with this number, name or address."""
+    return not any(
+        node.number == each.number or node.name == each.name or node.address == each.address
+        for each in registered
+    )
+
+
+def kernel_notes(configured: Sequence[StackNode], registered: Sequence[StackNode]) -> Iterator[str]:
+    """How the nodes of a cluster that is online differ from those in its file."""
+    for node in configured:
+        if is_addable(node, registered):
+            yield f"the kernel lacks node '{node.name}', which cannot mount: run 'ctdbctl o2cb online' here"
+    for node in registered:
+        if node not in configured:
+            yield (
+                f"the kernel has node '{node.name}' with number {node.number} at {node.address}:{node.port}, "
+                f"and {o2cb.CLUSTER_CONF} does not: to apply the file, unmount OCFS2 here, and run "
+                "'ctdbctl o2cb offline' and 'ctdbctl o2cb online'"
+            )
+
+
+def own_node(cluster: StackCluster) -> StackNode | None:
     """The node that this host is, by its name."""
     host = socket.gethostname()
     return next((node for node in cluster.nodes if node.is_host(host)), None)
@@ -136,6 +159,10 @@ def check_ocfs2(nodes: Iterable[ConfiguredNode]) -> Iterator[Finding]:
         )
         return
     yield from _check_nodes(clusters[name], [each for each in nodes if not each.deleted])
+    if kernel.is_online(name):
+        yield from (
+            _doubtful(f"OCFS2: {text}") for text in kernel_notes(clusters[name].nodes, kernel.nodes(name))
+        )
 
 
 def _check_timeouts(path: Path, settings: o2cb.Settings) -> Iterator[Finding]:

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import socket
 from pathlib import Path
@@ -16,6 +17,7 @@ from ctdbpy.cli.ctdbctl.program import main
 from ctdbpy.config.schema.mounts import Mount
 from ctdbpy.config.schema.nodes import ConfiguredNode
 from ctdbpy.config.services import o2cb
+from ctdbpy.services.storage.ocfs2 import o2cb as kernel
 
 HOST = socket.gethostname().partition(".")[0]
 
@@ -157,3 +159,55 @@ def test_a_host_that_stays_down_after_a_panic_is_named(tmp_path: Path) -> None:
         "after a panic this host stays down: write 'kernel.panic = 30' to /etc/sysctl.d/ocfs2.conf"
     ]
     assert os.path.exists(o2cb_advice._KERNEL)
+
+
+@pytest.fixture
+def online(etc, monkeypatch):
+    """The directory of the kernel's nodes. The cluster is online with this host and beta."""
+    monkeypatch.setattr(kernel, "CONFIGFS", etc / "configfs")
+    directory = etc / "configfs/cluster/store/node"
+    directory.mkdir(parents=True)
+    configure(f"{HOST}=127.0.0.1", "beta=127.0.0.2")
+    for node in o2cb.read_clusters()[0].nodes:
+        kernel.add_node("store", node)
+    (directory / HOST / "local").write_text("1\n")
+    return directory
+
+
+def configure(*nodes):
+    assert (
+        main(["o2cb", "configure", "--boot=y", "--cluster=store", *(f"--node={each}" for each in nodes)]) == 0
+    )
+
+
+def answer(capsys, command):
+    capsys.readouterr()
+    assert main(["o2cb", command, "--json"]) == 0
+    return json.loads(capsys.readouterr().out)
+
+
+def test_online_registers_an_added_node_and_status_shows_the_kernels(online, capsys):
+    configure(f"{HOST}=127.0.0.1", "beta=127.0.0.2", "gamma=127.0.0.3:7778")
+    shown = answer(capsys, "status")
+    assert [node["name"] for node in shown["nodes"]] == [HOST, "beta"]
+    (note,) = shown["notes"]
+    assert "lacks node 'gamma'" in note
+    assert any(note in each.text for each in o2cb_advice.check_ocfs2([]))
+
+    assert answer(capsys, "online")["added"] == ["gamma"]
+    written = {each.name: each.read_text().strip() for each in (online / "gamma").iterdir()}
+    assert written == {"num": "2", "ipv4_address": "127.0.0.3", "ipv4_port": "7778"}
+    shown = answer(capsys, "status")
+    assert (len(shown["nodes"]), shown["notes"]) == (3, [])
+    assert answer(capsys, "online")["done"] == "cluster 'store' is online already"
+
+
+@pytest.mark.parametrize(
+    "others", [[], ["beta=127.0.0.9"], ["gamma=127.0.0.3"]], ids=["gone", "moved", "replaced"]
+)
+def test_online_leaves_a_node_that_the_file_has_changed(online, capsys, others):
+    before = kernel.nodes("store")
+    configure(f"{HOST}=127.0.0.1", *others)
+    (note,) = answer(capsys, "online")["notes"]
+    assert "has node 'beta' with number 1 at 127.0.0.2:7777" in note
+    assert kernel.nodes("store") == before

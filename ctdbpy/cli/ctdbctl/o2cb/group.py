@@ -15,7 +15,16 @@ from typing import Any, Final, TypeVar
 import click
 
 from ctdbpy.admin.checks.multipath import shared_disks
-from ctdbpy.admin.checks.o2cb import devices, link_note, own_node, panic_notes, port_notes, threshold_notes
+from ctdbpy.admin.checks.o2cb import (
+    devices,
+    is_addable,
+    kernel_notes,
+    link_note,
+    own_node,
+    panic_notes,
+    port_notes,
+    threshold_notes,
+)
 from ctdbpy.cli.ctdbctl.framework.commands import group
 from ctdbpy.cli.ctdbctl.framework.session import Session, print_note
 from ctdbpy.cli.ctdbctl.framework.tables import format_table
@@ -219,7 +228,10 @@ def _host_names() -> dict[str, str]:
 @click.argument("cluster", required=False)
 @click.pass_obj
 def online(session: Session, cluster: str | None) -> None:
-    """Bring the cluster online, so that its file systems can be mounted. Default: that of the settings."""
+    """Bring the cluster online, so that its file systems can be mounted. Default: that of the settings.
+
+    If it is online already, this adds the nodes that are new in /etc/ocfs2/cluster.conf.
+    """
     settings = files.read_settings(files.settings_file())
     stack = settings[files.STACK]
     if stack != files.OWN_STACK:
@@ -227,8 +239,8 @@ def online(session: Session, cluster: str | None) -> None:
         session.done(f"the kernel is ready for the stack '{stack}': its cluster manager does the rest")
         return
     found = _find_cluster(cluster or settings[files.CLUSTER])
-    if kernel.is_online(found.name) and found.mode == files.LOCAL:
-        session.done(f"cluster '{found.name}' is online already", cluster=found.name)
+    if kernel.is_online(found.name):
+        _extend(session, found)
         return
     if own_node(found) is None:
         names = ", ".join(node.name for node in found.nodes)
@@ -244,6 +256,24 @@ def online(session: Session, cluster: str | None) -> None:
     }
     kernel.start(found.name, attributes, is_global=found.mode == files.GLOBAL)
     session.done(f"cluster '{found.name}' is online", cluster=found.name)
+
+
+def _extend(session: Session, cluster: StackCluster) -> None:
+    """Give the kernel what is new in the file of a cluster that is online. Nothing is removed or changed."""
+    if errors := [f"{files.CLUSTER_CONF}:{error}" for error in files.cluster_errors(cluster)]:
+        raise ClientError(f"cluster '{cluster.name}' is online, but no node can be added: {errors[0]}")
+    registered = kernel.nodes(cluster.name)
+    added = [node for node in cluster.nodes if is_addable(node, registered)]
+    for node in added:
+        kernel.add_node(cluster.name, node)
+    if cluster.mode == files.GLOBAL:
+        kernel.start_heartbeats(cluster.name)
+    notes = list(kernel_notes(cluster.nodes, kernel.nodes(cluster.name)))
+    for note in () if session.as_json else notes:
+        print_note(f"warning: {note}")
+    names = [node.name for node in added]
+    state = f"is online, and now has {', '.join(names)}" if added else "is online already"
+    session.done(f"cluster '{cluster.name}' {state}", cluster=cluster.name, added=names, notes=notes)
 
 
 @o2cb.command("offline")
@@ -293,6 +323,7 @@ def status(session: Session, cluster: str | None, chosen: tuple[str, ...]) -> in
 
     A node is alive if it writes heartbeats to the disk of an OCFS2 file system. This host reads them itself,
     also while its cluster is offline. That takes up to 5 s. The exit code is 1 if the cluster is offline.
+    While it is online, the nodes are those that the kernel has, and a note names each difference to the file.
     """
     settings = files.read_settings(files.settings_file())
     name = cluster or _default_cluster(settings)
@@ -300,7 +331,8 @@ def status(session: Session, cluster: str | None, chosen: tuple[str, ...]) -> in
     current = kernel.attributes(
         name, ["heartbeat/mode", *(each.attribute for each in files.NUMERIC_SETTINGS)]
     )
-    nodes = next((each.nodes for each in files.read_clusters() if each.name == name), ())
+    configured = next((each.nodes for each in files.read_clusters() if each.name == name), ())
+    nodes = kernel.nodes(name) if is_online else configured
     heartbeats, disks = _read_heartbeats(name, chosen)
     answer = {
         "cluster": name,
@@ -316,6 +348,7 @@ def status(session: Session, cluster: str | None, chosen: tuple[str, ...]) -> in
         },
         "disks": disks,
         "nodes": [_row(node, heartbeats.get(node.number)) for node in nodes],
+        "notes": list(kernel_notes(configured, nodes)),
     }
     session.show(answer, _format_status)
     return 0 if is_online else 1
@@ -366,6 +399,7 @@ def _format_status(answer: Mapping[str, Any]) -> str:
     lines.append(
         f"it resets itself after {limit_s} s without its disk (heartbeat dead threshold {threshold})"
     )
+    lines += answer["notes"]
     lines += [each["error"] for each in answer["disks"] if each["error"]]
     if not answer["disks"]:
         lines.append(

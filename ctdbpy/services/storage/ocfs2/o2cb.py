@@ -2,7 +2,8 @@
 """Brings a cluster of OCFS2's own stack online in the kernel, and takes it offline.
 
 The kernel learns the nodes from ocfs2-tools' program `o2cb`, which reads /etc/ocfs2/cluster.conf. Everything
-else is done here, in the order of the original init script.
+else is done here, in the order of the original init script. So is a node added to a cluster that is online:
+that program would also remove each node whose entry has changed, even one that has a file system mounted.
 
 Source: Documentation/filesystems/ocfs2.rst and fs/ocfs2/cluster/nodemanager.c of Linux 6.1; o2cb(8).
 """
@@ -15,6 +16,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
+from ctdbpy.config.services.o2cb import StackNode
 from ctdbpy.errors import HostError, ProgramNotStarted, ProgramTimeout
 from ctdbpy.programs import run_program
 
@@ -52,7 +54,7 @@ def start(cluster: str, attributes: Mapping[str, int], *, is_global: bool) -> No
         for name, value in _ordered_changes(directory, attributes):
             _write(directory / name, str(value), f"set '{name}' of cluster '{cluster}' to {value}")
         if is_global:
-            _run("begin the heartbeats", ["o2cb", "start-heartbeat", cluster])
+            start_heartbeats(cluster)
     except HostError:
         if not heartbeats(cluster):
             run_program(["o2cb", "unregister-cluster", cluster], timeout_s=_TIMEOUT_S)
@@ -60,6 +62,28 @@ def start(cluster: str, attributes: Mapping[str, int], *, is_global: bool) -> No
     if (monitor := shutil.which("o2hbmonitor")) is not None:
         # It writes a line to the system's log when heartbeats become slow. A second instance exits by itself.
         run_program([monitor], timeout_s=_TIMEOUT_S)
+
+
+def start_heartbeats(cluster: str) -> None:
+    """Start the global heartbeats that do not run yet. Raises HostError."""
+    _run("begin the heartbeats", ["o2cb", "start-heartbeat", cluster])
+
+
+def add_node(cluster: str, node: StackNode) -> None:
+    """Register another host in a cluster that is online. Raises HostError."""
+    directory = CONFIGFS / "cluster" / cluster / "node" / node.name
+    # The kernel takes the number only after the port and the address.
+    values = {"ipv4_port": node.port, "ipv4_address": node.address, "num": node.number}
+    try:
+        directory.mkdir()
+        try:
+            for name, value in values.items():
+                (directory / name).write_text(f"{value}\n", encoding="ascii")
+        except OSError:
+            directory.rmdir()
+            raise
+    except OSError as error:
+        raise HostError(f"cannot add node '{node.name}' to cluster '{cluster}': {error.strerror}") from None
 
 
 def stop(cluster: str, *, is_global: bool) -> None:
@@ -79,8 +103,18 @@ def stop(cluster: str, *, is_global: bool) -> None:
 
 def is_online(cluster: str) -> bool:
     """True if the kernel knows this host as a node of the cluster."""
-    nodes = (CONFIGFS / "cluster" / cluster / "node").glob("*/local")
-    return any(_read(each) == "1" for each in nodes)
+    flags = (CONFIGFS / "cluster" / cluster / "node").glob("*/local")
+    return any(_read(each) == "1" for each in flags)
+
+
+def nodes(cluster: str) -> list[StackNode]:
+    """The nodes that the kernel knows, by their numbers."""
+    found = []
+    for directory in (CONFIGFS / "cluster" / cluster / "node").glob("*/"):
+        number, address, port = (_read(directory / name) for name in ("num", "ipv4_address", "ipv4_port"))
+        if number.isdecimal() and port.isdecimal():
+            found.append(StackNode(int(number), directory.name, address, int(port)))
+    return sorted(found, key=lambda node: node.number)
 
 
 def online_clusters() -> list[str]:
