@@ -187,7 +187,16 @@ ARBITER_NOT_ENROLLED: Final = _code(
     _WARNING,
     "the arbiter {address} is not enrolled, so it does not vote",
     "The arbiter is new, or has lost its disk. It cannot tell which node has the last commits.",
-    "let both nodes serve while both reach the arbiter; they then enroll it by themselves",
+    "let both nodes serve while both reach the arbiter; they then enroll it by themselves; if one is off for "
+    "good, see 'ctdbctl cluster force-quorum --help'",
+)
+ARBITER_KEY_MISSING: Final = _code(
+    "arbiter_key_missing",
+    _WARNING,
+    "{error}, so this node cannot get the arbiter's vote",
+    "The node has no key for its arbiter. If the other node fails, this one stops, too.",
+    "copy the cluster's key to '{path}' with the mode 0400; the arbiter has it in /etc/ctdbpy-arbiter",
+    subject="path",
 )
 REMOTE_NODE_FAILING: Final = _code(
     "remote_node_failing",
@@ -254,6 +263,15 @@ CLUSTER_FILES_DIFFER: Final = _code(
     "cluster.yaml on {peers:nodes} differs from that on node {other}",
     "A node has missed a change of the configuration, or has rolled it back alone.",
     "see 'ctdbctl config check', and run 'ctdbctl config apply' on a node that has the right file",
+)
+START_FILE_DAMAGED: Final = _code(
+    "start_file_damaged",
+    _WARNING,
+    "{error}; the next start needs that file, and the daemon still has it in memory",
+    "A file is lost or damaged that the node reads only when it starts. After a restart or a power failure, "
+    "the node may not start, or may not serve without the other nodes.",
+    "run 'ctdbctl config restore-files' on that node before its daemon ends",
+    subject="path",
 )
 NODE_IN_MAINTENANCE: Final = _code(
     "node_in_maintenance",
@@ -989,6 +1007,14 @@ SHARED_DISK_SLOW: Final = _code(
     _WARNING,
     "{error}",
     "The disk for the disk heartbeat is slow, or has another problem.",
+)
+SHARED_DISK_REPLACED: Final = _code(
+    "shared_disk_replaced",
+    _WARNING,
+    "the disk heartbeat '{path}' was removed or replaced; this node still uses the old one",
+    "A node that starts does not find the disk that the others use, so it cannot be fenced through it.",
+    "put it back; or make a new one ('truncate -s 1M FILE'), and restart ctdbpyd on each node in turn",
+    subject="path",
 )
 SHARED_DISK_LOST: Final = _code(
     "shared_disk_lost",

@@ -11,6 +11,7 @@ import errno
 import logging
 import os
 import signal
+import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import partial
@@ -34,6 +35,7 @@ from ctdbpy.daemon.files.configuration import ConfigurationFiles
 from ctdbpy.daemon.files.history_file import HistoryFile
 from ctdbpy.daemon.files.key_file import KeyFile
 from ctdbpy.daemon.files.quorum_file import QuorumFile
+from ctdbpy.daemon.files.start_files import StartFiles
 from ctdbpy.daemon.guard import Guard
 from ctdbpy.daemon.host_probes import HostProbes
 from ctdbpy.daemon.loop.tasks import Spawn
@@ -44,7 +46,7 @@ from ctdbpy.net.links.node_links import NodeLinks
 from ctdbpy.store.databases import HealthDatabase
 from ctdbpy.store.disk_errors import free_bytes
 from ctdbpy.wire.cluster_keys import ClusterKey
-from ctdbpy.wire.extensions import ConfigurationAction
+from ctdbpy.wire.extensions import ConfigurationAction, ConfigurationReport
 from ctdbpy.wire.link_security import LinkSecurity
 
 log = logging.getLogger("ctdbpy.daemon")
@@ -76,6 +78,7 @@ class NodeHost:
     notifier: Notifier
     files: ConfigurationFiles
     keys: KeyFile
+    start_files: StartFiles
     write_log_level: Callable[[int], None]
     #: The version that keepalives carry: (major << 16) | minor.
     version: int
@@ -364,9 +367,25 @@ class NodeHost:
         if request.step is not None:
             await self._in_thread(partial(self.files.apply_confirm_step, request.request_id, request.step))
             return
-        report = await asyncio.to_thread(self.files.inspect, request)
+        if request.action is ConfigurationAction.RESTORE:
+            report = await self._restore_files()
+        else:
+            report = await asyncio.to_thread(self.files.inspect, request)
         is_stored = request.action is ConfigurationAction.STORE and not report.problems
         names = self.files.node_names() if is_stored else None
         self.step(
             inputs.ConfigurationInspected(request.request_id, report.pack(), names, digest=self.files.digest)
+        )
+
+    async def _restore_files(self) -> ConfigurationReport:
+        restored, problems = await self.start_files.restore()
+        try:
+            if await self.keys.restore():
+                restored.append(self.keys.path)
+        except OSError as error:
+            problems.append(f"cannot write '{self.keys.path}': {error.strerror}")
+        for path in restored:
+            self.log(LogLevel.NOTICE, f"restored '{path}' from memory")
+        return ConfigurationReport(
+            time.time_ns() // 1000, problems="\n".join(problems), notes="\n".join(map(str, restored))
         )

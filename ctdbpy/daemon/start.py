@@ -69,6 +69,7 @@ from ctdbpy.daemon.files.key_file import KeyFile
 from ctdbpy.daemon.files.known_addresses import KnownAddresses
 from ctdbpy.daemon.files.quorum_file import QuorumFile
 from ctdbpy.daemon.files.rollback_file import restore_at_start
+from ctdbpy.daemon.files.start_files import ArbiterKeyFile, SiteFile, StartFiles, optional_file
 from ctdbpy.daemon.guard import Guard
 from ctdbpy.daemon.host_probes import HostProbes
 from ctdbpy.daemon.loop.garbage import collect_periodically
@@ -473,6 +474,14 @@ class _Daemon:
         keys = KeyFile(
             self.base.cluster_key, lambda found: host.set_keys(found), step, links.is_secure, tasks.spawn
         )
+        files = ConfigurationFiles(
+            self.base,
+            configuration,
+            self.pnn,
+            events.set_options,
+            lambda setting: loop.call_soon_threadsafe(host.set_link_security, setting),
+            lambda: node.state.link_states,
+        )
         host = NodeHost(
             links=links,
             workers=workers,
@@ -491,15 +500,9 @@ class _Daemon:
             events=events,
             actions=ActionRunner(children, events.environ, paths.socket),
             notifier=notifier,
-            files=ConfigurationFiles(
-                self.base,
-                configuration,
-                self.pnn,
-                events.set_options,
-                lambda setting: loop.call_soon_threadsafe(host.set_link_security, setting),
-                lambda: node.state.link_states,
-            ),
+            files=files,
             keys=keys,
+            start_files=StartFiles([*self._site_files(files, node), quorum_file.file, history.file], step),
             write_log_level=self.logs.set_level,
             version=version,
             spawn=tasks.spawn,
@@ -527,6 +530,7 @@ class _Daemon:
         )
         tasks.spawn("answer through Corosync", dlm.confirm_self_fence(storage, lambda: host.is_quiesced))
         keys.notify_core()
+        tasks.spawn("check the files of the next start", host.start_files.watch())
         second_path = self._start_second_path(host, children)
         if notifier.watchdog_s is not None:
             _keep_alive(notifier, notifier.watchdog_s / 2)
@@ -554,6 +558,19 @@ class _Daemon:
         udp_socket.close()
         health.close()
         return done.pop().result()
+
+    def _site_files(self, files: ConfigurationFiles, node: Node) -> list[SiteFile]:
+        """The administrator's files that the next start needs. `KeyFile` looks after the cluster key."""
+
+        def has_arbiter() -> bool:
+            config = node.state.quorum_config
+            return bool(config.arbiter) and self.pnn in config.rule.voters
+
+        found = []
+        if self.configuration.cluster is not None:
+            found.append(SiteFile(self.base.cluster, files.read_usable))
+            found += map(optional_file, (formed_marker(self.base.cluster), self.base.own_node))
+        return [*found, ArbiterKeyFile(self.base.arbiter_key, has_arbiter)]
 
     def _start_second_path(self, host: NodeHost, children: Children) -> SecondPath | None:
         configuration = self.configuration

@@ -330,6 +330,8 @@ class ConfigurationAction(IntEnum):
     """Check whether the node could use a cluster file."""
     STORE = 2
     """Store the cluster file, if the node can use it."""
+    RESTORE = 3
+    """Write back from memory the damaged files that the next start needs. The report's notes name them."""
 
 
 @dataclass(frozen=True, slots=True)

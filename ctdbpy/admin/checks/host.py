@@ -312,6 +312,20 @@ def _check_secret_files(host: Host) -> Iterator[Finding]:
 
 
 @check(Host, Scope.CONFIG_IN_USE)
+def _check_arbiter_key(host: Host) -> Iterator[Finding]:
+    """A running daemon reports this itself, and may be able to restore the key."""
+    configuration, path = host.configuration, host.configuration.paths.arbiter_key
+    voters = [node.address for node in configuration.nodes if not (node.deleted or node.is_remote)]
+    if configuration.settings.arbiter and host.private_address in voters and not host.has_daemon:
+        try:
+            path.stat()
+        except FileNotFoundError:
+            yield finding(codes.ARBITER_KEY_MISSING(path=path, error=f"'{path}' is gone"))
+        except OSError:
+            return  # Only root may enter its directory.
+
+
+@check(Host, Scope.CONFIG_IN_USE)
 def _check_damaged_copies(host: Host) -> Iterator[Finding]:
     """Damaged databases that the daemon has put aside: they may hold records that no other copy has."""
     if copies := sorted(host.configuration.paths.persistent.glob("*.tdb.*.corrupted.*")):

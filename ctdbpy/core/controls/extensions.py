@@ -131,6 +131,8 @@ async def _configure(
         requester = components.flag_reasons.pop_attribution(request)
         components.state.log(LogLevel.NOTICE, f"a new cluster file is to be stored here: {requester}")
     is_trusted = _is_trusted(components, request)
+    if action is ConfigurationAction.RESTORE and not is_trusted:
+        return refuse("a node restores no files for a request over a plain link")
     result = await components.configuration.inspect(
         args, _public_addresses(components), is_trusted=is_trusted
     )

@@ -12,6 +12,7 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Final
 
+from ctdbpy.conditions import codes
 from ctdbpy.core import inputs
 from ctdbpy.core.fencing.disk_heartbeat import WRITE_INTERVAL_S, disk_timeout_s, path_state
 from ctdbpy.core.inputs import DiskPeerState, DiskState
@@ -60,6 +61,7 @@ class DiskHeartbeat:
         #: False until the first successful I/O. Other nodes must not rely on the disk before that.
         self._has_worked = False
         self._error = ""
+        self._is_path_lost = False
         self._reported: tuple[DiskState, str] | None = None
         self._check_timer: asyncio.TimerHandle | None = None
 
@@ -114,7 +116,8 @@ class DiskHeartbeat:
 
     def _handle_message(self, message: ipc.Message) -> None:
         match message:
-            case ipc.DiskIoResult(error):
+            case ipc.DiskIoResult(error, is_path_lost):
+                self._report_path(is_lost=is_path_lost)
                 self._error = error
                 if not error:
                     self._last_success_s = self._loop.time()
@@ -124,6 +127,12 @@ class DiskHeartbeat:
                 self._on_input(inputs.DiskPeerChanged(pnn, DiskPeerState(peer_state)))
             case _:
                 pass
+
+    def _report_path(self, *, is_lost: bool) -> None:
+        if is_lost is not self._is_path_lost:
+            self._is_path_lost = is_lost
+            problem = codes.SHARED_DISK_REPLACED(path=self._path) if is_lost else None
+            self._on_input(inputs.WarningChanged("path of the shared disk", problem))
 
     def _on_timer(self) -> None:
         self._check_timer = self._loop.call_later(CHECK_INTERVAL_S, self._on_timer)

@@ -135,6 +135,11 @@ class ConfigurationFiles:
         file = self.running.cluster
         return () if file is None else tuple((node.number, node.name) for node in file.nodes)
 
+    def read_usable(self) -> bytes | None:
+        """Return the content of the cluster file, None without one. Raises ConfigError if it is not valid."""
+        loaded = self._load_cluster_file()
+        return loaded.cluster.text.encode() if loaded is not None and loaded.cluster is not None else None
+
     def _load_cluster_file(self) -> Configuration | None:
         """Return the configuration in the cluster file, or None if there is no such file.
 

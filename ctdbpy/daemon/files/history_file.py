@@ -13,7 +13,8 @@ from pathlib import Path
 from typing import Final
 
 from ctdbpy.core import effects, inputs
-from ctdbpy.host.files.atomic import replace_file, sync
+from ctdbpy.daemon.files.start_files import DaemonFile
+from ctdbpy.host.files.atomic import sync
 from ctdbpy.store.kept_copies import dismiss, kept_copies
 
 log = logging.getLogger("ctdbpy.daemon")
@@ -56,16 +57,19 @@ class HistoryFile:
         self._synced = 0
         # Hidden, because scripts treat each file in this directory as a database.
         self.path = directory / f".history.{pnn}"
+        self.file = DaemonFile(self.path, _MODE)
 
     def read(self) -> str:
         """Return the text, "" if there is none. Logs why a file is ignored."""
         try:
-            return self.path.read_text(encoding="utf-8", errors="replace")
+            data = self.path.read_bytes()
         except FileNotFoundError:
             return ""
         except OSError as error:
             log.warning("cannot use '%s', the next recovery replaces it: %s", self.path, error.strerror)
             return ""
+        self.file.expect(data)
+        return data.decode(errors="replace")
 
     def write(self, effect: effects.StoreHistory) -> inputs.HistoryStored:
         """Sync new databases, and replace the file. A node that lacks a listed database counts as stale."""
@@ -73,8 +77,9 @@ class HistoryFile:
             for descriptor in self._databases[self._synced :]:
                 os.fsync(descriptor)
                 self._synced += 1
-            replace_file(self.path, f"{_HEADER}{effect.text}".encode(), _MODE)
+            self.file.write(f"{_HEADER}{effect.text}".encode())
         except OSError as error:
+            self.file.expect(None)  # The core reports the error, and writes again.
             return inputs.HistoryStored(effect.request_id, f"'{self.path}': {error.strerror}")
         marker, self._marker = self._marker, None
         if marker is not None:

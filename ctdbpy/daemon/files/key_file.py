@@ -30,6 +30,7 @@ log = logging.getLogger("ctdbpy.daemon")
 POLL_INTERVAL_S: Final = 30.0
 #: Wait after a change: a new file may not have its content, owner and mode yet.
 DEBOUNCE_S: Final = 0.2
+_RESTORE: Final = "'ctdbctl config restore-files' there writes them back"
 
 
 @dataclass(eq=False, repr=False)
@@ -85,6 +86,18 @@ class KeyFile:
         """Replace the file."""
         self.spawn(f"change cluster keys {effect.change_id}", self._change(effect))
 
+    async def restore(self) -> bool:
+        """Write the keys in use back if the file is not usable. Returns whether it did. Raises OSError."""
+        async with self._lock:
+            self._apply(*await asyncio.to_thread(self._read))
+            is_damaged = bool(self._keys and self._error)
+            if is_damaged:
+                await asyncio.to_thread(self._write, self._keys)
+                self._apply(self._keys, "")
+                self._watch()  # The directory may be new.
+        self.notify_core()
+        return is_damaged
+
     # -- reading ------------------------------------------------------------------------------------
 
     def _watch(self) -> None:
@@ -132,10 +145,11 @@ class KeyFile:
         try:
             keys = read_keys(self.path)
         except ConfigError as error:
-            return self._keys, str(error)
+            if not self._keys:
+                return (), str(error)
+            return self._keys, f"{error}; this node still has its keys in memory, and {_RESTORE}"
         if self._keys and not keys:
-            problem = f"'{self.path}' is gone, and its keys are used until ctdbpyd ends; copy it back"
-            return self._keys, problem
+            return self._keys, f"'{self.path}' is gone, and its keys are used until ctdbpyd ends; {_RESTORE}"
         return keys, ""
 
     def _apply(self, keys: tuple[ClusterKey, ...], error: str) -> None:

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from ctdbpy.core.quorum import QuorumConfig, parse_quorum_config
-from ctdbpy.host.files.atomic import replace_file
+from ctdbpy.daemon.files.start_files import DaemonFile
 
 log = logging.getLogger("ctdbpy.daemon")
 
@@ -24,12 +24,14 @@ class QuorumFile:
 
     def __init__(self, state: Path, pnn: int, address: str) -> None:
         self.path = state / f"quorum.{pnn}"
+        self.file = DaemonFile(self.path, _MODE)
         self._address = address
 
     def read(self) -> QuorumConfig | None:
         """Return the configuration, or None if there is no valid one. Logs why a file is ignored."""
         try:
-            address, config = _parse(self.path)
+            data = self.path.read_bytes()
+            address, config = _parse(data)
         except FileNotFoundError:
             return None
         except (OSError, UnicodeDecodeError) as error:
@@ -40,12 +42,14 @@ class QuorumFile:
         elif address != self._address:
             log.warning("ignoring '%s': it belongs to the node at %s, not to this one", self.path, address)
             return None
+        else:
+            self.file.expect(data)
         return config
 
     def write(self, text: str) -> str:
         """Replace the file. Returns why that failed, or "". Waits for the disk: call it in a thread."""
         try:
-            replace_file(self.path, f"{_HEADER}{self._address}\n{text}\n".encode(), _MODE)
+            self.file.write(f"{_HEADER}{self._address}\n{text}\n".encode())
         except OSError as error:
             return f"'{self.path}': {error.strerror}"
         return ""
@@ -56,12 +60,12 @@ def stored_members(state: Path) -> set[int]:
     members: set[int] = set()
     for path in state.glob("quorum.*"):
         with suppress(OSError, UnicodeDecodeError):
-            if path.suffix[1:].isdecimal() and (config := _parse(path)[1]):
+            if path.suffix[1:].isdecimal() and (config := _parse(path.read_bytes())[1]):
                 members.update(*(rule.members for rule in config.rules), [int(path.suffix[1:])])
     return members
 
 
-def _parse(path: Path) -> tuple[str, QuorumConfig | None]:
-    lines = [line for line in path.read_text().splitlines() if not line.startswith("#")]
+def _parse(data: bytes) -> tuple[str, QuorumConfig | None]:
+    lines = [line for line in data.decode().splitlines() if not line.startswith("#")]
     address, text = (*lines, "", "")[:2]
     return address, parse_quorum_config(text)

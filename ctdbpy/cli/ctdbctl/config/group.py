@@ -27,7 +27,9 @@ from ctdbpy.config.schema.settings import is_written_by_agent
 from ctdbpy.config.validation.secrets import has_secrets
 from ctdbpy.config.yaml.edits import HEADINGS, resolve_name, with_setting, without_setting
 from ctdbpy.config.yaml.writer import cluster_data, format_cluster
-from ctdbpy.errors import ConfigError
+from ctdbpy.errors import ClientError, ConfigError
+from ctdbpy.wire.controls import Control
+from ctdbpy.wire.extensions import ConfigurationAction, ConfigurationRequest
 
 _DIRECTORY = click.Path(exists=True, file_okay=False, path_type=Path)
 _FILE = click.Path(path_type=Path)
@@ -99,6 +101,23 @@ def check(session: Session, file: Path | None, local: bool) -> int:
         answer = {"findings": rows, **({"notes": notes} if notes or not local else {})}
         session.show(answer, lambda _answer: _format_findings(rows))
     return int(any(each["level"] == "error" for each in rows))
+
+
+@config.command("restore-files")
+@click.pass_obj
+def restore_files(session: Session) -> None:
+    """Write back the lost or damaged files that this node needs for its next start.
+
+    The running daemon has them in memory: cluster.yaml, the keys, the quorum, and the history of the
+    databases. No other node is needed. A damaged cluster.yaml is kept as cluster.yaml.damaged.
+    """
+    with session.connect() as connection:
+        report = connection.ask(Control.CONFIGURE, ConfigurationRequest(ConfigurationAction.RESTORE))
+    restored = report.notes.splitlines()
+    text = f"restored {', '.join(restored)}" if restored else "no file had to be restored"
+    if problems := "; ".join(report.problems.splitlines()):
+        raise ClientError(f"{text}, but {problems}" if restored else problems)
+    session.done(text, restored=restored)
 
 
 @config.command("import")

@@ -131,7 +131,7 @@ class DiskHeartbeatLoop:
             self._daemon.send(ipc.DiskIoResult(f"cannot use the shared disk: {error.strerror}"))
         else:
             if slot is not None:
-                self._daemon.send(ipc.DiskIoResult())
+                self._daemon.send(ipc.DiskIoResult(is_path_lost=self._disk.is_path_lost()))
 
     def _is_superseded(self) -> bool:
         """True while another daemon runs. One that fails to start leaves the block to this process again."""

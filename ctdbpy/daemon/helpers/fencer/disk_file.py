@@ -6,6 +6,7 @@ from __future__ import annotations
 import errno
 import mmap
 import os
+import stat
 from collections.abc import Sequence
 
 from ctdbpy.errors import HostError, ProtocolError
@@ -57,6 +58,16 @@ class DiskFile:
     def is_open(self) -> bool:
         """True after `open`, until an error."""
         return self._fd >= 0
+
+    def is_path_lost(self) -> bool:
+        """True if the open disk was removed or replaced, so that the next start would not find it."""
+        try:
+            opened, named = os.fstat(self._fd), os.stat(self._path)
+        except OSError as error:
+            return error.errno == errno.ENOENT
+        if stat.S_ISBLK(opened.st_mode):
+            return opened.st_rdev != named.st_rdev
+        return not os.path.samestat(opened, named)
 
     def close(self) -> None:
         """Close the disk. The path may refer to another device when it is reopened."""

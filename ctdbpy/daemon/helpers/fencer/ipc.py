@@ -117,9 +117,13 @@ class DiskShutdown:
 
 @dataclass(frozen=True, slots=True)
 class DiskIoResult:
-    """All blocks were read and this node's block is written; or `error` says why not."""
+    """All blocks were read and this node's block is written; or `error` says why not.
+
+    is_path_lost: The disk is open, but its path no longer leads to it.
+    """
 
     error: str = ""
+    is_path_lost: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -88,6 +88,20 @@ def test_a_node_that_ends_in_order_says_so(begin: Begin, disk: Path) -> None:
     assert found is not None and SlotFlag.GONE in found.flags
 
 
+@pytest.mark.release
+def test_a_disk_that_the_next_start_would_not_find_is_reported_and_still_used(
+    begin: Begin, disk: Path
+) -> None:
+    process = begin(0)
+    assert process.next(DiskIoResult) == DiskIoResult()
+    disk.unlink()
+    while not (result := process.next(DiskIoResult)).is_path_lost:
+        pass
+    assert result.error == ""
+    disk.write_bytes(bytes(AREA_BYTES))
+    assert process.next(DiskIoResult).is_path_lost
+
+
 _DAEMON = """
 import os, sys
 from ctdbpy.daemon.helpers.fencer.ipc import DiskHello, DiskIoResult, DiskNodeState
@@ -145,7 +159,7 @@ def test_a_dead_daemon_confirms_no_fence_while_another_one_runs(
     wait_until(lambda: block(disk, 0).sequence > asked, "node 1 has had four turns")
     assert not block(disk, 1).answers
 
-    # The successor fails before it has a process of its own. Without an answer, the node would lose its power.
+    # The successor fails before it has a process. Without an answer, the node would lose its power.
     successor.release()
     answer = leader.answer()
     assert (answer.request_id, answer.state) == (number, "off")
