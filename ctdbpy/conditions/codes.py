@@ -39,6 +39,11 @@ def _code(
     return code
 
 
+_START_OR_FORCE: Final = (
+    "check the private network of node {node}; if it works, start ctdbpyd on {absent:nodes}; for nodes that "
+    "are off for good, see 'ctdbctl cluster force-quorum --help'"
+)
+
 _section("The whole cluster")
 
 NO_SERVICE: Final = _code(
@@ -71,7 +76,7 @@ NODE_CUT_OFF: Final = _code(
     "node {node} does not serve, and cannot tell whether {absent:nodes} {count:does/do}: {because}",
     "The asked node is on the losing side of a partition. The nodes beyond its reach may serve, so ask one "
     "of them.",
-    "see 'ctdbctl why' and the log of the leader",
+    "see 'ctdbctl why' and the log of node {node}",
     cause=Cause.NO_SERVICE,
 )
 SITE_WITHOUT_SERVICE: Final = _code(
@@ -79,7 +84,7 @@ SITE_WITHOUT_SERVICE: Final = _code(
     _ERROR,
     "no node serves here: {because}",
     "The asked node is at a remote site that cannot serve. The main site may serve.",
-    "see 'ctdbctl why' and the log of the leader",
+    "see 'ctdbctl why' and the log of this node",
     cause=Cause.NO_SERVICE,
 )
 DAEMON_UNREACHABLE: Final = _code(
@@ -130,19 +135,21 @@ NO_LEADER: Final = _code(
     _WARNING,
     "no node leads{because:: }",
     "The nodes have not elected a leader, so no recovery can run.",
+    "see 'ctdbctl why' and the log of this node",
 )
 TOO_FEW_NODES: Final = _code(
     "too_few_nodes",
     _WARNING,
     "{up} of {total} nodes {up:is/are} up, and no node leads",
     "At most half of the nodes can be reached, and none of them leads.",
-    "check the private network of node {node}; if it works, start ctdbpyd on {absent:nodes}",
+    _START_OR_FORCE,
 )
 ALL_NODES_INACTIVE: Final = _code(
     "all_nodes_inactive",
     _ERROR,
     "all nodes that can be reached are stopped or banned",
     "No node that can be reached takes part in the cluster.",
+    "run 'ctdbctl node resume {node}'; if that node is banned, first repair what 'ctdbctl why' names",
 )
 NO_HEALTHY_NODE: Final = _code(
     "no_healthy_node",
@@ -172,7 +179,8 @@ ARBITER_UNREACHABLE: Final = _code(
     _WARNING,
     "the arbiter {address} does not answer: {error}",
     "The two nodes serve without their arbiter. If one of them fails now, the other one stops, too.",
-    "check 'systemctl status ctdbpy-arbiter' and 'ctdbpy-arbiter list' there, and that UDP reaches its port",
+    "check 'systemctl status ctdbpy-arbiter' and 'ctdbpy-arbiter list' there, and that UDP reaches its port; "
+    "if the list lacks this cluster, give a node's arbiter.key to 'ctdbpy-arbiter add'",
 )
 ARBITER_UNWRITABLE: Final = _code(
     "arbiter_unwritable",
@@ -509,14 +517,16 @@ NO_QUORUM: Final = _code(
     _WARNING,
     "{up} of {total} nodes {up:is/are} up, {needed} {needed:is/are} needed ({suspension})",
     "The node does not reach a majority of the nodes.",
-    "check the private network of node {node}; if it works, start ctdbpyd on {absent:nodes}",
+    _START_OR_FORCE,
 )
 NO_VOTE: Final = _code(
     "no_vote",
     _WARNING,
     "it does not reach {absent:nodes}, and the arbiter {why} ({suspension})",
     "One of two nodes serves alone only with the vote of the arbiter. The other node may have it.",
-    "check the private network; if it works, start ctdbpyd on {absent:nodes}, or the arbiter",
+    "check the private network; if it works, start ctdbpyd on {absent:nodes}, or the arbiter if that is "
+    "down; if that node is off for good, and the arbiter is lost or not enrolled, run "
+    "'ctdbctl cluster force-quorum --lost {absent}'",
 )
 SITE_CUT_OFF: Final = _code(
     "site_cut_off",
@@ -531,6 +541,7 @@ MAY_NOT_LEAD: Final = _code(
     _WARNING,
     "this node may not lead: {because} ({suspension})",
     "No node leads, and this one is not allowed to.",
+    "see 'ctdbctl why' and the log of this node",
 )
 NOT_ELIGIBLE: Final = _code(
     "not_eligible", _WARNING, "{why}", "The node's state or role does not allow it to lead."
@@ -747,7 +758,8 @@ DATABASE_FILE_LOST: Final = _code(
     "the database file '{path}' was deleted or replaced{error:; }",
     "Programs that start on this node cannot use the database. The daemon writes the file of a persistent "
     "database again, unless that is frozen.",
-    "find the program that has done it; if this warning stays, restart the daemon while another node serves",
+    "find the program that has done it; if this warning stays, restart the daemon while another node serves; "
+    "on the last node, first save a persistent database with 'ctdbctl db backup'",
     subject="path",
 )
 RECORD_LOCKED: Final = _code(
@@ -2181,7 +2193,7 @@ FENCE_SECRET_UNREADABLE: Final = _code(
     _WARNING,
     "{error}",
     "If this node leads, it cannot fence a lost one, and the cluster waits.",
-    "copy that file from another node",
+    "copy that file from another node, or write the password of the device into it",
     subject="path",
     risk=Risk.POSSIBLE,
 )
@@ -2337,7 +2349,7 @@ SHARE_PROGRAM_MISSING: Final = _code(
     _WARNING,
     "Samba's configuration names the program '{path}', which this host lacks",
     "Clients may be refused, or miss what that program prepares.",
-    "copy it from another node",
+    "install it, or copy it from another node",
     subject="path",
     risk=Risk.POSSIBLE,
 )

@@ -55,6 +55,51 @@ def test_one_node_serves_with_the_vote_and_a_stale_one_waits():
         assert cluster.tool("n1", "pfetch", "kept.tdb", "who").stdout == "alone\n"
 
 
+@pytest.mark.long
+def test_the_advice_of_a_lone_survivor_works_without_the_other_node():
+    with Lab(nodes=2, clients=0, servers=[arbiter.HOST]) as lab:
+        cluster = Cluster(lab, "ctdbpy", cluster_lock=False, tunables={"PauseTolerance": 2})
+        cluster.configure()
+        cluster.up()
+        scene = Scene(cluster)
+        scene.serves(*lab.nodes)
+
+        def run(command):
+            done = lab.ctdbctl("n1", *command.split(), timeout_s=LIMIT_S)
+            return done.returncode, done.stdout + done.stderr
+
+        def shows(text, command="status"):
+            wait_until(f"{command}: {text}", lambda: text in run(command)[1], timeout_s=LIMIT_S)
+
+        shows("arbiter:       ready")
+        assert run("node drain 1 --yes")[0] == 0
+        lab.power_off("n0")
+        shows("ctdbctl node resume 1")
+        status, text = run("node resume 1")
+        assert status == 0 and "ctdbctl db accept-stale" in text, text
+        assert run("db accept-stale --yes")[0] == 0
+        shows("voted for node 1")
+
+        lost = ["/etc/ctdbpy/secrets/arbiter.key", "/var/lib/ctdb/state/quorum.1"]
+        for path in lost:
+            lab.path("n1", path).unlink()
+        for path in lost:
+            shows(f"'{path}' is gone")
+            shows(f"'{path}' is gone", "config check")
+        assert run("config restore-files") == (0, f"restored {', '.join(lost)}\n")
+        lab.power_off("n1")
+        lab.power_on("n1")
+        cluster.start("n1")
+        scene.serves("n1")
+
+        lab.power_off(arbiter.HOST)
+        shutil.rmtree(lab.path(arbiter.HOST, arbiter.STATE))
+        lab.power_on(arbiter.HOST)
+        shows("ctdbctl cluster force-quorum --lost 0")
+        assert run("cluster force-quorum --lost 0 --yes")[0] == 0
+        scene.serves("n1")
+
+
 @pytest.mark.release(large=True)
 @pytest.mark.timeout(1800)
 def test_a_running_cluster_gets_an_arbiter_upgrades_it_and_returns_to_its_lock(tmp_path):

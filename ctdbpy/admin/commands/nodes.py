@@ -15,6 +15,7 @@ from ctdbpy.admin.commands.confirmation import predict, warned
 from ctdbpy.admin.commands.definition import Command, Role, command
 from ctdbpy.admin.commands.states import NodeState, node_states
 from ctdbpy.admin.commands.targets import SHORT_TIMEOUT_S, nodes_of, reasons_of, resolve_node
+from ctdbpy.admin.health.snapshot import find_outage
 from ctdbpy.admin.maintenance import drain as draining
 from ctdbpy.admin.maintenance import impact, records
 from ctdbpy.client.addresses import all_addresses
@@ -173,7 +174,13 @@ def _change_flag(
             cluster.wait_for_flags(target_pnn, flag, are_set=to)
             # Without an active node there is no leader that could answer.
             if active(cluster.nodes()):
-                cluster.take_over()
+                try:
+                    cluster.take_over()
+                except TimeUp:
+                    # The node is back, as was asked. What the cluster waits for is another matter.
+                    if to or (outage := find_outage(connection)) is None:
+                        raise
+                    return Done(f"node {target_pnn} {text}", target_pnn, warning=str(outage))
     if not to:
         try:
             records.end(connection, target_pnn)

@@ -9,8 +9,9 @@ from contextlib import closing, suppress
 from ipaddress import ip_address
 from typing import Final
 
+from ctdbpy.admin.checks.findings import Finding
 from ctdbpy.admin.health.older_releases import condition_of
-from ctdbpy.admin.health.verdict import TRANSIENT_S, Snapshot
+from ctdbpy.admin.health.verdict import TRANSIENT_S, Snapshot, evaluate
 from ctdbpy.client.addresses import addresses_of
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.maintenance import maintenance_of
@@ -60,6 +61,11 @@ def collect(
         if remaining_s <= 0 or not (snapshot.is_recovering or _is_takeover_pending(snapshot)):
             return snapshot
         connection.message_to(SRVID_RECONFIGURE, SRVID_IPREALLOCATED, timeout_s=remaining_s)
+
+
+def find_outage(connection: Connection) -> Finding | None:
+    """Why the cluster does not serve now, None if it does. Raises ClientError."""
+    return evaluate(_collect_once(connection, PEER_TIMEOUT_S)).outage
 
 
 def _collect_once(connection: Connection, peer_timeout_s: float) -> Snapshot:

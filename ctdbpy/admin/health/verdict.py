@@ -271,7 +271,7 @@ def _warnings(snapshot: Snapshot, *wanted: Code) -> list[Condition]:
 def _why_no_service(snapshot: Snapshot) -> Condition:
     """Why an outage lasts. A suspension only names what began it, so other reasons come first."""
     if not snapshot.active:
-        return codes.ALL_NODES_INACTIVE()
+        return codes.ALL_NODES_INACTIVE(node=_first_to_resume(snapshot))
     if snapshot.leader is None and (mtu := snapshot.reported(snapshot.pnn, TROUBLE, codes.WRONG_MTU)):
         return mtu[0]
     if waits := [each for code in _RECOVERY_WAITS for each in _warnings(snapshot, code)]:
@@ -291,6 +291,16 @@ def _why_no_service(snapshot: Snapshot) -> Condition:
     if failures := failures or [condition_of(each) for each in snapshot.events[-1:] if each.kind == "blame"]:
         return codes.RECOVERY_BLOCKED(because=failures[0])
     return codes.NO_LEADER() if snapshot.leader is None else codes.RECOVERY_OVERDUE(leader=snapshot.leader)
+
+
+def _first_to_resume(snapshot: Snapshot) -> int:
+    """The inactive node to bring back: one that is not banned, and if possible the asked one."""
+    reached = (node.pnn for node in snapshot.nodes if node.pnn not in snapshot.unreached)
+    return min(
+        reached,
+        key=lambda pnn: (bool(snapshot.flags(pnn) & NodeFlag.BANNED), pnn != snapshot.pnn),
+        default=snapshot.pnn,
+    )
 
 
 def _suspensions(snapshot: Snapshot, pnn: int) -> list[Condition]:
@@ -380,6 +390,12 @@ def _why_unserved(snapshot: Snapshot, address: str) -> Condition:
     )
     if not obstacles:
         return codes.ADDRESS_NOT_TAKEN()
+    # A node whose drain has not ended counts as in maintenance, so no other finding says how to use it.
+    causes += (
+        codes.NODE_DISABLED(node=pnn)
+        for pnn in ineligible
+        if snapshot.flags(pnn) == NodeFlag.PERMANENTLY_DISABLED
+    )
     return codes.NO_NODE_ELIGIBLE(obstacles="; ".join(obstacles), because=next(iter(causes), None))
 
 

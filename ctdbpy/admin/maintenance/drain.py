@@ -22,6 +22,8 @@ from ipaddress import IPv4Address, IPv6Address, ip_address
 from itertools import count
 from typing import Final
 
+from ctdbpy.admin.checks.findings import Finding
+from ctdbpy.admin.health import snapshot, verdict
 from ctdbpy.admin.maintenance import records, witness
 from ctdbpy.client.connection import Connection, TimeUp, answer_of
 from ctdbpy.client.nodes import Cluster, active
@@ -59,7 +61,7 @@ _serial = count(1)
 
 
 class NotHealthy(ClientError):
-    """A node is resumed, but has not passed a health check in time."""
+    """A node is resumed, but does not serve yet, or has not passed a health check in time."""
 
 
 class Step(Enum):
@@ -124,7 +126,8 @@ def resume(
 ) -> None:
     """Undo a drain, finished or not, or a ban: the node takes part again and serves addresses.
 
-    Raises ClientError. With `health_limit_s`, it waits that long for a health check, or raises NotHealthy.
+    Raises ClientError, and NotHealthy if the node is resumed but does not serve. With `health_limit_s`, it
+    waits that long for a health check.
     """
     Drain(connection, pnn, on_progress).undo(health_limit_s)
 
@@ -400,8 +403,24 @@ class Drain:
         out = NodeFlag.BANNED | NodeFlag.STOPPED | NodeFlag.PERMANENTLY_DISABLED
         self._wait_flags(out, NodeFlag(0))
         self._report(Step.STOPPING, f"node {self._pnn} takes part again")
-        self._reallocate()
+        self._wait_for_service()
         records.end(self._connection, self._pnn)
+
+    def _wait_for_service(self) -> None:
+        """Wait for a takeover run. Raises NotHealthy if there is none, at once if a human has to decide."""
+        try:
+            self._reallocate(self._check_no_decision_due)
+        except TimeUp as error:
+            raise self._not_serving(snapshot.find_outage(self._connection) or error) from None
+
+    def _check_no_decision_due(self) -> None:
+        if (outage := snapshot.find_outage(self._connection)) and outage.condition.involves(
+            *verdict.DATA_WAITS
+        ):
+            raise self._not_serving(outage)
+
+    def _not_serving(self, why: Finding | TimeUp) -> NotHealthy:
+        return NotHealthy(f"node {self._pnn} is resumed, but does not serve yet: {why}")
 
     def _wait_healthy(self, limit_s: float) -> None:
         self._report(Step.STOPPING, f"node {self._pnn} starts and checks its services")
@@ -478,8 +497,8 @@ class Drain:
         )
         return served
 
-    def _reallocate(self) -> None:
-        """Ask the leader for a takeover run, and wait for its end."""
+    def _reallocate(self, before_retry: Callable[[], None] = lambda: None) -> None:
+        """Ask the leader for a takeover run, and wait for its end. Raises TimeUp."""
         srvid = SRVID_TOOL_RANGE | (os.getpid() & 0xFFFFFF) << 32 | next(_serial) & 0xFFFFFFFF
         connection = self._connection
         connection.ask(Control.REGISTER_SRVID, srvid=srvid)
@@ -491,9 +510,10 @@ class Drain:
                 # The status in the answer does not matter: callers check the result.
                 if connection.message_to(srvid, timeout_s=min(left_s, _RETRY_S)) is not None:
                     return
-            raise ClientError(
-                f"cannot wait longer for a takeover run: none has ended within {STEP_TIMEOUT_S:g} s; node "
-                f"{self._pnn} stays as it is now. The leader's log says why"
+                before_retry()
+            raise TimeUp(
+                f"cannot wait longer for a takeover run: none has ended within {STEP_TIMEOUT_S:g} s; "
+                f"'ctdbctl status' shows why, and the state of node {self._pnn}"
             )
         finally:
             connection.ask(Control.DEREGISTER_SRVID, srvid=srvid)

@@ -8,7 +8,9 @@ from unittest.mock import Mock
 
 import pytest
 
+from ctdbpy.admin.checks.findings import finding
 from ctdbpy.admin.maintenance import drain, records
+from ctdbpy.conditions import codes
 from ctdbpy.errors import ClientError
 from ctdbpy.services.system.maintenance import replaces
 from ctdbpy.wire.constants import NodeFlag
@@ -67,7 +69,7 @@ def test_a_node_that_stops_itself_during_its_resume_is_resumed(monkeypatch):
             node.flags = NodeFlag(0)
         return SimpleNamespace(nodes={1: node})
 
-    def take_over(_self):
+    def take_over(*_arguments):
         if not ended_with:
             node.flags = NodeFlag.STOPPED  # Its `startup` event has found the record.
 
@@ -77,3 +79,20 @@ def test_a_node_that_stops_itself_during_its_resume_is_resumed(monkeypatch):
     monkeypatch.setattr(records, "end", lambda *_args: ended_with.append(node.flags))
     drain.resume(Mock(ask=ask), 1)
     assert ended_with == [NodeFlag.STOPPED, 0]
+
+
+@pytest.mark.parametrize(
+    ("why", "timeout_s", "advice"),
+    [
+        (codes.DATABASES_STALE(peers=[0]), 3600, "db accept-stale"),
+        (codes.NO_VOTE(absent=[0], why="is not enrolled"), 0.01, "force-quorum --lost 0"),
+    ],
+)
+def test_a_resumed_node_that_cannot_serve_alone_says_what_it_waits_for(monkeypatch, why, timeout_s, advice):
+    node = SimpleNamespace(pnn=1, flags=NodeFlag(0))
+    connection = Mock(pnn=1, **{"ask.return_value.nodes": {1: node}, "message_to.return_value": None})
+    monkeypatch.setattr(drain, "STEP_TIMEOUT_S", timeout_s)
+    monkeypatch.setattr(drain.Cluster, "nodes", lambda _self: [node])
+    monkeypatch.setattr(drain.snapshot, "find_outage", lambda _: finding(codes.NO_SERVICE(because=why)))
+    with pytest.raises(drain.NotHealthy, match=f"node 1 is resumed, but does not serve yet: .*{advice}"):
+        drain.resume(connection, 1)

@@ -1,0 +1,50 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The verdict of a node whose peers are lost names a way out that does not need them."""
+
+from __future__ import annotations
+
+import pytest
+
+from ctdbpy.admin.health.verdict import evaluate
+from ctdbpy.conditions import codes
+from ctdbpy.wire.constants import NodeFlag
+from ctdbpy.wire.maintenance import Maintenance
+from tests.unit.admin.health.snapshots import GONE, ONE, UP, sight
+
+DRAINED = {0: Maintenance("fan", "anna", 1)}
+
+
+@pytest.mark.parametrize(
+    ("flags", "pnn"),
+    [
+        ((NodeFlag.STOPPED, GONE, GONE), 0),
+        ((NodeFlag.BANNED, GONE, GONE), 0),
+        ((NodeFlag.BANNED, GONE, NodeFlag.STOPPED), 2),
+    ],
+)
+def test_the_last_node_is_to_be_resumed(flags, pnn):
+    outage = evaluate(sight(*flags, leader=None, is_recovering=True, maintenance=DRAINED)).outage
+    assert f"'ctdbctl node resume {pnn}'" in outage.repair
+
+
+def test_a_node_in_the_middle_of_its_drain_is_to_be_enabled():
+    found = sight(
+        *(NodeFlag.PERMANENTLY_DISABLED, GONE, GONE),
+        leader=0,
+        maintenance=DRAINED,
+        addresses={ONE: None},
+        interfaces={ONE: {0: (UP,)}},
+    )
+    assert "'ctdbctl node enable 0'" in evaluate(found).findings[0].repair
+
+
+@pytest.mark.parametrize(
+    "code", [codes.NO_VOTE, codes.NO_QUORUM, codes.TOO_FEW_NODES, codes.ARBITER_NOT_ENROLLED]
+)
+def test_a_quorum_that_cannot_return_is_to_be_forced(code):
+    assert "ctdbctl cluster force-quorum" in code(node=1, absent=[0]).repair
+
+
+@pytest.mark.parametrize("why", [codes.NO_LEADER(), codes.MAY_NOT_LEAD(), codes.ALL_NODES_INACTIVE(node=1)])
+def test_no_repair_needs_a_leader_while_there_is_none(why):
+    assert "leader" not in codes.NO_SERVICE(because=why).repair
