@@ -670,3 +670,21 @@ def test_an_unreadable_file_is_named(make: Cluster, config: Config) -> None:
 
 def test_paths_of_tests_are_separate_from_the_hosts() -> None:
     assert Paths.from_environment(dict(os.environ)).cluster == Path("/etc/ctdbpy/cluster.yaml")
+
+
+def test_a_running_daemon_restores_the_files_of_its_next_start(make: Cluster, config: Config) -> None:
+    (daemon,) = make()
+    cluster_file, key = daemon.base / "cluster.yaml", daemon.base / "cluster.key"
+    key.write_text(f"00000010 {'10' * 32}\n")
+    key.chmod(0o400)
+    text = start_all([daemon])
+    assert config(daemon, "restore-files").stdout == "no file had to be restored\n"
+
+    key.unlink()
+    cluster_file.write_text("nodes: [\n")
+    wait_until(lambda: config(daemon, "check").stdout.count("config restore-files") == 2, "both are reported")
+    restored = json.loads(config(daemon, "restore-files", as_json=True).stdout)["restored"]
+    assert restored == [str(cluster_file), str(key)]
+    assert cluster_file.read_text() == text and "10" * 32 in key.read_text()
+    assert (daemon.base / "cluster.yaml.damaged").read_text() == "nodes: [\n"
+    assert "restore-files" not in config(daemon, "check").stdout
