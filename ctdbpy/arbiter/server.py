@@ -4,31 +4,34 @@
 from __future__ import annotations
 
 import logging
-import math
 import secrets
 import socket
 import threading
 import time
+from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
-from typing import Final, NoReturn
+from typing import Any, Final, NoReturn
 
 import ctdbpy
 from ctdbpy.arbiter.clusters import ClusterFiles
+from ctdbpy.arbiter.disk_watch import DiskWatch
 from ctdbpy.core.arbitration.voter import Voter, VoterRecord
 from ctdbpy.core.quorum import format_nodes
 from ctdbpy.errors import ConfigError, HostError, ProtocolError
-from ctdbpy.wire.arbiter import DATAGRAM_BYTES_MAX, Kind, ReplyFlag, VoteRequest, seal, unseal
+from ctdbpy.wire.arbiter import DATAGRAM_BYTES_MAX, Kind, VoteReply, VoteRequest, seal, unseal
 
 log = logging.getLogger("ctdbpy.arbiter")
 
 #: A problem is logged at most this often, because any host may cause one with each datagram.
 LOG_INTERVAL_S: Final = 10.0
-#: Only a failover needs the disk. So a write is rehearsed at this interval, and sooner after a failure.
-REHEARSAL_INTERVAL_S, REHEARSAL_RETRY_S = 45.0, 2.0
 #: From <linux/in.h>; Python has it since 3.12.
 _IP_PKTINFO: Final = 8
 _ANCILLARY_BYTES: Final = 128
+_RELEASE: Final = ctdbpy.__version__.encode()
+
+_Ancillary = list[tuple[int, int, bytes]]
+_Sender = tuple[Any, ...]
 
 
 def listen(address: str, port: int) -> socket.socket:
@@ -57,48 +60,47 @@ class ArbiterServer:
         self._started_s = time.monotonic()
         self._voters: dict[str, Voter] = {}
         self._quiet_until_s = 0.0
-        self._rehearsal_s = 0.0
-        self._writable_until_s = math.inf
+        self._disk = DiskWatch(files)
+        #: Held while a voter decides. Writes end in other threads.
+        self._deciding = threading.Lock()
 
     def serve(self, udp: socket.socket) -> NoReturn:
         """Answer requests until the process is ended."""
         while True:
             datagram, destination, _flags, sender = udp.recvmsg(DATAGRAM_BYTES_MAX, _ANCILLARY_BYTES)
-            if time.monotonic() >= self._rehearsal_s:
-                self._rehearsal_s = math.inf
-                threading.Thread(target=self.rehearse, daemon=True).start()
+            self._disk.rehearse_if_due()
             try:
-                if reply := self.answer(datagram):
-                    udp.sendmsg([reply], [_any_interface(*each) for each in destination], 0, sender)
+                self.answer(datagram, partial(self._send, udp, destination, sender))
             except (ProtocolError, ConfigError, OSError) as reason:
-                if (now_s := time.monotonic()) >= self._quiet_until_s:
-                    self._quiet_until_s = now_s + LOG_INTERVAL_S
-                    log.warning("cannot answer %s: %s", sender[0].removeprefix("::ffff:"), reason)
+                self._complain(sender, reason)
 
-    def answer(self, datagram: bytes) -> bytes:
-        """The reply to a datagram; empty if it gets none. Raises ProtocolError, ConfigError and OSError."""
+    def answer(self, datagram: bytes, send: Callable[[bytes], None]) -> None:
+        """Send the reply to a datagram, now or after a write. Raises ProtocolError, ConfigError, OSError."""
         key, body = unseal(datagram, Kind.REQUEST, self._files.read_key)
-        voter, now_s = self._voter(key.id), time.monotonic()
-        before = voter.holder(now_s)
-        reply = voter.answer(VoteRequest.unpack(body), now_s)
-        if (holder := voter.holder(now_s)) != before:
-            log.info("cluster %s: %s has the vote", key.id, "no node" if holder is None else f"node {holder}")
-        if reply is None:
-            return b""
-        flags = reply.flags | ReplyFlag.UNWRITABLE * (now_s > self._writable_until_s)
-        return seal(key, Kind.REPLY, replace(reply, flags=flags, release=ctdbpy.__version__.encode()).pack())
+        request, voter = VoteRequest.unpack(body), self._voter(key.id)
 
-    def rehearse(self) -> None:
-        """Try a write as a failover would need it. One that hangs counts as a failure after a while."""
-        self._writable_until_s = min(self._writable_until_s, time.monotonic() + REHEARSAL_INTERVAL_S)
+        def send_sealed(reply: VoteReply) -> None:
+            flags = reply.flags | self._disk.flags(request.lease_ms / 1000)
+            send(seal(key, Kind.REPLY, replace(reply, flags=flags, release=_RELEASE).pack()))
+
+        with self._deciding:
+            now_s = time.monotonic()
+            before = voter.holder(now_s)
+            voter.answer(request, now_s, send_sealed)
+            holder = voter.holder(now_s)
+        if holder != before:
+            log.info("cluster %s: %s has the vote", key.id, "no node" if holder is None else f"node {holder}")
+
+    def _send(self, udp: socket.socket, destination: _Ancillary, sender: _Sender, datagram: bytes) -> None:
         try:
-            self._files.try_write()
-        except OSError as error:
-            if self._writable_until_s:
-                log.error("cannot write to '%s': %s; no failover works", self._files.state, error.strerror)
-            self._writable_until_s, self._rehearsal_s = 0.0, time.monotonic() + REHEARSAL_RETRY_S
-        else:
-            self._writable_until_s, self._rehearsal_s = math.inf, time.monotonic() + REHEARSAL_INTERVAL_S
+            udp.sendmsg([datagram], [_any_interface(*each) for each in destination], 0, sender)
+        except OSError as reason:
+            self._complain(sender, reason)
+
+    def _complain(self, sender: _Sender, reason: Exception) -> None:
+        if (now_s := time.monotonic()) >= self._quiet_until_s:
+            self._quiet_until_s = now_s + LOG_INTERVAL_S
+            log.warning("cannot answer %s: %s", sender[0].removeprefix("::ffff:"), reason)
 
     def _voter(self, key_id: str) -> Voter:
         if key_id not in self._voters:
@@ -114,8 +116,14 @@ class ArbiterServer:
         return self._voters[key_id]
 
     def _store(self, key_id: str, record: VoterRecord) -> None:
-        self._files.write_record(key_id, record)
-        log.info("cluster %s: %s", key_id, describe(record))
+        def write() -> None:
+            is_good = self._disk.write(partial(self._files.write_record, key_id, record))
+            if is_good:
+                log.info("cluster %s: %s", key_id, describe(record))
+            with self._deciding:
+                self._voters[key_id].on_stored(is_good=is_good)
+
+        threading.Thread(target=write, daemon=True).start()
 
 
 def describe(record: VoterRecord | None) -> str:

@@ -190,6 +190,13 @@ ARBITER_UNWRITABLE: Final = _code(
     "too.",
     "see 'journalctl -u ctdbpy-arbiter' there; its disk may be full or read-only",
 )
+ARBITER_SLOW: Final = _code(
+    "arbiter_slow",
+    _WARNING,
+    "the disk of the arbiter {address} is slow: a write takes longer than a vote lasts",
+    "A failover waits until the arbiter has stored that one node serves alone.",
+    "see 'journalctl -u ctdbpy-arbiter' there; put its state directory on a disk with less load",
+)
 ARBITER_NOT_ENROLLED: Final = _code(
     "arbiter_not_enrolled",
     _WARNING,
@@ -602,6 +609,23 @@ LOCK_UNMOUNTED: Final = _code(
     "mount the cluster file system on that node",
     subject="lock",
 )
+LOCK_UNWRITABLE: Final = _code(
+    "lock_unwritable",
+    _WARNING,
+    "cannot write the generation into cluster lock {lock!r}: {error}",
+    "A node that was left out cannot learn that from the lock. It would take over with stale databases.",
+    "make the lock file writable and free space on its file system, then run 'ctdbctl cluster recover'",
+    subject="lock",
+)
+LOCK_REPLACED: Final = _code(
+    "lock_replaced",
+    _WARNING,
+    "cluster lock {lock!r} had no generation: this node serves, and may lack the last commits",
+    "The lock file was replaced or never written, so the node cannot tell whether an absent node went on "
+    "without it. If so, that node's databases are kept as files when it returns.",
+    "bring the absent nodes back soon, and change no users or shares until then",
+    subject="lock",
+)
 LOCK_NOT_NEEDED: Final = _code(
     "lock_not_needed",
     _WARNING,
@@ -987,6 +1011,14 @@ WAITING_FOR_FENCE: Final = _code(
     "repair the fence device if it fails; or make sure that node {peer} is off, then run 'ctdbctl node "
     "confirm-off {peer}'",
     subject="peer",
+)
+PENDING_FENCES_UNWRITABLE: Final = _code(
+    "pending_fences_unwritable",
+    _WARNING,
+    "cannot store which nodes have to be fenced: {error}",
+    "Fencing works, but a restart of this daemon could skip a fence. The node keeps trying.",
+    "check that the state directory is writable and has free space; do not restart ctdbpyd before a lost "
+    "node is off",
 )
 FENCE_IMPOSSIBLE: Final = _code(
     "fence_impossible",

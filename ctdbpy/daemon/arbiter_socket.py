@@ -21,6 +21,8 @@ from ctdbpy.wire.cluster_keys import ClusterKey
 #: The key is read this often, because `ctdbctl arbiter add` may have replaced it. Without replies the socket
 #: is made again as often: a connected socket keeps its source address when routes change.
 REOPEN_S: Final = 2.0
+#: So many earlier sockets stay open, for late replies.
+RETIRED_MAX: Final = 8
 
 
 @dataclass(eq=False, repr=False)
@@ -36,14 +38,15 @@ class ArbiterSocket:
         self._key: ClusterKey | None = None
         self._is_reading = False
         self._udp: socket.socket | None = None
+        self._retired: list[socket.socket] = []
         self._address = ""
         self._reopen_s = self._reread_s = 0.0
 
     def ask(self, effect: effects.AskArbiter) -> None:
         """Send a request. One that cannot be sent is lost, as any datagram may be."""
         if effect.address != self._address or self._loop.time() >= self._reopen_s:
+            self._retire(RETIRED_MAX if effect.address == self._address else 0)
             self._address, self._reopen_s = effect.address, self._loop.time() + REOPEN_S
-            self.close()
         if not self._is_reading and self._loop.time() >= self._reread_s:
             self._is_reading, self._reread_s = True, self._loop.time() + REOPEN_S
             self.spawn("read the arbiter's key", self._read_key(effect))
@@ -54,10 +57,17 @@ class ArbiterSocket:
                 self.step(inputs.ArbiterAnswered(None, error.strerror or str(error)))
 
     def close(self) -> None:
+        self._retire(0)
+
+    def _retire(self, kept: int) -> None:
+        """Send no more from the current socket, and close all but the last `kept` ones."""
         if self._udp is not None:
-            self._loop.remove_reader(self._udp)
-            self._udp.close()
+            self._retired.append(self._udp)
             self._udp = None
+        while len(self._retired) > kept:
+            udp = self._retired.pop(0)
+            self._loop.remove_reader(udp)
+            udp.close()
 
     async def _read_key(self, waiting: effects.AskArbiter) -> None:
         before = self._key

@@ -31,6 +31,8 @@ _MAGIC: Final = b"CTAR"
 _VERSION: Final = 1
 _PURPOSE: Final = "ctdbpy arbiter 1"
 _SIGNATURE_BYTES: Final = 32
+#: Every request and reply has at least these. Fields that were appended later read as 0 if they are missing.
+_BODY_BYTES_MIN: Final = 56
 
 
 class ArbiterStatus(Enum):
@@ -83,6 +85,10 @@ class ReplyFlag(IntFlag):
     STARTING = 32
     #: Its last write has failed.
     UNWRITABLE = 64
+    #: The vote is renewed, but the record that this node is alone is not on disk yet.
+    RECORDING = 128
+    #: Its last write has taken longer than a vote lasts.
+    SLOW = 256
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,9 +99,10 @@ class VoteRequest(Numbers):
     ticket: from the last reply. It proves that the request is no replay.
     paired_term: the arbiter's term in which this node has last served together with the other one.
     agreement: the version of the node's quorum configuration. lease_ms: how long a vote lasts.
+    generation: with ALONE, that of the recovery. It is 0 if the node does not send it.
     """
 
-    LAYOUT: ClassVar[struct.Struct] = struct.Struct("<QQQQQIIII")
+    LAYOUT: ClassVar[struct.Struct] = struct.Struct("<QQQQQIIIII")
 
     session: int
     sequence: int
@@ -106,6 +113,7 @@ class VoteRequest(Numbers):
     peer: int
     lease_ms: int
     flags: int
+    generation: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -141,14 +149,18 @@ def unseal(
     """The key that has signed a datagram, and its request or reply. Raises ProtocolError."""
     data, signature = datagram[:-_SIGNATURE_BYTES], datagram[-_SIGNATURE_BYTES:]
     size = VoteRequest.SIZE if kind is Kind.REQUEST else VoteReply.SIZE
-    if len(data) < _HEADER.size + size or _HEADER.unpack_from(data)[:3] != (_MAGIC, _VERSION, kind):
+    if len(data) < _HEADER.size + _BODY_BYTES_MIN or _HEADER.unpack_from(data)[:3] != (
+        _MAGIC,
+        _VERSION,
+        kind,
+    ):
         raise ProtocolError(f"it is no {kind.name.lower()} of the arbiter's protocol")
     key = find_key(_HEADER.unpack_from(data)[3].decode(errors="replace"))
     if key is None:
         raise ProtocolError("its key is unknown")
     if not hmac.compare_digest(signature, hmac.digest(key.derive(_PURPOSE), data, "sha256")):
         raise ProtocolError(f"its signature does not match key {key.id}")
-    return key, data[_HEADER.size : _HEADER.size + size]
+    return key, data[_HEADER.size : _HEADER.size + size].ljust(size, b"\0")
 
 
 def split_endpoint(text: str) -> tuple[str, int]:

@@ -38,6 +38,7 @@ HEAD_START_S: Final = 1.0
 UNREACHABLE_S: Final = 5.0
 
 _OUT_OF_SERVICE: Final = NodeFlag.UNHEALTHY | NodeFlag.PERMANENTLY_DISABLED
+_RECORD_FLAGS: Final = ReplyFlag.GRANTED | ReplyFlag.RECORDING
 
 
 @dataclass(frozen=True, slots=True)
@@ -121,6 +122,7 @@ class ArbiterClient:
             return
         self._requests = {number: each for number, each in self._requests.items() if number > reply.sequence}
         state.arbiter.is_unwritable = bool(reply.flags & ReplyFlag.UNWRITABLE)
+        state.arbiter.is_slow = bool(reply.flags & ReplyFlag.SLOW)
         if reply.flags & ReplyFlag.ACCEPTED:
             self._apply(reply, request)
         elif reply.ticket != self._ticket:
@@ -162,8 +164,8 @@ class ArbiterClient:
         target = (config.arbiter, min(others)) if config.arbiter and len(others) == 1 else None
         if target != self._target:
             self._drop_vote("the quorum has changed")
-            self._warn(None)
             self._target, state.arbiter = target, ArbiterFacts()
+            self._warn(None)
             self._session, self._replied_s, self._send_s = state.wall_us, state.now_s, state.now_s
             self._term = self._paired_term = 0
 
@@ -186,10 +188,8 @@ class ArbiterClient:
             if state.now_s < each.vote_until_s + UNREACHABLE_S
         }
         # As between nodes, the holder counts from its request, and one interval less than the grantor.
-        self._requests[self._sequence] = _Request(
-            state.now_s + (lease_ms - interval_ms) / 1000,
-            state.generation if flags & RequestFlag.ALONE else None,
-        )
+        alone_in = state.generation if flags & RequestFlag.ALONE else None
+        self._requests[self._sequence] = _Request(state.now_s + (lease_ms - interval_ms) / 1000, alone_in)
         is_waiting = flags & RequestFlag.ALONE or (
             flags and not flags & (RequestFlag.HOLDS | RequestFlag.YIELDS)
         )
@@ -205,6 +205,7 @@ class ArbiterClient:
             self._target[1],
             lease_ms,
             flags,
+            alone_in or 0,
         )
         state.emit(AskArbiter(self._address, request))
 
@@ -223,6 +224,9 @@ class ArbiterClient:
             self._term = reply.term
         if reply.flags & ReplyFlag.GRANTED and state.now_s < request.vote_until_s:
             self._take_vote(request)
+        if request.alone_in is not None and reply.flags & _RECORD_FLAGS == ReplyFlag.GRANTED:
+            # The record stays true, however late the reply is.
+            self._alone_in = request.alone_in
         if reply.flags & ReplyFlag.PEER_MEMBER or (facts.is_enrolled and not facts.is_member):
             # If this node is alone, the arbiter has returned with an older disk.
             self._alone_in = INVALID_GENERATION
@@ -236,8 +240,6 @@ class ArbiterClient:
             state.log(LogLevel.NOTICE, "this node has the arbiter's vote")
             state.record_event("quorum", state.pnn, "has the arbiter's vote")
         facts.vote_until_s = max(facts.vote_until_s, request.vote_until_s)
-        if request.alone_in is not None:
-            self._alone_in = request.alone_in
 
     def _drop_vote(self, why: str) -> None:
         self._requests.clear()
@@ -254,6 +256,8 @@ class ArbiterClient:
     def _warn(self, condition: Condition | None) -> None:
         if self._state.arbiter.is_unwritable and self._target:
             condition = codes.ARBITER_UNWRITABLE(address=self._address)
+        elif self._state.arbiter.is_slow and self._target and condition is None:
+            condition = codes.ARBITER_SLOW(address=self._address)
         self._state.set_warning("arbiter", condition)
 
     # -- facts ------------------------------------------------------------------------------------

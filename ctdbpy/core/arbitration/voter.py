@@ -10,8 +10,10 @@ Source: docs/decisions/034.
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import Final, Self
 
 from ctdbpy.core.quorum import QuorumRule, format_ranges
@@ -21,6 +23,8 @@ from ctdbpy.wire.arbiter import ReplyFlag, RequestFlag, VoteReply, VoteRequest
 WAITING_S: Final = 2.0
 #: The longest vote that is granted, as for the leases between nodes.
 LEASE_MS_MAX: Final = 600_000
+#: While a write hangs, older replies are dropped.
+HELD_REPLIES_MAX: Final = 16
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,13 +79,15 @@ class _Contact:
     ticket: int = 0
     sequence: int = 0
     waiting_until_s: float = float("-inf")
+    #: The generation in which it has last said that it is alone, and the term that this began.
+    alone_in: tuple[int, int] | None = None
 
 
 class Voter:
     """Answers the requests of one cluster, from one start of the arbiter to its end.
 
-    record: what is on disk. store: writes a record and syncs it; if it raises an exception, nothing is
-    decided. new_number: returns 64 random bits.
+    record: what is on disk. store: begins to write a record; `on_stored` has to follow, after the sync. Votes
+    are renewed meanwhile. new_number: returns 64 random bits.
     """
 
     def __init__(
@@ -91,7 +97,13 @@ class Voter:
         store: Callable[[VoterRecord], None],
         new_number: Callable[[], int],
     ) -> None:
+        #: What is decided, what is on disk, and what is being written.
         self.record = record
+        self._stored = record
+        self._writing: VoterRecord | None = None
+        #: The replies that wait for the write in progress, and for the one after it.
+        self._sends_after_write: list[Callable[[], None]] = []
+        self._held: deque[Callable[[], None]] = deque(maxlen=HELD_REPLIES_MAX)
         self._store = store
         self._new_number = new_number
         self._contacts: dict[int, _Contact] = {}
@@ -106,8 +118,11 @@ class Voter:
         """The node that has the vote, as far as is known."""
         return self._holder if now_s < self._until_s else None
 
-    def answer(self, request: VoteRequest, now_s: float) -> VoteReply | None:
-        """Decide on a request. None: it is late or a replay, and gets no reply."""
+    def answer(self, request: VoteRequest, now_s: float, send: Callable[[VoteReply], None]) -> None:
+        """Decide on a request, and send the reply: at once, or when the record that it needs is on disk.
+
+        A request that is late or a replay gets no reply.
+        """
         if request.pnn not in self._contacts:
             self._contacts[request.pnn] = _Contact(self._new_number())
         contact = self._contacts[request.pnn]
@@ -116,29 +131,53 @@ class Voter:
             self._contacts[request.pnn] = contact
         elif (request.session, request.ticket) != (contact.session, contact.ticket):
             is_starting = self.record is not None and self._is_starting(self.record, now_s)
-            return VoteReply(
-                request.session, request.sequence, contact.offer, 0, ReplyFlag.STARTING * is_starting
-            )
+            flags = ReplyFlag.STARTING * is_starting
+            send(VoteReply(request.session, request.sequence, contact.offer, 0, flags))
+            return
         if request.sequence <= contact.sequence:
-            return None
+            return
         contact.sequence = request.sequence
-        record = self._record_for(request)
+        before, record = self.record, self._record_for(request)
         if record is None:
-            return VoteReply(request.session, request.sequence, contact.ticket, 0, ReplyFlag.ACCEPTED)
+            send(VoteReply(request.session, request.sequence, contact.ticket, 0, ReplyFlag.ACCEPTED))
+            return
         is_granted = record.is_enrolled and self._may_have_vote(record, request, now_s)
-        record = self._next_record(record, request, is_granted=is_granted)
-        if record != self.record:
-            self._store(record)
-            self.record = record
+        is_alone = is_granted and bool(request.flags & RequestFlag.ALONE)
+        record = self.record = self._next_record(record, request, is_alone=is_alone)
         self._lend(request, now_s, is_granted=is_granted)
+        stored = self._stored
+        needs_write = record != before or (is_granted and not _allows_vote(stored, record))
         flags = (
             ReplyFlag.ACCEPTED
             | ReplyFlag.GRANTED * is_granted
-            | ReplyFlag.ENROLLED * record.is_enrolled
+            | ReplyFlag.RECORDING * (is_alone and not needs_write and not _has_term(stored, record))
+            | ReplyFlag.ENROLLED * (record.is_enrolled and (needs_write or _allows_vote(stored, record)))
             | ReplyFlag.MEMBER * (request.pnn in record.members)
             | ReplyFlag.PEER_MEMBER * (request.peer in record.members)
         )
-        return VoteReply(request.session, request.sequence, contact.ticket, record.term, flags)
+        reply = VoteReply(request.session, request.sequence, contact.ticket, record.term, flags)
+        if needs_write:
+            self._held.append(partial(send, reply))
+        else:
+            send(reply)
+        self._write()
+
+    def on_stored(self, *, is_good: bool) -> None:
+        """The write that `store` began has ended. After a failure, the next request repeats it."""
+        record, sends = self._writing, self._sends_after_write
+        self._writing, self._sends_after_write = None, []
+        if is_good:
+            self._stored = record
+            for send in sends:
+                send()
+            self._write()
+
+    def _write(self) -> None:
+        """One write at a time. All changes that are decided meanwhile share the next one."""
+        if self._writing is None and self.record is not None and (self._held or self.record != self._stored):
+            self._writing, self._sends_after_write = self.record, list(self._held)
+            self._held.clear()
+            self._store(self.record)
 
     def _record_for(self, request: VoteRequest) -> VoterRecord | None:
         """The record that applies. Other voters begin anew, unless their configuration is the older one."""
@@ -164,9 +203,14 @@ class Voter:
         is_known = self._holder is not None or self._without_vote >= record.voters
         return not is_known and now_s < self._started_s + record.lease_ms / 1000
 
-    def _next_record(self, record: VoterRecord, request: VoteRequest, *, is_granted: bool) -> VoterRecord:
-        if is_granted and request.flags & RequestFlag.ALONE:
-            record = replace(record, term=self._new_number(), members=frozenset({request.pnn}))
+    def _next_record(self, record: VoterRecord, request: VoteRequest, *, is_alone: bool) -> VoterRecord:
+        contact, alone = self._contacts[request.pnn], frozenset({request.pnn})
+        if is_alone:
+            # In a later recovery the term has to change: the other node may have served in this one.
+            is_repeat = request.generation and contact.alone_in == (request.generation, record.term)
+            if not (is_repeat and record.members == alone):
+                record = replace(record, term=self._new_number(), members=alone)
+            contact.alone_in = (request.generation, record.term)
         elif request.paired_term == record.term:
             record = replace(record, members=record.members | {request.pnn})
         return replace(
@@ -185,3 +229,16 @@ class Voter:
             self._without_vote.add(request.pnn)
             if self._holder == request.pnn:
                 self._until_s = now_s
+
+
+def _allows_vote(stored: VoterRecord | None, record: VoterRecord) -> bool:
+    """True if an arbiter that restarts from `stored` would wait for the end of a vote by `record`."""
+    return (
+        stored is not None
+        and stored.is_enrolled
+        and (stored.voters, stored.lease_ms) == (record.voters, record.lease_ms)
+    )
+
+
+def _has_term(stored: VoterRecord | None, record: VoterRecord) -> bool:
+    return stored is not None and stored.term == record.term

@@ -142,6 +142,7 @@ class ArbiterFacts:
     reachable_since_s: float | None = None
     is_enrolled: bool = False
     is_unwritable: bool = False
+    is_slow: bool = False
     #: The other node has not served alone since this one last did.
     is_member: bool = False
     #: The other node, while this one serves without it and the arbiter has not recorded that.

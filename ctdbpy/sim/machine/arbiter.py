@@ -11,7 +11,7 @@ from ctdbpy.core import inputs
 from ctdbpy.core.arbitration.voter import Voter, VoterRecord
 from ctdbpy.sim.machine.base import Machine
 from ctdbpy.sim.world import World
-from ctdbpy.wire.arbiter import ReplyFlag, VoteRequest
+from ctdbpy.wire.arbiter import ReplyFlag, VoteReply, VoteRequest
 
 ADDRESS: Final = "10.9.0.1"
 #: How long a datagram travels: the arbiter is up to 50 ms away.
@@ -19,6 +19,9 @@ DELAY_S: Final = (0.0005, 0.025)
 #: On a flaky path, datagrams are lost this often, and others are late and overtake each other.
 LOSS: Final = 0.3
 FLAKY_DELAY_S: Final = (0.001, 0.7)
+#: How long the two syncs of a record take, and how long on a slow disk.
+WRITE_S: Final = (0.0001, 0.002)
+SLOW_WRITE_S: Final = (0.5, 4.0)
 #: How long a restart takes.
 RESTART_S: Final = (0.01, 0.5)
 
@@ -34,6 +37,7 @@ class SimArbiter:
         self._voter: Voter | None = None
         self._cut: set[int] = set()
         self._flaky: set[int] = set()
+        self._is_slow = False
         #: By pnn: when it last granted the vote to that node.
         self.granted_s: dict[int, float] = {}
         self.boot()
@@ -43,9 +47,10 @@ class SimArbiter:
         incarnation = node.incarnation
 
         def arrive() -> None:
-            reply = self._voter.answer(request, self._world.now_s) if self._voter else None
-            if reply is None:
-                return
+            if self._voter is not None:
+                self._voter.answer(request, self._world.now_s, send_reply)
+
+        def send_reply(reply: VoteReply) -> None:
             if reply.flags & ReplyFlag.GRANTED:
                 self.granted_s[node.pnn] = self._world.now_s
             if (delay_s := self._delay_s(node.pnn)) is not None and node.is_running(incarnation):
@@ -60,12 +65,23 @@ class SimArbiter:
             return None
         return self._world.random.uniform(*(FLAKY_DELAY_S if pnn in self._flaky else DELAY_S))
 
+    def _store(self, record: VoterRecord) -> None:
+        voter = self._voter
+        assert voter is not None
+
+        def finish() -> None:
+            if self._voter is voter:
+                self.records.append(record)
+                voter.on_stored(is_good=True)
+
+        self._world.later(self._numbers.uniform(*(SLOW_WRITE_S if self._is_slow else WRITE_S)), finish)
+
     # -- faults -----------------------------------------------------------------------------------
 
     def boot(self) -> None:
         if self._voter is None:
             new_number = partial(self._numbers.randrange, 1, 1 << 64)
-            self._voter = Voter(self.records[-1], self._world.now_s, self.records.append, new_number)
+            self._voter = Voter(self.records[-1], self._world.now_s, self._store, new_number)
 
     def power_off(self) -> None:
         self._world.log("the arbiter loses power")
@@ -89,8 +105,13 @@ class SimArbiter:
         self._world.log(f"the path from n{pnn} to the arbiter is flaky")
         self._flaky.add(pnn)
 
+    def slow_down(self) -> None:
+        self._world.log("the arbiter's disk is slow")
+        self._is_slow = True
+
     def heal(self) -> None:
-        """Repair the paths, and boot."""
+        """Repair the paths and the disk, and boot."""
+        self._is_slow = False
         self._cut.clear()
         self._flaky.clear()
         self.boot()

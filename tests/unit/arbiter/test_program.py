@@ -8,12 +8,15 @@ import socket
 import subprocess
 import sys
 from contextlib import contextmanager
+from types import SimpleNamespace
 
 import pytest
 
 from ctdbpy import __version__
 from ctdbpy.admin.configuration.arbiter import parse_host, probe
+from ctdbpy.arbiter import disk_watch
 from ctdbpy.arbiter.clusters import ClusterFiles
+from ctdbpy.arbiter.disk_watch import DiskWatch
 from ctdbpy.arbiter.server import ArbiterServer
 from ctdbpy.core.arbitration.voter import VoterRecord
 from ctdbpy.errors import InvalidArgument, ProtocolError
@@ -66,16 +69,23 @@ def test_bad_input_gets_one_line_and_changes_nothing(tmp_path, words, stdin):
     assert files.read_key("0000000a") == KEYS[0]
 
 
+def answer(server, datagram):
+    replies = []
+    server.answer(datagram, replies.append)
+    return replies[0]
+
+
 def test_only_a_whole_request_with_a_known_key_gets_a_reply(tmp_path):
     files = ClusterFiles(tmp_path / "keys", tmp_path / "state")
     files.add(KEYS[0])
     server, good = ArbiterServer(files), seal(KEYS[0], Kind.REQUEST, REQUEST)
-    assert server.answer(seal(KEYS[0], Kind.REQUEST, REQUEST + b"a later field"))
+    assert answer(server, seal(KEYS[0], Kind.REQUEST, REQUEST + b"a later field"))
+    assert answer(server, seal(KEYS[0], Kind.REQUEST, REQUEST[:56])), "a request without a generation"
     flipped = [good[:at] + bytes([good[at] ^ 1]) + good[at + 1 :] for at in range(len(good))]
-    others = [seal(KEYS[1], Kind.REQUEST, REQUEST), server.answer(good)]
+    others = [seal(KEYS[1], Kind.REQUEST, REQUEST), answer(server, good)]
     for datagram in (*flipped, *(good[:length] for length in range(len(good))), *others):
         with pytest.raises(ProtocolError):
-            server.answer(datagram)
+            answer(server, datagram)
 
 
 @pytest.mark.parametrize(
@@ -103,8 +113,8 @@ def test_replies_say_that_the_disk_has_failed_before_a_failover_needs_it(tmp_pat
     server = ArbiterServer(files)
 
     def is_unwritable():
-        server.rehearse()
-        _key, body = unseal(server.answer(seal(KEYS[0], Kind.REQUEST, REQUEST)), Kind.REPLY, files.read_key)
+        server._disk.write(files.try_write)
+        _key, body = unseal(answer(server, seal(KEYS[0], Kind.REQUEST, REQUEST)), Kind.REPLY, files.read_key)
         return bool(VoteReply.unpack(body).flags & ReplyFlag.UNWRITABLE)
 
     assert not is_unwritable()
@@ -113,6 +123,20 @@ def test_replies_say_that_the_disk_has_failed_before_a_failover_needs_it(tmp_pat
     assert is_unwritable()
     files.state.unlink()
     assert not is_unwritable()
+
+
+def test_a_write_is_slow_for_a_node_whose_vote_it_outlasts(tmp_path, monkeypatch):
+    watch, clock = DiskWatch(ClusterFiles(tmp_path, tmp_path)), [100.0]
+    monkeypatch.setattr(disk_watch, "time", SimpleNamespace(monotonic=lambda: clock[0]))
+
+    def write():
+        clock[0] += 4
+        assert (watch.flags(lease_s=3), watch.flags(lease_s=10)) == (ReplyFlag.SLOW, 0)
+
+    assert watch.write(write)
+    assert (watch.flags(lease_s=3), watch.flags(lease_s=10)) == (ReplyFlag.SLOW, 0)
+    assert watch.write(lambda: None)
+    assert not watch.flags(lease_s=3)
 
 
 @pytest.mark.parametrize("has_time", [True, False])

@@ -19,7 +19,8 @@ class Arbiter:
     """A voter with a disk, and the sessions of its nodes."""
 
     def __init__(self):
-        self.disk, self.now_s, self.is_disk_full = [None], 100.0, False
+        self.disk, self.now_s, self.is_disk_slow = [None], 100.0, False
+        self.replies, self.writing = [], None
         self._numbers = itertools.count(1000)
         self.restart()
 
@@ -27,18 +28,33 @@ class Arbiter:
         self.voter, self.last = Voter(self.disk[-1], self.now_s, self._store, self._numbers.__next__), {}
 
     def _store(self, record):
-        if self.is_disk_full:
-            raise OSError("no space left on device")
-        self.disk.append(VoterRecord.parse(record.text))
+        assert self.writing is None
+        self.writing = record
 
-    def ask(self, pnn, flags=0, paired_term=0, peer=None, agreement=1):
+    def end_write(self, is_good=True):
+        """Returns the replies that have waited for it."""
+        record, self.writing, self.replies = self.writing, None, []
+        if is_good:
+            self.disk.append(VoterRecord.parse(record.text))
+        self.voter.on_stored(is_good=is_good)
+        return self.replies
+
+    def answer(self, request):
+        self.replies = []
+        self.voter.answer(request, self.now_s, lambda reply: self.replies.append(reply))
+        replies = self.replies
+        if self.writing and not self.is_disk_slow:
+            replies = replies + self.end_write()
+        return replies[0] if replies else None
+
+    def ask(self, pnn, flags=0, paired_term=0, peer=None, agreement=1, generation=0):
         peer = 1 - pnn if peer is None else peer
         request = VoteRequest(
-            7, next(self._numbers), 0, paired_term, agreement, pnn, peer, 1000 * LEASE_S, flags
+            7, next(self._numbers), 0, paired_term, agreement, pnn, peer, 1000 * LEASE_S, flags, generation
         )
-        ticket = self.last[pnn].ticket if pnn in self.last else self.voter.answer(request, self.now_s).ticket
+        ticket = self.last[pnn].ticket if pnn in self.last else self.answer(request).ticket
         self.last[pnn] = replace(request, ticket=ticket)
-        return self.voter.answer(self.last[pnn], self.now_s)
+        return self.answer(self.last[pnn])
 
     def pair(self, pnn):
         return self.ask(pnn, paired_term=self.ask(pnn).term)
@@ -117,12 +133,58 @@ def test_a_node_without_the_vote_cannot_change_the_roster(arbiter):
     assert arbiter.disk[-1].members == {0, 1}
 
 
-def test_nothing_is_granted_that_is_not_on_disk(arbiter):
-    arbiter.is_disk_full = True
-    with pytest.raises(OSError, match="no space"):
-        arbiter.ask(0, WANTS | ALONE)
-    assert arbiter.ask(1, WANTS).flags & ReplyFlag.GRANTED
-    assert arbiter.voter.record.members == {0, 1}
+def confirms(reply):
+    return reply.flags & (ReplyFlag.GRANTED | ReplyFlag.RECORDING) == ReplyFlag.GRANTED
+
+
+def test_a_repeat_renews_the_vote_during_the_write_and_costs_no_other(arbiter):
+    arbiter.is_disk_slow, written = True, len(arbiter.disk)
+    assert arbiter.ask(0, WANTS | ALONE, generation=50) is None
+    for _ in range(20):
+        arbiter.now_s += 1
+        reply = arbiter.ask(0, WANTS | HOLDS | ALONE, generation=50)
+        assert reply.flags & ReplyFlag.GRANTED and not confirms(reply)
+        assert not arbiter.grants(1)
+    assert [confirms(each) for each in arbiter.end_write()] == [True]
+    assert confirms(arbiter.ask(0, WANTS | HOLDS | ALONE, generation=50))
+    assert arbiter.writing is None and len(arbiter.disk) == written + 1
+
+
+def test_only_a_repeat_for_the_same_recovery_keeps_the_term(arbiter):
+    term = arbiter.ask(0, WANTS | ALONE, generation=50).term
+    assert arbiter.ask(0, WANTS | HOLDS | ALONE, generation=50).term == term
+    assert arbiter.ask(0, WANTS | HOLDS | ALONE, generation=52).term != term
+    assert not arbiter.ask(1, paired_term=term).flags & ReplyFlag.MEMBER
+
+
+def test_a_failed_write_confirms_nothing_and_is_repeated(arbiter):
+    arbiter.is_disk_slow = True
+    arbiter.ask(0, WANTS | ALONE, generation=50)
+    assert arbiter.end_write(is_good=False) == []
+    assert not confirms(arbiter.ask(0, WANTS | HOLDS | ALONE, generation=50))
+    arbiter.end_write()
+    assert confirms(arbiter.ask(0, WANTS | HOLDS | ALONE, generation=50))
+    assert arbiter.disk[-1].members == {0}
+
+
+def test_a_node_that_names_no_recovery_is_answered_only_from_the_disk(arbiter):
+    """It does not know the flag RECORDING. Its repeats share one write."""
+    arbiter.is_disk_slow = True
+    assert [arbiter.ask(0, WANTS | ALONE) for _ in range(5)] == [None] * 5
+    assert [confirms(each) for each in arbiter.end_write()] == [True]
+    assert [confirms(each) for each in arbiter.end_write()] == [True] * 4
+    assert arbiter.writing is None
+
+
+def test_no_vote_is_granted_before_the_enrolment_is_on_disk():
+    arbiter = Arbiter()
+    arbiter.pair(0)
+    term, arbiter.is_disk_slow = arbiter.ask(1).term, True
+    assert arbiter.ask(1, paired_term=term) is None
+    assert not arbiter.ask(0).flags & ReplyFlag.ENROLLED
+    assert arbiter.ask(0, WANTS) is None
+    arbiter.end_write()
+    assert arbiter.grants(0)
 
 
 def test_requests_at_rest_write_nothing(arbiter):
@@ -135,10 +197,10 @@ def test_requests_at_rest_write_nothing(arbiter):
 def test_a_replayed_request_does_not_give_the_vote_back(arbiter):
     giving_back = arbiter.last[0]
     arbiter.grants(0)
-    assert arbiter.voter.answer(giving_back, arbiter.now_s) is None
+    assert arbiter.answer(giving_back) is None
     arbiter.restart()
     arbiter.grants(0, WANTS | HOLDS)
-    assert not arbiter.voter.answer(giving_back, arbiter.now_s).flags & ReplyFlag.ACCEPTED
+    assert not arbiter.answer(giving_back).flags & ReplyFlag.ACCEPTED
     assert not arbiter.grants(1)
 
 
