@@ -29,6 +29,7 @@ from ctdbpy.core.fencing.device_monitor import FenceDeviceMonitor
 from ctdbpy.core.fencing.fencing import Fencing
 from ctdbpy.core.fencing.indirect_isolation import IndirectIsolation
 from ctdbpy.core.fencing.mounts import MountMonitor
+from ctdbpy.core.fencing.pending import PendingFences
 from ctdbpy.core.fencing.power_on import PowerRestorer
 from ctdbpy.core.fencing.power_status import PowerStatus
 from ctdbpy.core.fencing.shared_disk import SharedDisk
@@ -136,7 +137,6 @@ class Components:
         self.freeze_blockers = FreezeBlockers(state)
         self.stuck_holders = StuckHolders(state)
         self.histories = Histories(state, self.runner, self.jobs)
-        self.stale_copies = StaleCopies(state)
         self.arbiter = ArbiterClient(state, self.runner, lambda: bool(self.stale_copies.awaited()))
         self.freezes = Freezes(state, self.runner, self.jobs, self.freeze_blockers, self.histories)
         self.attaches = Attaches(state, self.early_serving)
@@ -197,6 +197,7 @@ class Components:
         )
         self.lock_consistency: LockConsistency = LockConsistency(state, self.cluster_lock, self.flags)
         self.continuity = Continuity(state, self.cluster_lock)
+        self.stale_copies: StaleCopies = StaleCopies(state, self.cluster_lock)
         self.election = Election(state, self.cluster_lock, self.profiles.reconcile)
         self.watchdogs = Watchdogs(state, self.routing)
         self.indirect_isolation = IndirectIsolation(state, self.routing)
@@ -210,6 +211,7 @@ class Components:
             self.fence_monitor,
             lambda reason: self.bans.ban_for_failures(state.pnn, reason, BanCause.FAILURES),
         )
+        self.pending_fences = PendingFences(state, self.runner, self.fencing, self.watchdogs)
         self.power_restorer = PowerRestorer(state, self.runner)
         self.shared_disk = SharedDisk(state, self.runner, self.routing)
         self.storage = StorageRelease(
@@ -279,6 +281,7 @@ class Components:
             self.lock_consistency,
             self.step_down,
             self.election,
+            self.pending_fences,
             self.shared_disk,
             self.monitor,
             self.addresses,
@@ -370,6 +373,7 @@ class Components:
         self.histories.reconcile()
         self.stale_copies.reconcile()
         self.arbiter.reconcile()
+        self.pending_fences.reconcile()
         self.profiles.reconcile()
         self.older_releases.reconcile()
         self.keys.reconcile()
@@ -468,4 +472,5 @@ class Components:
         await self.addresses.operations.wait_for_pending()
         await self.graceful_leave.leave()
         await self.freezes.finish_histories()
+        await self.pending_fences.flush()
         self.state.emit(Exit(0, reason))

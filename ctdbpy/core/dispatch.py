@@ -65,6 +65,8 @@ class HostPort(Protocol):
 
     def store_quorum_config(self, request_id: int, text: str) -> None: ...
 
+    def store_pending_fences(self, text: str) -> None: ...
+
     def store_history(self, effect: effects.StoreHistory) -> None: ...
 
     def list_kept_copies(self, effect: effects.ListKeptCopies) -> None: ...
@@ -166,6 +168,8 @@ def execute_effect(effect: effects.Effect, engine: EnginePort, host: HostPort) -
             host.read_file(effect)
         case effects.StoreQuorumConfig(write_id, text):
             host.store_quorum_config(write_id, text)
+        case effects.StorePendingFences(text):
+            host.store_pending_fences(text)
         case effects.StoreHistory():
             host.store_history(effect)
         case effects.ListKeptCopies():

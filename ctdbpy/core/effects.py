@@ -298,6 +298,13 @@ class StoreQuorumConfig:
 
 
 @dataclass(frozen=True, slots=True)
+class StorePendingFences:
+    """Write the nodes that have to be fenced to disk. `inputs.PendingFencesStored` answers."""
+
+    text: str
+
+
+@dataclass(frozen=True, slots=True)
 class ExportKeys:
     """Another node asks for the cluster keys; `inputs.KeysExported` answers.
 
@@ -811,6 +818,7 @@ Effect = (
     | ListKeptCopies
     | MeasureSpace
     | StoreQuorumConfig
+    | StorePendingFences
     | ExportKeys
     | ChangeKeys
     | RenewLink

@@ -236,6 +236,13 @@ class ArbiterAnswered:
 
 
 @dataclass(frozen=True, slots=True)
+class PendingFencesStored:
+    """The write of `effects.StorePendingFences` has ended. If it failed, `error` says why."""
+
+    error: str = ""
+
+
+@dataclass(frozen=True, slots=True)
 class QuorumConfigStored:
     """A quorum config is on disk (`effects.StoreQuorumConfig`). If writing failed, `error` says why."""
 
@@ -925,6 +932,7 @@ Input = (
     | KeptCopiesListed
     | SpaceMeasured
     | QuorumConfigStored
+    | PendingFencesStored
     | ArbiterAnswered
     | KeysRead
     | KeysExported

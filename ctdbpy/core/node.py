@@ -224,6 +224,8 @@ class Node:
                 components.links.on_file_read(event)
             case inputs.QuorumConfigStored():
                 components.quorum_store.on_stored(event)
+            case inputs.PendingFencesStored():
+                components.pending_fences.on_stored(event)
             case inputs.HistoryStored():
                 components.histories.on_written(event)
             case inputs.KeptCopiesListed():
@@ -321,6 +323,7 @@ class Node:
         state.runstate = RunState.SETUP
         components.attaches.attach_existing()
         components.histories.begin()
+        components.pending_fences.begin()
         messages.listen(components)
         components.traverses.begin()
         components.remote_commits.begin()

@@ -88,6 +88,7 @@ class NodeConfig:
     wall_offset_s: Wall clock time at the start is the step's `now_s` plus this. New generations follow it.
     databases: The persistent databases found on disk, with what the health database says about them.
     history: The text of the history file. is_formed: The cluster is known to have served before.
+    pending_fences: The text of the file with the nodes that have to be fenced.
     moves_addresses: False ([failover] disabled): takeover runs move no address.
     manages_interfaces: False: another program assigns the addresses as this cluster decides. The node then
     changes nothing on this host, and ignores which addresses it sees there.
@@ -132,6 +133,7 @@ class NodeConfig:
     file_digest: str = ""
     databases: tuple[FoundDatabase, ...] = ()
     history: str = ""
+    pending_fences: str = ""
     is_formed: bool = False
     public_addresses: tuple[PublicAddressEntry, ...] = ()
     moves_addresses: bool = True
@@ -305,6 +307,8 @@ class State:
         #: Why this leader's recoveries keep failing, and why it has then stepped down for a while.
         self.recovery_failure = ""
         self.step_down_reason: Condition | None = None
+        #: Why this node leaves the cluster lock to an absent one: see `recovery.stale_copies`.
+        self.stale_reason: Condition | None = None
         self._set_nodes([self._new_peer(node) for node in config.nodes])
         #: What this node's files ask for. It applies only after all nodes have agreed on it.
         self.configured_rule = QuorumRule.of(config.quorum, _at_main_site(config.nodes), config.arbiter)
@@ -327,6 +331,8 @@ class State:
         self.attaches = 0
         #: What this node says about its persistent databases: the text of a `records.rosters.DataStatus`.
         self.data_status = ""
+        #: If the lock is the quorum: the last generation for which this node has all earlier commits.
+        self.data_generation = INVALID_GENERATION
         #: That of the cluster file that this node has read last.
         self.file_digest = config.file_digest
         #: Counter: increased when this node is banned or stopped, and has to give up its databases.
@@ -344,6 +350,8 @@ class State:
         self.newly_suspended: set[int] = set()
         #: Nodes that have said that they shut down.
         self.leaving: set[int] = set()
+        #: The lost nodes of the main site that, as far as this node knows, have yet to be fenced.
+        self.pending_fences: tuple[int, ...] = ()
         #: By pnn, this node included: what a node says about itself. Nodes that run upstream's daemon, or the
         #: first release of this one, are missing.
         self.profiles: dict[int, Profile] = {}
@@ -431,6 +439,7 @@ class State:
         return (
             self.lock.doubt
             or self.step_down_reason
+            or self.stale_reason
             or self.policy.obstacle_to_leading(self.lease, self.lock, self.liveness, is_cut_off=is_cut_off)
         )
 

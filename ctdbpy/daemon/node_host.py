@@ -34,6 +34,7 @@ from ctdbpy.daemon.fencing.storage import StorageDriverClient
 from ctdbpy.daemon.files.configuration import ConfigurationFiles
 from ctdbpy.daemon.files.history_file import HistoryFile
 from ctdbpy.daemon.files.key_file import KeyFile
+from ctdbpy.daemon.files.pending_fences import PendingFencesFile
 from ctdbpy.daemon.files.quorum_file import QuorumFile
 from ctdbpy.daemon.files.start_files import StartFiles
 from ctdbpy.daemon.guard import Guard
@@ -71,6 +72,7 @@ class NodeHost:
     addresses: AddressBackend
     health: HealthDatabase
     quorum_file: QuorumFile
+    fences_file: PendingFencesFile
     history: HistoryFile
     database_directories: tuple[Path, ...]
     events: EventRunner
@@ -296,6 +298,9 @@ class NodeHost:
     def store_quorum_config(self, request_id: int, text: str) -> None:
         write = self._in_thread(lambda: inputs.QuorumConfigStored(request_id, self.quorum_file.write(text)))
         self.spawn(f"store quorum config {request_id}", write)
+
+    def store_pending_fences(self, text: str) -> None:
+        self.spawn("store pending fences", self._in_thread(partial(self.fences_file.write, text)))
 
     def store_history(self, effect: effects.StoreHistory) -> None:
         self.spawn(f"keep history {effect.request_id}", self._in_thread(partial(self.history.write, effect)))

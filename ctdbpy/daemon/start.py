@@ -67,6 +67,7 @@ from ctdbpy.daemon.files.event_numbers import first_number
 from ctdbpy.daemon.files.history_file import HistoryFile, formed_marker
 from ctdbpy.daemon.files.key_file import KeyFile
 from ctdbpy.daemon.files.known_addresses import KnownAddresses
+from ctdbpy.daemon.files.pending_fences import PendingFencesFile
 from ctdbpy.daemon.files.quorum_file import QuorumFile
 from ctdbpy.daemon.files.rollback_file import restore_at_start
 from ctdbpy.daemon.files.start_files import ArbiterKeyFile, SiteFile, StartFiles, optional_file
@@ -335,7 +336,9 @@ class _Daemon:
         marker = formed_marker(paths.cluster) if configuration.cluster else None
         history = HistoryFile(paths.persistent, self.pnn, records.persistent_descriptors, marker)
         config = replace(self._node_config(health, quorum_file.read(), loop.time()), history=history.read())
-        config = replace(config, is_formed=marker is not None and marker.exists())
+        fences_file = PendingFencesFile(paths.state, self.pnn)
+        is_formed = marker is not None and marker.exists()
+        config = replace(config, is_formed=is_formed, pending_fences=fences_file.read())
         if watchdog is not None:
             config = replace(config, watchdog_ms=watchdog.timeout_s * 1000)
         node = Node(replace(config, watchdog_problem=watchdog_problem), records)
@@ -495,6 +498,7 @@ class _Daemon:
             addresses=addresses,
             health=health,
             quorum_file=quorum_file,
+            fences_file=fences_file,
             history=history,
             database_directories=(paths.volatile, paths.persistent),
             events=events,

@@ -88,6 +88,10 @@ def main() -> int:
     parser.add_argument(
         "--mixed", action="store_true", help="as --everyday, and the seed decides all options but --faults"
     )
+    parser.add_argument("--survivors", action="store_true", help="faults hit the last of two nodes, too")
+    parser.add_argument(
+        "--pair", choices=runs.PAIRS, help="as --mixed --survivors, with two nodes in this set-up"
+    )
     parser.add_argument("--jobs", type=int, default=1, help="processes (default 1)")
     parser.add_argument("--trace", action="store_true", help="print what happened")
     parser.add_argument(
@@ -121,6 +125,8 @@ def main() -> int:
         specs = [replace(each, **forced) for each in specs]
         if tolerance_s is not None:
             specs = [replace(each, pause_tolerance_s=tolerance_s) for each in specs]
+    if options.pair:
+        specs = [runs.pair_spec(each.seed, options.pair, each.faults) for each in specs]
     if options.trace:
         return _report(_print_results(map(partial(runs.run_spec, with_trace=True), specs), len(specs)))
     return _report(_print_results(_run_all(specs, options.jobs), len(specs)))

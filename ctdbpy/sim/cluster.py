@@ -59,6 +59,8 @@ class SimCluster(Testbed):
         if self.has_second_path and not (self.has_odd_locks or self._is_nesting or self.network.remote):
             self.world.run(1.0)  # The leader may have yet to announce the end of the last recovery.
             self._one_path.expect(self.only_faults)
+        if self.hits_survivors:
+            self.faults.survivors.lose_peer()
         if self._does_fault_stand_throughout():
             self.services.begin_standing(self.standing_fault)
         for _ in range(faults):

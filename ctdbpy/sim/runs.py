@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import traceback
 from collections.abc import Collection
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
 from random import Random
 from typing import Any, Final
 
@@ -34,6 +34,8 @@ MIXED: Final = (
 )
 #: (PauseTolerance, weight) of mixed runs. With a short one, more failovers overlap with other faults.
 MIXED_TOLERANCES_S: Final = ((0, 35), (1, 15), (3, 15), (Tunables().pause_tolerance, 35))
+#: The set-ups of two nodes. With `fencing`, the seed chooses between the arbiter and the lock.
+PAIRS: Final = ("arbiter", "lock", "fencing")
 _SWITCHES: Final = (
     "watchdogs",
     "disks",
@@ -47,6 +49,7 @@ _SWITCHES: Final = (
     "arbiter",
     "second_path",
     "parts",
+    "survivors",
 )
 
 
@@ -77,6 +80,7 @@ class RunSpec:
     arbiter: bool = False
     second_path: bool = False
     parts: bool = False
+    survivors: bool = False
     #: A fault of all nodes (`STANDING_FAULTS`), beside which one node has to fail over.
     standing: str = ""
     pause_tolerance_s: int = 0
@@ -179,6 +183,26 @@ def mixed_spec(seed: int, faults: int = FAULTS, *, arbiter: bool = False) -> Run
         parts=Random(f"parts {seed}").random() < PARTS_SHARE,
         standing=Random(f"standing {seed}").choice(sorted(STANDING_FAULTS)),
         pause_tolerance_s=tolerance_s_of(seed),
+    )
+
+
+def pair_spec(seed: int, kind: str, faults: int = FAULTS) -> RunSpec:
+    """A mixed run of two nodes in one of `PAIRS`, whose faults hit the survivor, too."""
+    has_fencing = kind == "fencing"
+    mixed = mixed_spec(seed, faults)
+    return replace(
+        mixed,
+        nodes=2,
+        remote=0,
+        addresses=2,
+        resizing=False,
+        odd_locks=False,
+        arbiter=Random(f"pair {seed}").random() < 0.5 if has_fencing else kind == "arbiter",
+        fencing=has_fencing,
+        watchdogs=False,
+        disks=has_fencing and mixed.disks,
+        survivors=True,
+        standing="",
     )
 
 

@@ -13,10 +13,11 @@ from ctdbpy.sim.checkers import database_histories, invariants
 from ctdbpy.sim.checkers.arbiter import OneVote
 from ctdbpy.sim.checkers.connections import NoHealthyClientCutOff
 from ctdbpy.sim.checkers.drains import DrainKeepsRecords
-from ctdbpy.sim.checkers.failover import SameFailover
+from ctdbpy.sim.checkers.failover import SameFailover, SurvivorServes
 from ctdbpy.sim.checkers.fencing import (
     DiskOutageKeepsAddresses,
     FencedFirst,
+    FenceSurvivesRestart,
     FencingNeedsQuorum,
     NoLateFence,
 )
@@ -117,6 +118,7 @@ class Testbed:
         arbiter: bool = False,
         second_path: bool = False,
         parts: bool = False,
+        survivors: bool = False,
         standing: str = "",
         pause_tolerance_s: int = 0,
     ) -> None:
@@ -144,6 +146,7 @@ class Testbed:
             arbiter: The files name an arbiter. It votes while the main site has two nodes.
             second_path: The nodes of a site have a second network.
             parts: Nodes probe their parts, and one that is clearly worse is left out.
+            survivors: Of two nodes, faults also hit the last one that runs, and disks are slow at times.
             standing: A fault of all nodes, beside which one node has to fail over (`STANDING_FAULTS`).
             pause_tolerance_s: The tunable PauseTolerance. With one, the "off" of fence devices is trusted.
         """
@@ -153,6 +156,7 @@ class Testbed:
         self.paths = SecondPaths(self.world, self.network)
         self.has_second_path = second_path
         self.probes_parts = parts
+        self.hits_survivors = survivors
         self.standing_fault = standing
         self.lock = SimClusterLock(self.world)
         self.lock.is_used_with_majority = self.has_odd_locks = odd_locks
@@ -206,6 +210,7 @@ class Testbed:
         self._reads = LinearizableReads(self.history, self._no_lost_writes)
         self._one_path = OnePathSuffices(self.history)
         self.same_failover = SameFailover(self.history)
+        self.survivor_serves = SurvivorServes(self.history)
         durable = invariants.DurableTransactions(self.history)
         self.checkers: tuple[Checker, ...] = (
             OneLmaster(self.history),
@@ -222,11 +227,13 @@ class Testbed:
             invariants.MajorityOnly(self.history, self.network),
             invariants.LeaderHoldsLock(self.history, self.lock),
             FencedFirst(self.history),
+            FenceSurvivesRestart(self.history),
             FencingNeedsQuorum(self.history, self.lock),
             NoLateFence(self.history),
             DiskOutageKeepsAddresses(self.history, self.disk),
             database_histories.NothingVanishes(self.history, self.lineage),
             database_histories.StaleNodesWait(self.history, self.lineage),
+            database_histories.LeftOutWaits(self.history, self.lineage, self.lock),
             database_histories.MembersKeepTheirCopy(self.history),
             database_histories.NoNeedlessCopies(self.history),
             self._convergence,
@@ -238,6 +245,7 @@ class Testbed:
             self.exact_opens,
             self._drains,
             self.same_failover,
+            self.survivor_serves,
             invariants.ClientsAnswered(self.history, self._clients),
             NoHealthyClientCutOff(self.history, self.services, {each.address for each in self._public}),
         )

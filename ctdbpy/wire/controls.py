@@ -347,7 +347,7 @@ _SPECS: Final = (
         Nothing,
         "ours; the history of the open transaction's records",
     ),
-    _live(Control.ACCEPT_STALE, Nothing, Nothing, "ours; the leader stops waiting for newer databases"),
+    _live(Control.ACCEPT_STALE, Nothing, Nothing, "ours; the node stops waiting for newer databases"),
     _live(Control.GET_KEPT_COPIES, Nothing, Text, "ours; one path on each line"),
     _live(Control.DISMISS_KEPT_COPIES, Str0, Text, "ours; of a database, or of all; returns those left"),
     _live(Control.GET_KEYS, Nothing, Text, "ours; the key file, only for daemons with secure links"),

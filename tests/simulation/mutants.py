@@ -23,6 +23,7 @@ from tests.simulation import (
     mistakes,
     path_mistakes,
     site_mistakes,
+    survivor_mistakes,
 )
 from tests.simulation.reverted_fixes import FIXES, STALE_NAME
 
@@ -66,6 +67,7 @@ class Mutant:
     opens: bool = False
     arbiter: bool = False
     second_path: bool = False
+    survivors: bool = False
     standing: str = ""
     pause_tolerance_s: int = 0
 
@@ -115,6 +117,7 @@ def hunt(mutant: Mutant) -> Verdict:
                     opens=mutant.opens,
                     arbiter=mutant.arbiter,
                     second_path=mutant.second_path,
+                    survivors=mutant.survivors,
                     standing=mutant.standing,
                     pause_tolerance_s=mutant.pause_tolerance_s,
                 )
@@ -189,6 +192,41 @@ TABLE: tuple[Mutant, ...] = (
                 arbiter_mistakes.an_empty_disk_is_enrolled,
                 _STALE_WINS,
                 ("take_turns", "arbiter_empty_disk", "cut_from_both"),
+            ),
+        )
+    ),
+    *(
+        Mutant(
+            name, patch, (checker,), ("revive",), nodes=2, survivors=True, arbiter=arbiter, fencing=fencing
+        )
+        for name, patch, checker, arbiter, fencing in (
+            (
+                "a node that was left out takes over",
+                survivor_mistakes.the_lock_tells_nothing,
+                "LeftOutWaits",
+                False,
+                False,
+            ),
+            (
+                "a stale node keeps the lock",
+                survivor_mistakes.a_stale_node_keeps_the_lock,
+                "SurvivorServes",
+                False,
+                False,
+            ),
+            (
+                "each repeat needs a write",
+                survivor_mistakes.each_repeat_needs_a_write,
+                "SurvivorServes",
+                True,
+                False,
+            ),
+            (
+                "a restart forgets a fence",
+                survivor_mistakes.a_restart_forgets_the_fence,
+                "FenceSurvivesRestart",
+                True,
+                True,
             ),
         )
     ),

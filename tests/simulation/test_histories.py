@@ -239,16 +239,6 @@ def test_a_node_with_an_empty_disk_fetches_the_databases_of_a_stopped_node() -> 
     assert stage.end() == [[], []]
 
 
-def test_a_node_that_was_cut_off_takes_over_at_once_when_the_leader_dies() -> None:
-    stage = Stage(2)
-    leader, other = sorted(stage.nodes, key=lambda node: not node.node.state.is_leader)
-    stage.cluster.network.split([other.pnn])
-    stage.commit(leader)
-    leader.crash()
-    stage.commit(other)
-    assert stage.end()[leader.pnn] == ["diverged"]
-
-
 @pytest.mark.parametrize("is_wipe", [False, True], ids=["restore", "wipe"])
 @pytest.mark.parametrize("blackout", [False, True], ids=["members serve", "all boot"])
 def test_a_node_that_was_away_does_not_undo_a_restore_or_wipe(is_wipe: bool, blackout: bool) -> None:

@@ -112,7 +112,7 @@ def test_the_lock_tells_that_a_dead_leader_had_gone_on_alone():
     scene = Scene(2)
     go_on_alone_and_die(scene)
     # It may have missed commits, too, so it waits for its peer or for an administrator.
-    scene.follower.node.components.stale_copies.accept("a test")
+    scene.cluster.faults.lost_disks.accept_stale(scene.follower)
     scene.run(3)
     assert scene.drops() == {scene.follower.pnn: "a recovery went on without this node"}
 
@@ -121,11 +121,8 @@ def test_a_checker_notices_if_the_lock_gets_no_value(monkeypatch):
     done = Promise()
     done.resolve(None)
     monkeypatch.setattr(ClusterLock, "write_value", lambda _self, _generation: done)
-    scene = Scene(2)
     with pytest.raises(Violation, match="NoStaleSessions"):
-        go_on_alone_and_die(scene)
-        scene.follower.node.components.stale_copies.accept("a test")
-        scene.run(3)
+        go_on_alone_and_die(Scene(2))
 
 
 def go_on_and_forget(scene):

@@ -146,7 +146,8 @@ def store(
     if not joins:
         formed_marker(paths.cluster).unlink(missing_ok=True)
         # The quorum configuration of the unfinished cluster would otherwise apply to the new one.
-        for old in (*paths.state.glob("quorum.*"), *paths.persistent.glob("ctdb.tdb.*")):
+        state_files = (*paths.state.glob("quorum.*"), *paths.state.glob("pending-fences.*"))
+        for old in (*state_files, *paths.persistent.glob("ctdb.tdb.*")):
             old.unlink(missing_ok=True)
     if keys:
         replace_file(paths.cluster_key, keys.encode(), MODE)

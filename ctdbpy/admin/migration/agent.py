@@ -297,7 +297,7 @@ def restore_package() -> None:
         directory.mkdir(exist_ok=True)
     _VAR.chmod(before.var_mode)
     # ctdbd does not update these files, and a later migration would trust them.
-    for stale in (*persistent.glob(".history.*"), *state.glob("quorum.*")):
+    for stale in (*persistent.glob(".history.*"), *state.glob("quorum.*"), *state.glob("pending-fences.*")):
         stale.unlink()
     run("systemctl", "daemon-reload")
 

@@ -93,15 +93,22 @@ class Fencing:
 
     def lost(self, serving: Iterable[int]) -> tuple[int, ...]:
         """Returns those of the nodes in `serving` that have to be fenced before a recovery without them."""
-        state = self._state
-        # Without a quorum, both sides of a split cluster would fence each other. Such a configuration is
-        # refused at the start, but a cluster of one node needs no quorum, and may have grown since.
-        if not (state.has_fence_devices or state.config.watchdog_ms) or not state.policy.uses_leases:
-            return ()
-        lost = tuple(sorted(pnn for pnn in serving if self._is_lost(pnn)))
+        lost = tuple(sorted(filter(self.is_needed, serving)))
         if not lost:
             self._awaited = ()
         return lost
+
+    def is_needed(self, pnn: int) -> bool:
+        """True if this node, should it have served, has to be fenced before a recovery without it."""
+        state = self._state
+        # Without a quorum, both sides of a split cluster would fence each other. Such a configuration is
+        # refused at the start, but a cluster of one node needs no quorum, and may have grown since.
+        is_configured = bool(state.has_fence_devices or state.config.watchdog_ms) and state.policy.uses_leases
+        return is_configured and self._is_lost(pnn)
+
+    def is_fenced(self, pnn: int) -> bool:
+        """True if this leader has fenced the node since it was last lost."""
+        return self._fenced.get(pnn) == self._loss_id(pnn)
 
     async def wait_for_self_fence(self, lost: tuple[int, ...]) -> None:
         """Give lost nodes that other nodes still reach the time to self-fence. Call before `fence`.
@@ -209,7 +216,7 @@ class Fencing:
         self._awaited = ()
 
     def _is_lost(self, pnn: int) -> bool:
-        return is_unclean(self._state, pnn) and self._fenced.get(pnn) != self._loss_id(pnn)
+        return is_unclean(self._state, pnn) and not self.is_fenced(pnn)
 
     async def _may_self_fence(self, pnn: int, loss: _LossId) -> bool:
         """Ask the other nodes about a lost one. True if they reach it, and it has not self-fenced yet."""

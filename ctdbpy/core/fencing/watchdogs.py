@@ -35,14 +35,18 @@ class Watchdogs:
         self._state = state
         self._routing = routing
         #: By pnn: the timeout of the watchdog that the node had when its link broke, 0 if it had none.
-        self._timeouts_ms: dict[int, int] = {}
+        self.timeouts_ms: dict[int, int] = {}
 
     def link_down(self, pnn: int) -> None:
         """Remember the node's watchdog timeout. Call this before its profile is dropped."""
         node = self._state.peer(pnn)
         if pnn != self._state.pnn and node is not None and node.is_connected:
             profile = self._state.profiles.get(pnn)
-            self._timeouts_ms[pnn] = profile.watchdog_ms if profile is not None else 0
+            self.timeouts_ms[pnn] = profile.watchdog_ms if profile is not None else 0
+
+    def timeout_ms(self, pnn: int) -> int:
+        """The timeout of a lost node's watchdog: 0 if it has none, or UNKNOWN_WATCHDOG."""
+        return self.timeouts_ms.get(pnn, UNKNOWN_WATCHDOG)
 
     def silences(self) -> Silences:
         """For how long this node has not confirmed the leases of the others."""
@@ -54,7 +58,7 @@ class Watchdogs:
         if not state.policy.leases_from_majority:
             # The leader needs no confirmations where the cluster lock decides.
             return {}
-        if not state.config.watchdog_ms and not any(self._timeouts_ms.get(pnn) for pnn in lost):
+        if not state.config.watchdog_ms and not any(self.timeouts_ms.get(pnn) for pnn in lost):
             return {}
         pending = {
             pnn: self._routing.call(pnn, Control.GET_SILENCES, timeout_s=REPLY_TIMEOUT_S)
@@ -75,7 +79,7 @@ class Watchdogs:
             timeout_ms = profile.watchdog_ms if (profile := state.profiles.get(pnn)) is not None else 0
         else:
             since_s = state.liveness.link_broken_since_s.get(pnn, state.started_s)
-            timeout_ms = self._timeouts_ms.get(pnn, UNKNOWN_WATCHDOG)
+            timeout_ms = self.timeout_ms(pnn)
         return Silence(max(0, int((state.now_s - since_s) * 1000)), pnn, timeout_ms)
 
     def _time_until_reset(self, pnn: int, reports: dict[int, Silences]) -> float | None:

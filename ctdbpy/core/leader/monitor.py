@@ -23,6 +23,7 @@ from ctdbpy.core.messaging.routing import ControlRouter
 from ctdbpy.core.model.node_history import SELF_REPORTED
 from ctdbpy.core.model.roles import Term
 from ctdbpy.core.procedures import Procedure, Promise, Runner
+from ctdbpy.core.records.rosters import data_statuses, up_to_date
 from ctdbpy.core.recovery.control_round import RecoveryError
 from ctdbpy.core.recovery.generations import latest
 from ctdbpy.core.recovery.joint_quorum import JointQuorum
@@ -330,7 +331,8 @@ class ClusterMonitor:
         """Nodes that might still be serving, according to the newest vnnmap on any node.
 
         A newly started leader has no map of its own. Older maps do not count: they name nodes
-        that were excluded later, and may be off for good reasons.
+        that were excluded later, and may be off for good reasons. Where a restart has lost the map,
+        the stored pending fences remain.
         """
         newest = latest(view.generation for view in views if view.is_active)
         state = self._state
@@ -344,6 +346,8 @@ class ClusterMonitor:
         for view in views:
             if view.is_active and view.generation == newest != INVALID_GENERATION:
                 serving.update(view.lmasters)
+        if not state.membership.trusted_generations:
+            serving |= _reported_unfenced(state)
         return serving
 
     def _propagate_flags(self, views: list[NodeView], maps: dict[int, NodeMap]) -> None:
@@ -359,6 +363,14 @@ class ClusterMonitor:
                 for pnn in state.connected():
                     if pnn not in (state.pnn, view.pnn, *state.sites.remote):
                         self._routing.call(pnn, Control.MODIFY_FLAGS, change)
+
+
+def _reported_unfenced(state: State) -> set[int]:
+    """The pending fences of the connected nodes. Those of a node that was left out are outdated."""
+    present = data_statuses(state)
+    profiles = (state.profiles.get(pnn) for pnn in up_to_date(present) or present)
+    words = (word for each in profiles if each for word in each.get("unfenced").split())
+    return {int(word) for word in words if word.isdecimal()}
 
 
 def _parse_view(node: Peer, nodemap: NodeMap, recmode: int, vnnmap: bytes, capabilities: bytes) -> NodeView:

@@ -94,6 +94,8 @@ def own_profile(state: State) -> Profile:
         "domain": "awaited" if state.awaits_domain else "",
         "paused": "yes" if state.is_cluster_paused else "",
         "arbiter": _arbiter_field(state),
+        "unfenced": " ".join(map(str, state.pending_fences)),
+        "data_generation": str(state.data_generation) if state.policy.lock_is_quorum else "",
     }
     return Profile.of(
         state.pnn,
@@ -159,6 +161,8 @@ class NodeProfiles:
             ),
             *(state.link_states, state.keys, state.disk.state, state.capabilities, state.sites.shut_out),
             *(state.data_status, state.storage.addresses, state.storage.delay_reason, state.file_digest),
+            state.data_generation,
+            state.pending_fences,
             state.storage.mounts,
             state.parts.text,
             state.faults,

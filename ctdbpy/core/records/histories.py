@@ -103,7 +103,7 @@ class Histories:
     def begin(self) -> None:
         """Read the history file, after the databases on disk have been attached."""
         state = self._state
-        roster, stored = _parse_history_file(state.config.history)
+        roster, generation, stored = _parse_history_file(state.config.history)
         healthy = {each.name for each in state.databases.values() if not each.unhealthy}
         self._entries = {name: _Entry(history) for name, history in stored.items() if name in healthy}
         # Only files with such names are found at the start.
@@ -112,6 +112,7 @@ class Histories:
             self._set_status(DataCondition.LACKING, roster)
         else:
             self._set_status(DataCondition.STORED if roster else DataCondition.UNKNOWN, roster)
+            state.data_generation = generation
         # The names stay in the file until a recovery has brought these databases back.
         self._missing = {name: History() for name in stored.keys() - healthy}
         self.list_kept()
@@ -391,7 +392,8 @@ class Histories:
         persistent = (each for each in state.databases.values() if each.is_persistent)
         histories = {each.name: self.history(each) for each in persistent if self.history(each).origin}
         keep_id, promise = self._writes.new()
-        state.emit(StoreHistory(keep_id, format_history_file(self._status.roster, self._missing | histories)))
+        text = format_history_file(self._status.roster, self._missing | histories, state.data_generation)
+        state.emit(StoreHistory(keep_id, text))
         error = await promise
         problem = codes.HISTORY_UNWRITABLE(error=error) if error else None
         if problem:
@@ -426,7 +428,8 @@ class Histories:
         """A recovery has ended on this node."""
         state = self._state
         self._served_generation, self._has_served = state.generation, True
-        self._is_dirty |= bool(self._missing)
+        state.data_generation = state.generation if state.policy.lock_is_quorum else INVALID_GENERATION
+        self._is_dirty |= bool(self._missing) or state.policy.lock_is_quorum
         self._missing = {}
         self._kept.clear()
         members = state.membership.members - state.sites.remote or {state.pnn}
@@ -463,23 +466,29 @@ class Histories:
         self._state.data_status = self._status.text
 
 
-def format_history_file(roster: Roster | None, histories: dict[str, History]) -> str:
-    """The history file: a line for the roster, and one for each database. Unknown lines are skipped."""
+def format_history_file(
+    roster: Roster | None, histories: dict[str, History], generation: int = INVALID_GENERATION
+) -> str:
+    """The history file: lines for the roster, the generation and each database. Unknown lines are skipped."""
     lines = [f"roster {roster.text}"] if roster else []
+    if generation != INVALID_GENERATION:
+        lines.append(f"generation {generation}")
     lines += [
         f"database {each.pack().hex()} {name}" for name, each in histories.items() if name.isprintable()
     ]
     return "".join(f"{line}\n" for line in lines)
 
 
-def _parse_history_file(text: str) -> tuple[Roster | None, dict[str, History]]:
-    roster, histories = None, {}
+def _parse_history_file(text: str) -> tuple[Roster | None, int, dict[str, History]]:
+    roster, generation, histories = None, INVALID_GENERATION, {}
     for line in text.split("\n"):
         kind, _, rest = line.partition(" ")
         if kind == "roster":
             roster = parse_roster(rest)
+        elif kind == "generation" and rest.isdecimal():
+            generation = int(rest)
         elif kind == "database":
             packed, _, name = rest.partition(" ")
             with suppress(ValueError, ProtocolError):
                 histories[name] = History.unpack(bytes.fromhex(packed))
-    return roster, histories
+    return roster, generation, histories

@@ -4,7 +4,10 @@
 Before a recovery sends its map, the leader announces the previous generation, if it knows it for certain. A
 node that has had that generation has missed nothing. Every other node counts as left out.
 
-Source: docs/decisions/026.
+If the cluster lock is the quorum, its file keeps the generation for the next holder, which may have no link
+to any node of that recovery.
+
+Source: docs/decisions/024 and 026.
 """
 
 from __future__ import annotations
@@ -37,18 +40,36 @@ class Continuity:
         """Listen to the announcements of leaders."""
         self._state.listen(SRVID_PREVIOUS_GENERATION, self._on_announcement)
 
-    async def announce(self, generation: int, nodes: Collection[int], generations: Mapping[int, int]) -> None:
+    @property
+    def lock_generation(self) -> int:
+        """What the lock file had when this node took it. Later values have to be later generations."""
+        value = self._lock.value if self._state.policy.lock_is_quorum else None
+        return value or INVALID_GENERATION
+
+    def announce(self, generation: int, nodes: Collection[int], generations: Mapping[int, int]) -> None:
         """As leader, before SETVNNMAP. generations: by pnn, that of each active node's current map."""
         state = self._state
-        if state.policy.lock_is_quorum and any(node.pnn not in nodes for node in state.main_others()):
-            # If this leader is lost, only the lock can tell the absent nodes that they were left out.
-            await self._lock.write_value(generation)
         if (previous := self._last_generation(generations)) is None:
             return
         self._previous = {generation: previous}
         for pnn in nodes:
             if pnn != state.pnn:
                 state.send_message(pnn, SRVID_PREVIOUS_GENERATION, VnnMap(generation, (previous,)).pack())
+
+    async def record_absence(self, generation: int, nodes: Collection[int]) -> None:
+        """As leader, once these nodes have the map: have the lock tell all others that they were left out."""
+        state = self._state
+        if state.policy.lock_is_quorum and any(node.pnn not in nodes for node in state.main_others()):
+            await self._lock.write_value(generation)
+
+    def on_recovered(self, generation: int, nodes: Collection[int]) -> None:
+        """As leader: update the lock after a recovery of all nodes, too. No client waits for this write.
+
+        Otherwise its value would grow too old to be compared, and an empty file would prove nothing.
+        """
+        state = self._state
+        if state.policy.lock_is_quorum and len(nodes) > len(state.main_others()) > 0:
+            self._lock.write_value(generation)
 
     def on_new_map(self, generation: int) -> None:
         """This node is about to install the map of this generation."""
@@ -58,6 +79,10 @@ class Continuity:
             reason = "the leader cannot tell whether a recovery went on without this node"
         else:
             reason = "a recovery went on without this node" if is_later(previous, state.generation) else ""
+        has_all = previous is not None and not is_later(previous, state.data_generation)
+        if has_all and state.data_generation != INVALID_GENERATION:
+            # If the leader is lost before this recovery ends, the lock may have this generation already.
+            state.data_generation = generation
         state.lease.exclusion_reason = state.lease.exclusion_reason or reason
         self._trusts_lock_value = all(
             state.has_feature(pnn, LOCK_VALUE) for pnn in state.connected() if pnn not in state.sites.remote

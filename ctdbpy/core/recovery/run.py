@@ -136,6 +136,7 @@ class Recovery:
             # This also runs if the leader's term ends, which cancels the recovery.
             if self._attempt is attempt:
                 self._attempt = None
+        self._continuity.on_recovered(attempt.generation, attempt.nodes)
         self._remote.on_recovered(rebuild.current_remote_copies)
         self._bans.clear_credits()
         self.step_down.on_success()
@@ -210,7 +211,7 @@ class Recovery:
         await self._joint_quorum.adopt(rebuild)
 
     async def _set_map(self, attempt: Attempt, rebuild: Rebuild) -> None:
-        await self._continuity.announce(attempt.generation, attempt.nodes, attempt.map_generations)
+        self._continuity.announce(attempt.generation, attempt.nodes, attempt.map_generations)
         state = self._state
         # Remote nodes join this generation afterwards.
         nodes = {*attempt.nodes, *(state.linked & state.sites.remote)}
@@ -230,6 +231,7 @@ class Recovery:
             raise RecoveryError(f"nodes {list(lost)} were lost during the recovery, and may still run")
         if reason := await self._arbiter.record_alone():
             raise RecoverySuperseded(reason)
+        await self._continuity.record_absence(attempt.generation, attempt.nodes)
         await self.storage.release_lost(attempt.nodes)
 
     async def _rebuild(self, attempt: Attempt, rebuild: Rebuild) -> None:
@@ -306,7 +308,8 @@ class Recovery:
         state = self._state
         of_copies = (each for generations in copies.values() for each in generations.values())
         # A stopped node has no map any more, but must not begin an earlier generation than its last one.
-        known = (*map_generations, state.generation, state.membership.last_generation, *of_copies)
+        own = (state.generation, state.membership.last_generation, state.data_generation)
+        known = (*map_generations, *own, *of_copies, self._continuity.lock_generation)
         wall_s = state.now_s + state.config.wall_offset_s
         return next_generation(latest(known), wall_s, state.pnn, len(state.nodes))
 

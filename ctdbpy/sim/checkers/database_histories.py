@@ -8,6 +8,7 @@ from collections.abc import Iterable, Mapping
 from ctdbpy.conditions import codes
 from ctdbpy.sim.checkers.history import Generation, RunHistory
 from ctdbpy.sim.checkers.invariants import Checker
+from ctdbpy.sim.machine.locks import SimClusterLock
 from ctdbpy.sim.machine.node import SimNode
 from ctdbpy.sim.workloads.lineage import Lineage
 from ctdbpy.sim.workloads.transactions import PERSISTENT
@@ -95,6 +96,33 @@ class StaleNodesWait(LineageChecker):
             (self._is_forked or has_forked) and not is_complete,
             generation.members,
         )
+
+
+class LeftOutWaits(LineageChecker):
+    """If the lock is the quorum, not even a failover continues without an acknowledged commit.
+
+    The exceptions are a lock file without the last generation, and changes of the nodes or of the main site.
+    """
+
+    def __init__(self, history: RunHistory, lineage: Lineage, lock: SimClusterLock) -> None:
+        super().__init__(history, lineage)
+        self._lock = lock
+        self._nodes = 0
+        self._is_excused = False
+
+    def on_recovered(self, generation: Generation) -> None:
+        history = self.history
+        self._nodes = self._nodes or len(history.nodes)
+        self._is_excused |= (
+            not generation.began_by_lock
+            or not self._lock.is_reliable
+            or len(history.main) != self._nodes
+            or len(history.nodes) != self._nodes
+        )
+        if self._is_excused or history.may_be_stale or self._destroyed or not generation.members:
+            return
+        if lacking := self.missing(_copies(history.nodes[pnn] for pnn in generation.members)):
+            raise self.fail(f"generation {generation.number} lacks the commits {sorted(lacking)}")
 
 
 class MembersKeepTheirCopy(Checker):

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The checker for a fault of one node beside a standing fault of all."""
+"""Checkers for failovers: beside a standing fault of all nodes, and with only two nodes."""
 
 from __future__ import annotations
 
@@ -34,3 +34,12 @@ class SameFailover(Checker):
             raise self.fail(
                 f"{outcome} after {fault} beside {standing}; without that, it takes {usual_s:.1f} s"
             )
+
+
+class SurvivorServes(Checker):
+    """Of two nodes, one serves when the other is lost, and again after its own restart, stop or drain."""
+
+    def on_waited(self, after: str, *, has_worked: bool) -> None:
+        """Clients have tried to commit for as long as a failover may take."""
+        if not has_worked:
+            raise self.fail(f"no client can commit after this: {after}")

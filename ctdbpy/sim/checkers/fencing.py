@@ -3,8 +3,10 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from typing import Final
 
+from ctdbpy.core.fencing.fencing import is_unclean
 from ctdbpy.core.state import Quorum
 from ctdbpy.sim.checkers.history import Generation, RunHistory
 from ctdbpy.sim.checkers.invariants import LIVENESS_WINDOW_S, Checker
@@ -16,6 +18,17 @@ from ctdbpy.sim.machine.node import SimNode
 LATE_FENCE_S: Final = 0.4
 #: When the shared disk is gone for all, each node knows within this time that the others have lost it, too.
 OUTAGE_DETECTION_S: Final = 4.0
+#: A sound disk has stored a pending fence after this time.
+STORED_S: Final = 0.1
+
+
+@dataclass(frozen=True, slots=True)
+class _DueFence:
+    """incarnation: the target's. stored_s: in the `runtime_s` of the node that fences."""
+
+    incarnation: int
+    stored_s: float
+    link_broken_s: float | None
 
 
 class FencedFirst(Checker):
@@ -50,7 +63,7 @@ class FencedFirst(Checker):
             pnn: nodes[pnn].incarnation for pnn in generation.members | still_running & generation.mapped
         }
         if not nodes[0].has_fencing or not still_running & generation.members:
-            # All members have started since then, so they cannot know which nodes served: docs/decisions/010.
+            # All members have started since then. They know only what `FenceSurvivesRestart` checks.
             return
         for pnn in still_running - included:
             if not _cannot_write(nodes[pnn]):
@@ -58,6 +71,46 @@ class FencedFirst(Checker):
                 raise self.fail(
                     f"nodes {sorted(generation.members)} went on to generation {generation.number} without "
                     f"n{pnn}, which {how} and was not fenced"
+                )
+
+
+class FenceSurvivesRestart(Checker):
+    """A node that has begun to fence another one does not go on without that fence after its own restart."""
+
+    def __init__(self, history: RunHistory) -> None:
+        super().__init__(history)
+        #: By the node that fences and its target.
+        self._due: dict[tuple[int, int], _DueFence] = {}
+
+    def on_fence_start(self, node: SimNode, target: SimNode) -> None:
+        if target.is_up and not target.is_remote and node.workers.is_healthy and not node.write_delay_s:
+            broken_s = node.node.state.liveness.link_broken_since_s.get(target.pnn)
+            due = _DueFence(target.incarnation, node.runtime_s + STORED_S, broken_s)
+            self._due.setdefault((node.pnn, target.pnn), due)
+
+    def on_node_gone(self, node: SimNode) -> None:
+        if node.is_up:
+            return
+        state = node.node.state
+        for pnn, target in [each for each in self._due if each[0] == node.pnn]:
+            due = self._due.pop((pnn, target))
+            has_returned = state.liveness.link_broken_since_s.get(target) != due.link_broken_s
+            if is_unclean(state, target) and not has_returned and node.runtime_s >= due.stored_s:
+                self._due[pnn, target] = _DueFence(due.incarnation, 0.0, None)
+
+    def on_disk_lost(self, node: SimNode) -> None:
+        self._due = {key: due for key, due in self._due.items() if key[0] != node.pnn}
+
+    def on_new_generation(self, generation: Generation) -> None:
+        due, self._due = self._due, {}
+        for (pnn, target), fence in due.items():
+            node = self.history.nodes[target]
+            is_left_behind = (
+                pnn in generation.members and target not in generation.members | generation.mapped
+            )
+            if is_left_behind and node.is_running(fence.incarnation) and not _cannot_write(node):
+                raise self.fail(
+                    f"n{pnn} went on to generation {generation.number}, and has not fenced n{target}"
                 )
 
 

@@ -22,6 +22,7 @@ from ctdbpy.sim.faults.arbiter import ARBITER_FAULTS, ArbiterFaults
 from ctdbpy.sim.faults.background import BackgroundFaults
 from ctdbpy.sim.faults.lost_disks import HISTORY_FAULTS, LostDisks
 from ctdbpy.sim.faults.resizing import Administrator
+from ctdbpy.sim.faults.survivors import SURVIVOR_FAULTS, SurvivorFaults
 from ctdbpy.sim.machine.node import NEWER_VERSION, VERSION, SimNode
 from ctdbpy.sim.machine.second_path import FIRST, SECOND
 from ctdbpy.sim.testbed import Testbed
@@ -141,6 +142,7 @@ class FaultInjector:
         self._background = BackgroundFaults(cluster)
         self.lost_disks = LostDisks(cluster)
         self.arbiter = ArbiterFaults(cluster)
+        self.survivors = SurvivorFaults(cluster)
         known: tuple[tuple[str, int], ...] = FAULTS
         if cluster.switch is not None:
             known += FENCING_FAULTS
@@ -162,6 +164,8 @@ class FaultInjector:
             known += PART_FAULTS
         if cluster.has_opens:
             known += OPEN_FAULTS
+        if cluster.hits_survivors:
+            known += SURVIVOR_FAULTS
         if everyday:
             known += BACKGROUND_FAULTS
         if only or (everyday and self.administrator is None and not cluster.network.remote):
@@ -193,6 +197,7 @@ class FaultInjector:
                 getattr(self, f"_{name}", None)
                 or getattr(self.lost_disks, name, None)
                 or getattr(self.arbiter, name, None)
+                or getattr(self.survivors, name, None)
                 or getattr(self._cluster.services, name, None)
                 or getattr(self._background, name)
             )
@@ -210,6 +215,7 @@ class FaultInjector:
         Pauses and bans end by themselves.
         """
         self._background.heal()
+        self.survivors.heal()
         self._cluster.services.heal()
         self._cluster.paths.heal()
         self._network.heal()

@@ -92,7 +92,8 @@ class LostDisks:
     def accept_stale(self, _node: SimNode) -> None:
         """Run `ctdbctl db accept-stale`."""
         for node in self._cluster.nodes:
-            if node.is_up and node.node.state.is_leader and node.node.state.is_recovering:
+            state = node.node.state
+            if node.is_up and state.is_recovering and (state.is_leader or state.stale_reason):
                 self._world.log(f"n{node.pnn} is told to accept stale databases")
                 self._cluster.history.may_be_stale = True
                 self._cluster.send_control(node, Control.ACCEPT_STALE)

@@ -58,6 +58,9 @@ class SimClusterLock:
         #: The last holder, if it has lost the lock and does not know it yet. A slow node learns it late.
         self._unaware_holder: _Attempt | None = None
         self._value = INVALID_GENERATION
+        #: False once a node has used another file, or the generation in this one was lost.
+        self.is_reliable = True
+        self.is_read_only = False
         self._hangs = False
         self._refuses = False
         self._is_slow = False
@@ -96,9 +99,11 @@ class SimClusterLock:
             if self._hangs or node.pnn in self._cut_off:
                 self._hung.append(store)
                 return
-            if node.pnn not in self._wrong_locks:
+            if self.is_read_only:
+                self.is_reliable = False
+            elif self._holder == hold:
                 self._value = generation
-            self._notify(hold, inputs.LockValueWritten(attempt))
+            self._notify(hold, inputs.LockValueWritten(attempt, "read-only" * self.is_read_only))
 
         node.host_later(WRITE_S, store)
 
@@ -145,6 +150,11 @@ class SimClusterLock:
             self._world.log(f"n{hold.node.pnn} loses the cluster lock")
             self._unaware_holder = hold
             self._notify(hold, inputs.LockLost(hold.attempt, "the storage took it away"))
+
+    def replace_file(self) -> None:
+        """Delete the file. Its holder notices that."""
+        self._value, self.is_reliable = INVALID_GENERATION, False
+        self.lose()
 
     def hang(self) -> None:
         """The storage does not answer until `heal`."""
@@ -245,7 +255,7 @@ class SimClusterLock:
             return
         disk = ""
         if (name := self._wrong_locks.get(hold.node.pnn)) is not None:
-            disk = "" if name == OTHER_NAME else name
+            disk, self.is_reliable = "" if name == OTHER_NAME else name, False
             outcome = LockOutcome.CONTENDED if name in self._wrong_lock_holders else LockOutcome.HELD
             if outcome is LockOutcome.HELD and not hold.probe_only:
                 self._wrong_lock_holders[name] = hold

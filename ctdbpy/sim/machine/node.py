@@ -106,6 +106,8 @@ class SimNode(Machine):
         self._node_host = make_host(self)
         # It has its own random numbers, so that runs without new quorum configs do not change.
         self.disk_random = Random(f"disk {pnn} of {world.seed}")
+        #: Writes of its state files take so much longer.
+        self.write_delay_s = 0.0
         self._tunables = tunables
         #: The quorum configuration on this node's disk.
         self.quorum_config = ""
@@ -139,6 +141,7 @@ class SimNode(Machine):
             self._tunables,
             databases=found,
             history=self.local_disk.history,
+            pending_fences=self.local_disk.pending_fences,
             public_addresses=self.public_addresses,
             quorum=self.configured_quorum,
             arbiter=self.arbiter,

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Final
 
 from ctdbpy.conditions import codes
@@ -230,7 +231,7 @@ class SimNodeHost:
             node.quorum_config = text
             self._node.post(inputs.QuorumConfigStored(request_id))
 
-        node.host_later(node.disk_random.uniform(*WRITE_S), write)
+        self._write_later(write)
         node.on_quorum_config(node)
 
     def store_history(self, effect: effects.StoreHistory) -> None:
@@ -243,7 +244,22 @@ class SimNodeHost:
                 node.local_disk.history = effect.text
             self._node.post(inputs.HistoryStored(effect.request_id, error))
 
-        node.host_later(node.disk_random.uniform(*WRITE_S), write)
+        self._write_later(write)
+
+    def store_pending_fences(self, text: str) -> None:
+        node = self._node
+
+        def write() -> None:
+            error = "no space left on device" if node.workers.is_disk_full else ""
+            if not error:
+                node.local_disk.pending_fences = text
+            node.post(inputs.PendingFencesStored(error))
+
+        self._write_later(write)
+
+    def _write_later(self, write: Callable[[], None]) -> None:
+        node = self._node
+        node.host_later(node.disk_random.uniform(*WRITE_S) + node.write_delay_s, write)
 
     def measure_space(self) -> None:
         self._node.post(inputs.SpaceMeasured((0 if self._node.workers.is_disk_full else 1 << 30,)))

@@ -77,6 +77,8 @@ class PowerSwitch:
         self._random = Random(f"power switch {world.seed}")
         #: The devices' "off" counts as proof.
         self.is_trusted = False
+        #: Every request fails.
+        self.is_broken = False
         #: How long their answer to a query takes. The node may boot meanwhile.
         self.check_s = 0.01
         #: Number of machines powered off so far.
@@ -185,7 +187,7 @@ class PowerSwitch:
 
     def _execute(self, command: _FenceCommand, outcome: str) -> None:
         target = command.target
-        is_dead = self.is_first_dead and command.attempt % self.devices == self._disks
+        is_dead = self.is_broken or (self.is_first_dead and command.attempt % self.devices == self._disks)
         if outcome == "fails" or is_dead or (target.is_up and sum(each.is_up for each in self._nodes) == 1):
             # Never power off the last running node: it has the only copy of all records.
             self._finish(command, "the switch does not answer")

@@ -24,6 +24,7 @@ class LocalDisk:
     kept: dict[str, dict[bytes, bytes]] = field(default_factory=dict)
     #: Of a disk that was rolled back: how many commits had been acknowledged at its snapshot.
     acknowledged: int | None = None
+    pending_fences: str = ""
 
     def snapshot(self) -> LocalDisk:
         """A copy that later writes do not change."""

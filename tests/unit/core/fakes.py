@@ -36,6 +36,7 @@ from ctdbpy.core.effects import (
     StartJob,
     StopJob,
     StoreHistory,
+    StorePendingFences,
     StoreQuorumConfig,
     Unlisten,
     WaitForIdleClients,
@@ -59,6 +60,7 @@ from ctdbpy.core.inputs import (
     MessageArrived,
     NodesFileEntry,
     NodesRead,
+    PendingFencesStored,
     PublicAddressesRead,
     QuorumConfigStored,
     SpaceMeasured,
@@ -446,6 +448,8 @@ class Harness:
                 return [KeptCopiesListed(list_id, tuple(self.workers.kept))]
             case MeasureSpace():
                 return [SpaceMeasured((0 if self.workers.is_disk_full else 1 << 30,))]
+            case StorePendingFences():
+                return [PendingFencesStored(self.disk_error)]
             case StoreQuorumConfig(keep_id, text):
                 if not self.disk_error:
                     self.agreement = text

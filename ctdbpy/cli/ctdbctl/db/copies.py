@@ -35,9 +35,11 @@ def accept_stale(session: Session) -> None:
         "if another site was promoted, both sites will serve and can damage files"
     )
     with session.cluster() as cluster:
-        if (leader := cluster.leader(_LEADER_WAIT_S)) is None:
-            raise ClientError("cannot accept stale databases: no node leads; 'ctdbctl status' says why")
-        cluster.connection.ask(Control.ACCEPT_STALE, destnode=leader)
+        if not _end_waits(cluster):
+            # An election may be in progress, whose winner has yet to find out that it must wait.
+            cluster.leader(_LEADER_WAIT_S)
+            if not _end_waits(cluster):
+                raise ClientError("no node waits for newer databases; 'ctdbctl status' shows the state")
     session.done("the cluster goes on with the databases that it has, unless the status names another wait")
 
 
@@ -73,6 +75,12 @@ def dismiss(session: Session, name: str, node: int | None) -> None:
             cluster.connection.ask(Control.DISMISS_KEPT_COPIES, name, destnode=pnn)
     text = "1 kept copy is" if len(copies) == 1 else f"{len(copies)} kept copies are"
     session.done(f"{text} dismissed", dismissed=len(copies))
+
+
+def _end_waits(cluster: Cluster) -> bool:
+    """Tell all connected nodes, since one that waits need not lead. Returns True if any has waited."""
+    replies = cluster.connection.controls(Control.ACCEPT_STALE, nodes=connected(cluster.nodes()))
+    return any(reply.status == 0 for reply in replies.values())
 
 
 def _list_kept_copies(cluster: Cluster) -> list[tuple[int, str]]:

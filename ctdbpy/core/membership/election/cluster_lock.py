@@ -19,6 +19,7 @@ from ctdbpy.core.inputs import LockAnswered, LockLost, LockOutcome, LockStalled,
 from ctdbpy.core.model.roles import Role
 from ctdbpy.core.procedures import Promise
 from ctdbpy.core.state import NOBODY, State
+from ctdbpy.wire.constants import INVALID_GENERATION
 from ctdbpy.wire.profiles import holds, seen
 from ctdbpy.wire.timeouts import LOCK_KEPT_S
 
@@ -35,6 +36,7 @@ LOG_INTERVAL_S: Final = 60.0
 
 #: Key of the warning that this node reports if the lock fails or hangs.
 _WARNING_KEY: Final = "taking the cluster lock"
+_VALUE_WARNING_KEY: Final = "writing the cluster lock"
 _HANG_HINT: Final = "its file system or its service is slow or hangs"
 
 
@@ -118,7 +120,12 @@ class ClusterLock:
         self.was_mounted = False
         #: The generation that the lock file had when this node took it; None if the lock cannot keep one.
         self.value: int | None = None
+        #: It had no generation then, and this node has written none since.
+        self.is_blank = False
         self._writes: list[Promise[None]] = []
+        self._has_failed_write = False
+        #: The last attempt or check has found that a node holds the lock which this one does not follow.
+        self.is_held_out_of_reach = False
         #: After a long pause: by when this node knows whether it has lost a link meanwhile.
         self._unsure_until_s = 0.0
 
@@ -221,8 +228,12 @@ class ClusterLock:
     def on_value_written(self, written: LockValueWritten) -> None:
         """The oldest write has ended. If it failed, the cluster continues: clients are waiting."""
         if self._writes and written.attempt == self._attempt:
+            state, self._has_failed_write = self._state, bool(written.error)
+            self.is_blank &= self._has_failed_write
+            failure = codes.LOCK_UNWRITABLE(lock=state.cluster_lock, error=written.error)
+            state.set_warning(_VALUE_WARNING_KEY, failure if written.error else None)
             if written.error:
-                self._log(LogLevel.WARNING, f"{self.name} has an old generation: {written.error}")
+                self._log(LogLevel.WARNING, failure.text)
             self._writes.pop(0).resolve(None)
 
     def on_paused(self, seconds: float) -> None:
@@ -243,6 +254,9 @@ class ClusterLock:
         if state.now_s < self._unsure_until_s and not all(node.is_connected for node in state.main_others()):
             self._unsure_until_s = 0.0
             self.reacquire("this host was paused, and a node that cannot be reached may have it")
+        if self._has_failed_write and state.is_following:
+            self._has_failed_write = False
+            state.set_warning(_VALUE_WARNING_KEY, None)
         if self.uses_helper and state.leadership.role is Role.FOLLOWER:
             # A mutex helper is not checked regularly, so its warning would outlast the cause. Until a node
             # leads, the failure has to count: otherwise failing nodes would pass the lead around without end.
@@ -263,6 +277,7 @@ class ClusterLock:
         state = self._state
         self._record_file_system(answer)
         state.lock.is_contended = answer.outcome is LockOutcome.CONTENDED
+        self.is_held_out_of_reach = state.lock.is_contended and self._failures > 0
         if answer.outcome is LockOutcome.HELD and answer.disk and self.was_mounted:
             state.emit(ReleaseLock(answer.attempt))
             self._fail(codes.LOCK_UNMOUNTED(lock=state.cluster_lock, disk=answer.disk))
@@ -270,6 +285,7 @@ class ClusterLock:
             took_s = state.now_s - self._began_s
             self._enter(LockState.HELD)
             self.value = answer.value
+            self.is_blank = answer.value in (None, INVALID_GENERATION) and not self.uses_helper
             self._failures = 0
             self._logged.clear()
             self._clear_failure()
@@ -373,6 +389,9 @@ class ClusterLock:
             self._on_check_latency(state.now_s - check.began_s)
         self._record_file_system(answer)
         is_same_leader = check.leader == state.leader != NOBODY
+        self.is_held_out_of_reach = (
+            answer.outcome is LockOutcome.CONTENDED and check.leader == state.leader == NOBODY
+        )
         reason = ""
         if answer.outcome is LockOutcome.HELD:
             self._clear_failure()

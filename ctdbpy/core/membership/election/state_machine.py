@@ -71,6 +71,7 @@ class Election:
         self._highest_term_number = 0
         #: What `reconcile` saw last.
         self._could_lead = False
+        self._was_stale = False
         self._lock_failed = False
         #: Lines that were logged since this node last had a leader.
         self._logged: set[str] = set()
@@ -210,6 +211,7 @@ class Election:
         if not obstacle and not self._could_lead:
             self._shorten_timeout()
         self._could_lead = not obstacle
+        has_stopped_waiting, self._was_stale = self._was_stale and not obstacle, bool(state.stale_reason)
 
         lacks_lock = self._lock.is_lost or (state.policy.needs_lock and not self._lock.is_held)
         if self._role is Role.LEADER and lacks_lock:
@@ -220,6 +222,8 @@ class Election:
             self.step_down("it cannot take the cluster lock")
         elif self._role is Role.LEADERLESS and not obstacle and not state.main_others():
             self._begin_election()
+        elif self._role is Role.LEADERLESS and has_stopped_waiting:
+            self._call_election("the wait for newer databases has ended")
 
         if self._role is Role.ELECTING:
             if self._claims[state.pnn].priority_time != self._priority_time():

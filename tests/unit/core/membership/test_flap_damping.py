@@ -133,7 +133,7 @@ def test_a_node_that_waits_is_taken_back_when_a_majority_needs_it() -> None:
     agree(cluster, 0, 3, 4)
 
 
-def test_of_two_nodes_the_one_that_waits_takes_over_when_its_leader_dies() -> None:
+def test_of_two_nodes_the_one_that_waits_can_take_over_when_its_leader_dies() -> None:
     cluster = running(2, Quorum.LOCK)
     for _ in range(2):
         leave(cluster, 0)
@@ -141,6 +141,9 @@ def test_of_two_nodes_the_one_that_waits_takes_over_when_its_leader_dies() -> No
     assert waits(cluster, 0) == 5
     agree(cluster, 1)
     cluster.kill(1)
+    cluster.advance(1)
+    # Its ban has ended, but it may have missed commits.
+    assert cluster.ask(0, Control.ACCEPT_STALE)[0] == 0
     cluster.advance(1)
     agree(cluster, 0)
 

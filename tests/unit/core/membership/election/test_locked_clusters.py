@@ -8,10 +8,10 @@ from types import MappingProxyType
 
 import pytest
 
-from ctdbpy.core.effects import AcquireLock, Effect, Log, LogLevel, ReleaseLock
-from ctdbpy.core.inputs import LockAnswered, LockLost, LockOutcome
+from ctdbpy.core.effects import AcquireLock, Effect, Log, LogLevel, ReleaseLock, WriteLockValue
+from ctdbpy.core.inputs import LockAnswered, LockLost, LockOutcome, LockValueWritten
 from ctdbpy.core.state import Quorum
-from ctdbpy.wire.constants import NodeFlag, RecoveryMode, RunState
+from ctdbpy.wire.constants import INVALID_GENERATION, NodeFlag, RecoveryMode, RunState
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.structures import BanState
 from tests.unit.core.clusters import Cluster
@@ -38,6 +38,7 @@ class LockedCluster(Cluster):
         self.disks = dict(disks)
         self.holders: dict[str, tuple[int, int]] = {}
         self.asked = 0
+        self.values: dict[str, int] = {}
         super().__init__(count, quorum=quorum, **({"cluster_lock": "/clusterfs/lock"} | changes))
 
     @property
@@ -69,6 +70,9 @@ class LockedCluster(Cluster):
                     self.asked += 1
                     if own not in self.hanging:
                         self._queue.append((own, self._answer(own, attempt, only_look)))
+                case WriteLockValue(attempt, generation):
+                    self.values[self.others.get(own, "")] = generation
+                    self._queue.append((own, LockValueWritten(attempt)))
                 case ReleaseLock(attempt):
                     held = [name for name, holder in self.holders.items() if holder == (own, attempt)]
                     for name in held:
@@ -86,7 +90,9 @@ class LockedCluster(Cluster):
             return LockAnswered(attempt, LockOutcome.CONTENDED, disk=disk)
         if not only_look:
             self.holders[name] = (own, attempt)
-        return LockAnswered(attempt, LockOutcome.HELD, disk=disk)
+        return LockAnswered(
+            attempt, LockOutcome.HELD, disk=disk, value=self.values.get(name, INVALID_GENERATION)
+        )
 
     def leaders(self) -> set[int]:
         """The leaders that the running nodes follow."""
@@ -378,7 +384,9 @@ def test_two_sides_never_serve_at_the_same_time() -> None:
 
 
 @pytest.mark.parametrize("others_are", ["broken", "late"])
-def test_the_side_that_gets_the_lock_serves_once_the_other_has_stopped(others_are: str) -> None:
+def test_a_side_that_was_left_out_serves_only_when_told_and_once_the_other_has_stopped(
+    others_are: str,
+) -> None:
     cluster = running(Quorum.LOCK)
     for other in (1, 2):
         cluster.cut(0, other)
@@ -388,7 +396,9 @@ def test_the_side_that_gets_the_lock_serves_once_the_other_has_stopped(others_ar
     for _ in range(100):
         cluster.advance(0.05)
         now = serving(cluster)
-        assert not (0 in now and now & {1, 2}), now
+        assert 0 not in now, now
+    assert cluster.ask(0, Control.ACCEPT_STALE)[0] == 0
+    cluster.advance(1)
     assert serving(cluster) == {0}
 
 
