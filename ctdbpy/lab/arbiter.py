@@ -8,6 +8,7 @@ import sys
 from pathlib import Path
 from typing import Final
 
+from ctdbpy.lab import slow_disk
 from ctdbpy.lab.lab import Lab
 from ctdbpy.lab.namespaces.state_dirs import BOOT_SCRIPT
 
@@ -28,8 +29,10 @@ def install(lab: Lab) -> None:
     tree = Path(__file__).resolve().parents[2]
     from_tree = ["env", f"PYTHONPATH={tree}", sys.executable, "-m", "ctdbpy.arbiter"]
     argv = [*(from_tree if lab.layout.image == "/" else ["ctdbpy-arbiter"]), "--state", STATE, "serve"]
+    slow_disk.install_on(lab, [HOST], STATE)
+    script = f"LD_PRELOAD={slow_disk.LIBRARY} exec {shlex.join(argv)} >>{LOG} 2>&1\n"
     lab.path(HOST, BOOT_SCRIPT).parent.mkdir(exist_ok=True)
-    lab.path(HOST, BOOT_SCRIPT).write_text(f"exec {shlex.join(argv)} >>{LOG} 2>&1\n", encoding="utf-8")
+    lab.path(HOST, BOOT_SCRIPT).write_text(script, encoding="utf-8")
     lab.power_off(HOST)
     lab.power_on(HOST)
 

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import struct
 import subprocess
+from collections.abc import Sequence
 from typing import Final
 
 from ctdbpy.errors import LabError
@@ -82,14 +83,14 @@ time_t time(time_t *now)
 
 def install(lab: Lab) -> None:
     """Give every node such a clock, which shows the machine's time at first. Raises LabError."""
-    install_library(lab, LIBRARY, _SOURCE)
+    install_library(lab, lab.nodes, LIBRARY, _SOURCE)
     for host in lab.nodes:
         lab.path(host, _OFFSET_FILE).write_bytes(struct.pack("=q", 0))
 
 
-def install_library(lab: Lab, path: str, source: str) -> None:
-    """Compile a shared library for every node. Raises LabError."""
-    for host in lab.nodes:
+def install_library(lab: Lab, hosts: Sequence[str], path: str, source: str) -> None:
+    """Compile a shared library for each of these hosts. Raises LabError."""
+    for host in hosts:
         library = lab.path(host, path)
         library.parent.mkdir(exist_ok=True)
         compiler = ["cc", "-shared", "-fPIC", "-O2", "-x", "c", "-", "-o", str(library), "-ldl"]

@@ -1,11 +1,12 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""A disk for /var/lib/ctdb whose syncs can be slow.
+"""A disk whose syncs can be slow, for a node's /var/lib/ctdb or for the arbiter's records.
 
 Few test machines can delay a block device. So the daemon first loads a library, as for `clock`.
 """
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Final
 
 from ctdbpy.lab import clock
@@ -13,7 +14,8 @@ from ctdbpy.lab.lab import Lab
 from ctdbpy.lab.namespaces.state_dirs import DATABASE_DIR
 
 LIBRARY: Final = "/etc/lab/slow_disk.so"
-#: While a node has this file, each sync and each open for synced writes takes 3 s, and appends a byte to it.
+#: While a host has this file, each sync and each open for synced writes appends a dot to it, and takes the
+#: milliseconds with which the file begins.
 SWITCH_FILE: Final = "/tmp/slow-disk"
 
 _SOURCE: Final = f"""
@@ -21,6 +23,7 @@ _SOURCE: Final = f"""
 #include <errno.h>
 #include <fcntl.h>
 #include <stdarg.h>
+#include <stdlib.h>
 #include <sys/stat.h>
 #include <sys/syscall.h>
 #include <unistd.h>
@@ -28,10 +31,12 @@ _SOURCE: Final = f"""
 static void delay(int fd)
 {{
     struct stat file, disk;
-    int error = errno, counter = openat(AT_FDCWD, "{SWITCH_FILE}", O_WRONLY | O_APPEND | O_CLOEXEC);
+    char text[8] = "";
+    int error = errno, counter = openat(AT_FDCWD, "{SWITCH_FILE}", O_RDWR | O_APPEND | O_CLOEXEC);
     if (counter >= 0) {{
-        int is_slow = !fstat(fd, &file) && !stat("{DATABASE_DIR}", &disk) && file.st_dev == disk.st_dev;
-        if (is_slow && write(counter, ".", 1) == 1) sleep(3);
+        int is_slow = !fstat(fd, &file) && !stat(DIRECTORY, &disk) && file.st_dev == disk.st_dev;
+        if (is_slow && read(counter, text, sizeof text - 1) > 0 && write(counter, ".", 1) == 1)
+            usleep(1000 * atoi(text));
         close(counter);
     }}
     errno = error;
@@ -54,4 +59,9 @@ int open64(const char *path, int flags, ...)
 
 def install(lab: Lab) -> None:
     """Give every node the library. Raises `LabError`."""
-    clock.install_library(lab, LIBRARY, _SOURCE)
+    install_on(lab, lab.nodes, DATABASE_DIR)
+
+
+def install_on(lab: Lab, hosts: Sequence[str], directory: str) -> None:
+    """Give these hosts a library that can delay the file system of `directory`. Raises `LabError`."""
+    clock.install_library(lab, hosts, LIBRARY, f'#define DIRECTORY "{directory}"\n{_SOURCE}')

@@ -30,6 +30,13 @@ def test_a_short_soak_finds_nothing(tmp_path):
     assert not list(tmp_path.iterdir())
 
 
+def test_the_survivor_of_two_nodes_serves_after_each_restart(tmp_path):
+    options = ["--nodes", "2", "--only", "survivor", "--faults", "10", "--no-nfs", "--no-iscsi"]
+    done = subprocess.run([*SOAK, *options, "--logs", tmp_path], capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert re.search(r"a survivor served alone +9 times", done.stdout)
+
+
 def test_a_soak_stops_at_what_only_a_human_can_repair_and_keeps_the_logs(tmp_path):
     output = tmp_path / "output"
     argv = [*SOAK, "--only", "clock-jump", "--patience", "30", "--logs", tmp_path]

@@ -103,11 +103,11 @@ def systemd_reexec(scene: Scene) -> None:
 def slow_disk(scene: Scene) -> None:
     """Each synced write to one node's /var/lib/ctdb takes 3 s."""
     scene.undo_by(f"rm -f {SWITCH_FILE}")
-    scene.run(f"touch {SWITCH_FILE}")
+    scene.run(f"echo 3000 >{SWITCH_FILE}")
     until_s = time.monotonic() + SUSPECTED_S
     scene.run(f"dbwrap_tool --persistent secrets.tdb store {scene.name} string value")
     scene.last(until_s - time.monotonic())
-    scene.run(f"test -s {SWITCH_FILE}")
+    scene.run(f"grep -qF . {SWITCH_FILE}")
 
 
 def log_rotation(scene: Scene) -> None:

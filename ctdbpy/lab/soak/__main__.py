@@ -53,6 +53,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     kinds -= set() if args.flavour == "ctdbpy" else {Kind.HELPER_KILL, Kind.STANDING, *AGENT_KINDS}
     kinds -= set() if args.flavour == "ctdbpy" and not args.domain else {Kind.DAMAGED_COPY}
     kinds -= set() if args.arbiter else ARBITER_KINDS
+    kinds -= set() if nas_spec.has_survivor else {Kind.SURVIVOR}
     kinds -= set() if args.domain else {Kind.CONTROLLER_OUTAGE}
     if not kinds:
         parser.error("no fault is left that this cluster can have")

@@ -23,6 +23,8 @@ _WAIT_MAX_S: Final = 3.0
 NEXT_TRY_S: Final = 30.0
 #: A failover may take so much longer beside a standing fault: three checks may wait for a script that hangs.
 STANDING_MARGIN_S: Final = 10.0
+#: A survivor has to serve within this time. A file system may keep a dead leader's lock for half of it.
+SERVICE_TIMEOUT_S: Final = 120.0
 #: The nodes check the domain each minute, wait twice for a controller, and report at the next health check.
 DOMAIN_CHECK_LAG_S: Final = 100.0
 #: Without a login, a change in the domain counts within this time, if a controller answers.
@@ -160,6 +162,36 @@ def blocked_failovers(history: History) -> Iterator[Violation]:
             yield Violation(each.at_s, f"the failover after {each}")
 
 
+def stale_nodes(history: History) -> Iterator[Violation]:
+    """A node that has missed commits answers at no address while the node that has them is out of reach."""
+    for absence in history.absences:
+        if absence.stale_s is None:
+            continue
+        for each in history.arp_rounds:
+            if absence.stale_s < each.at_s < absence.ended_s and absence.host in each.hosts:
+                yield Violation(each.at_s, f"{absence.host} lacked commits, but answered for {each.address}")
+                break
+
+
+def skipped_fences(history: History) -> Iterator[Violation]:
+    """While the fence of a lost node is due, the other node answers at none of its addresses."""
+    for absence in history.absences:
+        if absence.unfenced_s is None:
+            continue
+        for each in history.arp_rounds:
+            is_taken = absence.host in absence.holders[each.address] and set(each.hosts) - {absence.host}
+            if is_taken and absence.began_s < each.at_s < absence.unfenced_s:
+                yield Violation(each.at_s, f"{absence.host} was not fenced, but has lost {each.address}")
+                break
+
+
+def idle_survivors(history: History) -> Iterator[Violation]:
+    """One of two nodes commits, and serves all addresses, whenever quorum, databases and fencing allow it."""
+    for each in history.resumptions:
+        if each.wait_s is None:
+            yield Violation(each.at_s, f"no node served within {SERVICE_TIMEOUT_S:g} s after {each.after}")
+
+
 def wrong_rights(history: History) -> Iterator[Violation]:
     """A domain's user gets what the controller's groups say: by SMB at once, and otherwise soon."""
     for each in history.attempts:
@@ -195,6 +227,9 @@ CHECKERS: Final[dict[str, Callable[[History], Iterator[Violation]]]] = {
     "an address on two hosts": two_hosts,
     "false verdicts": false_verdicts,
     "blocked failovers": blocked_failovers,
+    "stale nodes": stale_nodes,
+    "skipped fences": skipped_fences,
+    "idle survivors": idle_survivors,
     "wrong rights": wrong_rights,
     "leaks": leaks,
     "exits and tracebacks": crashes,

@@ -156,6 +156,8 @@ class Injector:
                 self._stop_smbd(fault)
             case Kind.ARBITER_READ_ONLY:
                 self._hold(fault.duration_s, hardware.arbiter_read_only())
+            case Kind.ARBITER_SLOW_DISK:
+                self._hold(fault.duration_s, hardware.disk_slow(arbiter.HOST))
             case Kind.FLAPPING:
                 self._repeat(
                     fault,
@@ -203,8 +205,8 @@ class Injector:
                 self._hold(fault.duration_s, hardware.cut(CONTROLLER, "public", "silent"))
             case Kind.EVERYDAY:
                 self._cause_event(fault)
-            case Kind.STANDING:
-                raise AssertionError("a standing fault has a burst of its own")
+            case Kind.STANDING | Kind.SURVIVOR:
+                raise AssertionError(f"'{fault.kind}' has a burst of its own")
 
     def undo_commands(self) -> None:
         """Try each of `to_undo`. Like any administrator, the soak repeats them until they succeed."""
@@ -281,9 +283,11 @@ class Injector:
                 Kind.BAN: (f"ctdb -n {pnn} ban {seconds}", ""),
                 Kind.IP_MOVE: (f"ctdb moveip {address} {pnn}", "ctdb ipreallocate"),
             }[fault.kind]
+        # Only a survivor drains itself, and it is the last node that serves.
+        force = " --force" if fault.peer == fault.host else ""
         return {
             Kind.DRAIN: (
-                f"ctdbctl node drain {pnn} --yes --clients-limit 3",
+                f"ctdbctl node drain {pnn} --yes --clients-limit 3{force}",
                 "ctdbctl node resume --no-wait",
             ),
             Kind.STOP: (f"ctdbctl node stop {pnn} --yes --no-wait", "ctdbctl node continue --no-wait"),

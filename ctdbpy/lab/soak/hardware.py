@@ -12,9 +12,13 @@ from contextlib import AbstractContextManager, contextmanager, suppress
 from functools import partial
 
 from ctdbpy.errors import LabError
-from ctdbpy.lab import arbiter, clock, partial_faults
+from ctdbpy.lab import arbiter, clock, partial_faults, slow_disk
 from ctdbpy.lab.namespaces.state_dirs import DATABASE_DIR
+from ctdbpy.lab.services import FENCE_DEVICE
 from ctdbpy.lab.soak.nas import DISK_MB, Nas
+
+#: A sync on a slow disk. A failover needs two on the arbiter, but some 25 in a row on the surviving node.
+_ARBITER_SYNC_MS, _NODE_SYNC_MS = 2000, 500
 
 
 class Hardware:
@@ -74,6 +78,19 @@ class Hardware:
     def disk_full(self, host: str) -> AbstractContextManager[None]:
         return self._broken(("disk", host), partial(self._fill_disk, host), partial(self._free_disk, host))
 
+    def disk_slow(self, host: str) -> AbstractContextManager[None]:
+        """Delay the syncs of a node or of the arbiter. A reboot ends that, too."""
+        switch = self._lab.path(host, slow_disk.SWITCH_FILE)
+        sync_ms = _ARBITER_SYNC_MS if host == arbiter.HOST else _NODE_SYNC_MS
+        delay = partial(self._if_present, partial(switch.write_text, f"{sync_ms}\n"))
+        return self._broken(("slow disk", host), delay, partial(self._if_present, switch.unlink))
+
+    def fence_device_dead(self, host: str) -> AbstractContextManager[None]:
+        """This node cannot reach the power switch."""
+        program = self._lab.path(host, FENCE_DEVICE["command"])
+        fail = partial(program.write_text, "#!/bin/sh\necho no route to the power switch; exit 1\n")
+        return self._broken(("fence device", host), fail, partial(program.write_bytes, program.read_bytes()))
+
     @contextmanager
     def clock_ahead(self, host: str, ahead_s: int) -> Iterator[None]:
         jump = partial(clock.jump, self._lab, host)
@@ -99,7 +116,7 @@ class Hardware:
 
     @contextmanager
     def _broken(
-        self, part: tuple[str, ...], fail: Callable[[], None], repair: Callable[[], None]
+        self, part: tuple[str, ...], fail: Callable[[], object], repair: Callable[[], object]
     ) -> Iterator[None]:
         with self._lock:
             self._faults[part] += 1
@@ -127,6 +144,10 @@ class Hardware:
         except LabError:
             if self._lab.power(host) != "off":
                 raise
+
+    def _if_present(self, action: Callable[[], object]) -> None:
+        with suppress(FileNotFoundError):  # A host loses its /tmp with its power.
+            action()
 
     def _power_on(self, host: str) -> None:
         try:

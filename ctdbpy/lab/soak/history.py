@@ -1,11 +1,12 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """What clients and observers have seen in a soak. Times are those of `time.monotonic`.
 
-Threads only append to the lists, and change only the `Hold` or `Wait` that they have made.
+Threads only append to the lists, and change only the entries that they have made.
 """
 
 from __future__ import annotations
 
+import math
 from dataclasses import dataclass, field
 from enum import IntEnum
 from typing import Final
@@ -143,6 +144,31 @@ class Failover:
         return f"{self.fault}: {usual}, and beside {self.standing} {beside}"
 
 
+@dataclass(slots=True)
+class Absence:
+    """One of two nodes, `host`, was out of the other's reach. `holders`: by address, its hosts before that.
+
+    `unfenced_s`: until then a fence was due, and had not happened. `stale_s`: by then the other node had
+    served and committed alone. Each is None if that was never so.
+    """
+
+    began_s: float
+    host: str
+    holders: dict[str, tuple[str, ...]]
+    ended_s: float = math.inf
+    unfenced_s: float | None = None
+    stale_s: float | None = None
+
+
+@dataclass(slots=True)
+class Resumption:
+    """From `at_s` on, one of two nodes was allowed to serve alone. `wait_s`: None if it never did."""
+
+    at_s: float
+    after: str
+    wait_s: float | None = None
+
+
 @dataclass(frozen=True, slots=True)
 class Attempt:
     """A user of the domain has tried to write. `changed_s`: when the controller has last changed the user.
@@ -197,6 +223,8 @@ class History:
     read_backs: list[ReadBack] = field(default_factory=list)
     arp_rounds: list[ArpRound] = field(default_factory=list)
     failovers: list[Failover] = field(default_factory=list)
+    absences: list[Absence] = field(default_factory=list)
+    resumptions: list[Resumption] = field(default_factory=list)
     attempts: list[Attempt] = field(default_factory=list)
     domain_changes: list[str] = field(default_factory=list)
     #: When each outage of the domain controller has begun, and when each has ended.

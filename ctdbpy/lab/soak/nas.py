@@ -24,7 +24,7 @@ from ctdbpy.lab.lab import Lab
 from ctdbpy.lab.namespaces.state_dirs import BOOT_SCRIPT, DATABASE_DIR
 from ctdbpy.lab.services import DAEMON_OUTPUT, PASSWORD, RUN_DIRECTORIES, USER, Cluster, Samba
 from ctdbpy.lab.soak.history import Crash, Size
-from ctdbpy.lab.soak.plan import NodeFault, StandingFault
+from ctdbpy.lab.soak.plan import Handicap, NodeFault, StandingFault
 from ctdbpy.lab.stack import Stack, StackSpec
 from ctdbpy.lab.stack.storage import FILE_SYSTEMS, CephFs, ClusterFileSystem
 from ctdbpy.wire.tunables import Tunables
@@ -88,6 +88,14 @@ class NasSpec:
         if self.stack is None or FILE_SYSTEMS[self.stack.fs].has_pacemaker:
             return False
         return self.stack.fs != "shared" or not self.serves("nfs")
+
+    @property
+    def has_survivor(self) -> bool:
+        """Whether it is a pair whose own quorum knows which node was left out. A lock program does not."""
+        storage = FILE_SYSTEMS[self.stack.fs if self.stack else "shared"]
+        if self.nodes != 2 or self.flavour != "ctdbpy" or storage.has_pacemaker:
+            return False
+        return bool(self.stack and self.stack.arbiter) or (self.lock or storage.lock).startswith("/")
 
     @property
     def lost_s(self) -> float:
@@ -188,6 +196,16 @@ class Nas:
         if self.lab.layout.kernel:
             of_node.remove(NodeFault.OWN_CHECK)  # The lab cannot have such a node check at once.
         return list(product(standing, of_node))
+
+    @property
+    def handicaps(self) -> list[Handicap]:
+        """Those that two nodes can have. On CephFS, an eviction stands in for a dead fence device."""
+        handicaps = [] if self.lab.layout.kernel else [Handicap.SLOW_DISKS]
+        if self.spec.stack and self.spec.stack.arbiter:
+            handicaps.append(Handicap.SLOW_ARBITER)
+        if self.spec.fencing and not isinstance(self.storage, CephFs):
+            handicaps.append(Handicap.DEAD_FENCE_DEVICE)
+        return handicaps
 
     def start(self) -> None:
         """Set the cluster up in its lab, which is up. Raises `LabError`."""

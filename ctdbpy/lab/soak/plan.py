@@ -7,9 +7,11 @@ from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
 from random import Random
-from typing import Final
+from typing import Final, TypeVar
 
 from ctdbpy.lab.everyday.table import EVENTS, InSoak
+
+_T = TypeVar("_T")
 
 
 class Kind(StrEnum):
@@ -59,9 +61,11 @@ class Kind(StrEnum):
     ARBITER_CUT = "arbiter-cut"
     ARBITER_EMPTY_DISK = "arbiter-empty-disk"
     ARBITER_READ_ONLY = "arbiter-read-only"
+    ARBITER_SLOW_DISK = "arbiter-slow-disk"
     CONTROLLER_OUTAGE = "controller-outage"
     EVERYDAY = "everyday"
     STANDING = "standing"
+    SURVIVOR = "survivor"
 
 
 class StandingFault(StrEnum):
@@ -78,6 +82,33 @@ class NodeFault(StrEnum):
     DEAD_PORT = "dead-port"
     POWER_LOSS = "power-loss"
     OWN_CHECK = "own-check"
+
+
+class Outage(StrEnum):
+    """How one of two nodes loses the other."""
+
+    SPLIT = "split"
+    PAUSE = "pause"
+    POWER_LOSS = "power-loss"
+
+
+class Action(StrEnum):
+    """What happens to the survivor of an `Outage`. During `SHUTDOWN` of its daemon, the peer runs again."""
+
+    KILL = "daemon-kill"
+    RESTART = "restart"
+    SHUTDOWN = "shutdown"
+    REBOOT = "quick-reboot"
+    DRAIN = "drain"
+    STOP = "stop"
+
+
+class Handicap(StrEnum):
+    """A fault that begins before an `Outage`, and that no client notices until then."""
+
+    SLOW_DISKS = "slow-disks"
+    SLOW_ARBITER = "arbiter-slow-disk"
+    DEAD_FENCE_DEVICE = "dead-fence-device"
 
 
 ARBITER_KINDS: Final = frozenset(each for each in Kind if each.startswith("arbiter"))
@@ -136,6 +167,7 @@ _SHORT, _LONG = (0.3, 0.7), (1.05, 1.3, 2.0)
 _STRETCH: Final = {
     **dict.fromkeys((Kind.STORAGE_CUT, Kind.DEAD_PUBLIC_PORT, Kind.LOSSY_PORT, Kind.STUCK_SMBD), 3),
     Kind.CONTROLLER_OUTAGE: 4,
+    Kind.ARBITER_SLOW_DISK: 2,
     **dict.fromkeys((Kind.DEAD_SWITCH, Kind.DEAD_DISK, Kind.ARBITER_READ_ONLY, *AGENT_KINDS), 2),
 }
 
@@ -167,6 +199,16 @@ class Fault:
         return f"{self.kind}{place}" + (f" for {self.duration_s:g} s" if self.duration_s else "")
 
 
+@dataclass(frozen=True, slots=True)
+class SurvivorPlan:
+    """The faults of a burst of `Kind.SURVIVOR`. `host` is paused or loses power."""
+
+    handicaps: Sequence[Handicap]
+    outage: Outage
+    host: str
+    actions: Sequence[Action]
+
+
 def plan_burst(
     seed: int,
     number: int,
@@ -180,7 +222,7 @@ def plan_burst(
     events: the names from which `Kind.EVERYDAY` draws.
     """
     random = Random(f"{seed}/{number}")
-    kinds = set(kinds) - {Kind.STANDING}
+    kinds = set(kinds) - {Kind.STANDING, Kind.SURVIVOR}
     fault_kinds = set(kinds) - {Kind.EVERYDAY}
     if Kind.EVERYDAY in kinds and events and (number % SPARED_BURSTS in EVERYDAY_BURSTS or not fault_kinds):
         return _plan_events(random, hosts, events)
@@ -224,6 +266,31 @@ def plan_standing(
     return *ordered[turn % len(ordered)], host
 
 
+def share_turns(number: int, kinds: Collection[Kind]) -> tuple[int, Collection[Kind]]:
+    """Give each odd burst to `Kind.SURVIVOR`. Returns a burst's number among its like, and its kinds."""
+    others = set(kinds) - {Kind.SURVIVOR}
+    if Kind.SURVIVOR not in kinds or not others:
+        return number, kinds
+    return (number + 1) // 2, {Kind.SURVIVOR} if number % 2 else others
+
+
+def plan_survivor(
+    seed: int, number: int, hosts: Sequence[str], handicaps: Collection[Handicap]
+) -> SurvivorPlan:
+    """Return the faults of a burst for two nodes. handicaps: those that the cluster can have."""
+    turn = number - 1
+    slow_disks = sorted(set(handicaps) - {Handicap.DEAD_FENCE_DEVICE})
+    chosen = [_in_turn(f"{seed}/disk", turn, [None, *slow_disks])]
+    if Handicap.DEAD_FENCE_DEVICE in handicaps:
+        chosen.append(_in_turn(f"{seed}/device", turn, [None, Handicap.DEAD_FENCE_DEVICE]))
+    return SurvivorPlan(
+        [each for each in chosen if each],
+        _in_turn(f"{seed}/outage", turn, list(Outage)),
+        Random(f"{seed}/{number}").choice(hosts),
+        [_in_turn(f"{seed}/action", each, list(Action)) for each in (2 * turn, 2 * turn + 1)],
+    )
+
+
 def is_everyday(faults: Sequence[Fault]) -> bool:
     """Return whether a burst has nothing but everyday events."""
     return all(each.kind is Kind.EVERYDAY for each in faults)
@@ -237,6 +304,12 @@ def undisturbed_hosts(faults: Sequence[Fault], hosts: Sequence[str]) -> list[str
     if [each.kind for each in others] == [Kind.POWER_LOSS]:
         return [host for host in hosts if host != others[0].host]
     return []
+
+
+def _in_turn(seed: str, turn: int, items: Sequence[_T]) -> _T:
+    """Draw each item once before any is repeated, so that a short soak has them all."""
+    cycle, index = divmod(turn, len(items))
+    return Random(f"{seed}/{cycle}").sample(items, len(items))[index]
 
 
 def _plan_events(random: Random, hosts: Sequence[str], events: Sequence[str]) -> list[Fault]:

@@ -47,6 +47,9 @@ def results(soak: Soak) -> Iterator[tuple[str, str, bool | None]]:
         yield "everyday events among them", f"{len(soak.events)}; {sum(soak.events)} ran to their end", None
     for failover in history.failovers:
         yield "failover", str(failover), None
+    if waits_s := [each.wait_s for each in history.resumptions if each.wait_s is not None]:
+        after = f"after {statistics.median(waits_s):.0f} s (median), {max(waits_s):.0f} s at most"
+        yield "a survivor served alone", f"{len(waits_s)} times, {after}", None
     if soak.fenced:
         yield "fenced nodes that the soak powered on", str(soak.fenced), None
     if times := [each.whole_s - each.healed_s for each in bursts if each.whole_s and each.healed_s]:

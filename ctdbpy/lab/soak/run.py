@@ -25,12 +25,16 @@ from ctdbpy.lab.soak.plan import (
     Kind,
     NodeFault,
     StandingFault,
+    SurvivorPlan,
     is_everyday,
     plan_burst,
     plan_standing,
+    plan_survivor,
+    share_turns,
     undisturbed_hosts,
 )
 from ctdbpy.lab.soak.standing import TwoFaults
+from ctdbpy.lab.soak.survivor import Survival
 from ctdbpy.lab.soak.workloads import CONTESTED, Workloads
 from ctdbpy.lab.waiting import wait_until
 from ctdbpy.waiting import attempts
@@ -155,13 +159,16 @@ class Soak:
     def _inject(self, burst: Burst) -> None:
         """Cause the faults of a burst, and return when all hardware works again."""
         campaign, recoveries = self._campaign, len(self.history.recoveries_s)
-        if two := plan_standing(
-            campaign.seed, burst.number, self.nas.hosts, campaign.kinds, self.nas.fault_pairs
-        ):
+        number, kinds = share_turns(burst.number, campaign.kinds)
+        if Kind.SURVIVOR in kinds:
+            plan = plan_survivor(campaign.seed, number, self.nas.hosts, self.nas.handicaps)
+            self._inject_on_survivor(burst, plan)
+            return
+        if two := plan_standing(campaign.seed, number, self.nas.hosts, kinds, self.nas.fault_pairs):
             self._inject_twice(burst, *two)
             return
         faults = plan_burst(
-            campaign.seed, burst.number, self.nas.hosts, campaign.kinds, self.nas.spec.lost_s, campaign.events
+            campaign.seed, number, self.nas.hosts, kinds, self.nas.spec.lost_s, campaign.events
         )
         burst.undisturbed = undisturbed_hosts(faults, self.nas.hosts)
         if is_everyday(faults):
@@ -200,6 +207,14 @@ class Soak:
                 self._stopping.set()
                 raise
         self._injector.hardware.repeat_repairs()
+        self._log("  the hardware works again")
+
+    def _inject_on_survivor(self, burst: Burst, plan: SurvivorPlan) -> None:
+        nas, hosts = self.nas, self._observers.hosts
+        assert nas.bed, "only the test bed has a survivor"
+        Survival(nas, nas.bed, self._injector, self.workloads, hosts, self.history, burst, self._log).run(
+            plan
+        )
         self._log("  the hardware works again")
 
     def _inject_twice(self, burst: Burst, standing: StandingFault, fault: NodeFault, host: str) -> None:

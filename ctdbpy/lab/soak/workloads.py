@@ -90,9 +90,7 @@ class Workloads:
                 name = f"the contender for '{file}' at {address}"
                 yield self._client(name, address, share, partial(self._contend, file))
         for host in self._nas.hosts:
-            yield partial(
-                self._commit, host, self._history.progress.setdefault(f"the committer on {host}", [])
-            )
+            yield partial(self._commit, host, self._history.progress.setdefault(_committer(host), []))
         if self.nfs:
             yield from self.nfs.loops()
         if self.iscsi:
@@ -126,6 +124,10 @@ class Workloads:
         except (OSError, smb.SmbError):
             return False
         return True
+
+    def has_committed(self, host: str, since_s: float) -> bool:
+        """Return whether a node has acknowledged a commit since this time."""
+        return max(self._history.progress[_committer(host)], default=0) > since_s
 
     def read_records(self, address: str, place: str) -> ReadBack | None:
         """Read one writer's records at the address `place`. Returns None if that fails.
@@ -234,6 +236,10 @@ class Workloads:
                 progress.append(time.monotonic())
             if self._stopping.wait(_COMMIT_INTERVAL_S):
                 return
+
+
+def _committer(host: str) -> str:
+    return f"the committer on {host}"
 
 
 def _read_blocks(writer: IscsiWriter) -> ReadBack | None:

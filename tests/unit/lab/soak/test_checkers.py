@@ -9,6 +9,7 @@ import pytest
 
 from ctdbpy.lab.soak import checkers
 from ctdbpy.lab.soak.history import (
+    Absence,
     ArpRound,
     Attempt,
     Burst,
@@ -19,6 +20,7 @@ from ctdbpy.lab.soak.history import (
     Level,
     LockLoss,
     ReadBack,
+    Resumption,
     Size,
     Verdict,
     Wait,
@@ -69,6 +71,11 @@ def reset(client, at_s, *undisturbed):
     )
 
 
+def absent(at_s, address, host, **times):
+    absence = Absence(10, "n1", {A: ("n0",), B: ("n1",)}, ended_s=90, **times)
+    return History(absences=[absence], arp_rounds=[ArpRound(at_s, address, (host,))])
+
+
 FIRST = Hold("lock", A, 1, 5, found=0, written=[1, 2])
 INTERRUPTED = replace(FIRST, unanswered=3)
 SECOND = Hold("lock", B, 6, 7, found=2, written=[4])
@@ -79,6 +86,9 @@ ERROR = Verdict(100, 101, "n0", Level.ERROR, "ERROR: no node serves")
 
 WRONG = {
     "no failover": ("blocked failovers", History(failovers=[Failover(0, "cable", "hang", (), 11, None)])),
+    "a node that was left out serves": ("stale nodes", absent(50, A, "n1", stale_s=30)),
+    "a takeover before the fence": ("skipped fences", absent(50, B, "n0", unfenced_s=60)),
+    "a survivor that never serves": ("idle survivors", History(resumptions=[Resumption(10, "split")])),
     "overlapping holds": ("two holders", held(FIRST, replace(SECOND, granted_s=4))),
     "a hold within a long one": (
         "two holders",
@@ -114,6 +124,14 @@ WRONG = {
     "an exit": ("exits and tracebacks", History(crashes=[Crash(0, "n0", "the daemon ended with status 75")])),
 }
 RIGHT = {
+    "the survivor serves alone": absent(50, B, "n0", stale_s=30),
+    "a node serves until it is left out": absent(20, B, "n1", stale_s=30),
+    "a node serves after its return": absent(95, B, "n1", stale_s=30),
+    "a node serves that has missed nothing": absent(50, B, "n1", unfenced_s=60),
+    "a takeover after the fence": absent(70, B, "n0", unfenced_s=60),
+    "a move before the fault": absent(5, B, "n0", unfenced_s=60),
+    "the survivor's own address before the fence": absent(50, A, "n0", unfenced_s=60),
+    "a survivor that serves at once": History(resumptions=[Resumption(10, "split", 0.0)]),
     "holders in turn": held(THIRD, FIRST, SECOND),
     "holders of two files": held(FIRST, replace(FIRST, file="open", address=B)),
     "a late grant of a lost node": held(FIRST, Hold("lock", B, 3)),

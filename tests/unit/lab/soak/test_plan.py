@@ -12,11 +12,16 @@ from ctdbpy.lab.soak.plan import (
     EVERYDAY_BURSTS,
     SPARED_BURSTS,
     STANDING_BURSTS,
+    Action,
+    Handicap,
     Kind,
     NodeFault,
+    Outage,
     StandingFault,
     plan_burst,
     plan_standing,
+    plan_survivor,
+    share_turns,
     undisturbed_hosts,
 )
 
@@ -42,7 +47,7 @@ def test_each_burst_begins_with_a_fault_that_the_cluster_cannot_wait_out():
 
 def test_a_campaign_has_every_kind_of_fault_and_many_at_recoveries():
     faults = [fault for burst in bursts(range(1, 200), events=list(EVENTS)) for fault in burst]
-    assert {fault.kind for fault in faults} == set(Kind) - {Kind.STANDING}
+    assert {fault.kind for fault in faults} == set(Kind) - {Kind.STANDING, Kind.SURVIVOR}
     assert sum(bool(fault.recovery) for fault in faults) > len(faults) / 3
 
 
@@ -54,6 +59,28 @@ def test_each_standing_fault_meets_each_fault_of_a_node_before_a_pair_is_repeate
     assert {number % SPARED_BURSTS for number, each in planned.items() if each} == set(STANDING_BURSTS)
     assert sorted(each[:2] for each in planned.values() if each) == sorted(pairs)
     assert plan_standing(7, STANDING_BURSTS[0], HOSTS, {Kind.POWER_LOSS}, pairs) is None
+
+
+def test_three_bursts_of_a_survivor_have_each_outage_action_and_handicap():
+    for seed in range(20):
+        plans = [plan_survivor(seed, number, HOSTS[:2], list(Handicap)) for number in (1, 2, 3)]
+        assert {plan.outage for plan in plans} == set(Outage)
+        assert {action for plan in plans for action in plan.actions} == set(Action)
+        assert {handicap for plan in plans for handicap in plan.handicaps} == set(Handicap)
+
+
+def test_a_survivor_meets_each_action_in_each_outage_with_and_without_a_fence_device():
+    plans = [plan_survivor(7, number, HOSTS[:2], [Handicap.DEAD_FENCE_DEVICE]) for number in range(1, 200)]
+    drawn = {(plan.outage, action, *plan.handicaps) for plan in plans for action in plan.actions}
+    assert drawn == {*product(Outage, Action), *product(Outage, Action, [Handicap.DEAD_FENCE_DEVICE])}
+
+
+def test_the_survivor_has_every_other_burst_and_displaces_none():
+    survivor, others = {Kind.SURVIVOR}, {Kind.PAUSE}
+    turns = [share_turns(number, survivor | others) for number in (1, 2, 3, 4)]
+    assert turns == [(1, survivor), (1, others), (2, survivor), (2, others)]
+    assert share_turns(4, survivor) == (4, survivor)
+    assert share_turns(3, others) == (3, others)
 
 
 def test_one_daemon_lives_until_the_blackout():
