@@ -20,6 +20,11 @@ class OldBed(Bed):
 
     def _install(self, host):
         super()._install(host)
+        if self._has_image:
+            # The image's /usr is read-only.
+            self.lab.shell(
+                host, "cp -a /usr/share/ctdb /var/local; mount --bind /var/local/ctdb /usr/share/ctdb"
+            )
         self.use(host, self.old)
 
     def use(self, host, tree):
