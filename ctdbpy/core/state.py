@@ -331,8 +331,10 @@ class State:
         self.attaches = 0
         #: What this node says about its persistent databases: the text of a `records.rosters.DataStatus`.
         self.data_status = ""
-        #: If the lock is the quorum: the last generation for which this node has all earlier commits.
+        #: If the lock is the quorum: the last generation in which this node has ever served.
         self.data_generation = INVALID_GENERATION
+        #: Later ones whose recovery has not ended, and for which this node has all earlier commits.
+        self.begun_generations: tuple[int, ...] = ()
         #: That of the cluster file that this node has read last.
         self.file_digest = config.file_digest
         #: Counter: increased when this node is banned or stopped, and has to give up its databases.

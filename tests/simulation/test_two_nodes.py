@@ -8,6 +8,7 @@ from dataclasses import replace
 import pytest
 
 from ctdbpy.conditions import codes
+from ctdbpy.core.state import Quorum
 from ctdbpy.sim import runs
 from tests.simulation.test_arbiter import serving, warns
 from tests.simulation.test_histories import Stage
@@ -17,6 +18,11 @@ DAY_S = 86400.0
 
 def by_role(stage):
     return sorted(stage.nodes, key=lambda node: not node.node.state.is_leader)
+
+
+def advance_clock(node, seconds):
+    config = node.node.state.config
+    node.node.state.config = replace(config, wall_offset_s=config.wall_offset_s + seconds)
 
 
 def split():
@@ -78,14 +84,58 @@ def test_a_node_that_was_left_out_and_has_returned_takes_over(days):
     stage.end()
     for _ in range(3):
         for node in stage.nodes:
-            node.node.state.config = replace(
-                node.node.state.config, wall_offset_s=node.node.state.config.wall_offset_s + days / 3 * DAY_S
-            )
+            advance_clock(node, days / 3 * DAY_S)
         stage.cluster.request_recovery(first)
         stage.cluster.world.run(3)
     first.power_off()
     stage.commit(second)
     assert not warns(second, codes.LOCK_REPLACED)
+
+
+def test_a_leader_of_many_months_still_writes_later_generations():
+    stage = Stage(2)
+    other, leader = by_role(stage)
+    restart(stage, other)
+    stage.commit(*stage.nodes)
+    for days in (120, 120, 20):
+        for node in stage.nodes:
+            advance_clock(node, days * DAY_S)
+        stage.cluster.request_recovery(leader)
+        stage.cluster.world.run(3)
+    stage.cluster.network.split([other.pnn])
+    stage.commit(leader)
+    leader.crash()
+    stage.waits(other)
+
+
+def test_an_unfinished_recovery_does_not_vouch_for_a_node_whose_clock_is_ahead():
+    stage = Stage(2)
+    ahead, other = by_role(stage)
+    world, lock = stage.cluster.world, stage.cluster.lock
+    stage.pause()
+    advance_clock(ahead, 120)
+    stage.cluster.request_recovery(ahead)
+    world.run(3)
+    stage.cluster.network.split([ahead.pnn])
+    world.run(0.3)
+    lock.evict()
+    stage.commit(other)
+    assert ahead.node.state.begun_generations
+    lock.heal()
+    other.crash()
+    stage.waits(ahead)
+
+
+def test_a_node_that_has_all_commits_takes_over_if_the_leader_dies_after_its_write():
+    stage = Stage(3, quorum=Quorum.LOCK)
+    leader, follower, lost = by_role(stage)
+    lock = stage.cluster.lock
+    before = lock._value
+    lost.power_off()
+    assert stage.cluster.world.run_until(lambda: lock._value != before, 5, 0.0001)
+    leader.power_off()
+    follower.pause(2)
+    stage.commit(follower)
 
 
 def test_with_a_replaced_lock_file_the_stale_node_takes_over_and_warns():

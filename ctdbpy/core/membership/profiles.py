@@ -79,6 +79,7 @@ FEATURES: Final = (
 def own_profile(state: State) -> Profile:
     """This node's profile. See `wire.profiles` for how to add a field."""
     generation, shut_out = state.sites.shut_out
+    generations = (state.data_generation, *state.begun_generations)
     optional = {
         "term": state.leadership.term.text if state.leadership.term else "",
         "lmaster": "" if state.capabilities & Capability.LMASTER else "no",
@@ -95,7 +96,7 @@ def own_profile(state: State) -> Profile:
         "paused": "yes" if state.is_cluster_paused else "",
         "arbiter": _arbiter_field(state),
         "unfenced": " ".join(map(str, state.pending_fences)),
-        "data_generation": str(state.data_generation) if state.policy.lock_is_quorum else "",
+        "generations": " ".join(map(str, generations)) if state.policy.lock_is_quorum else "",
     }
     return Profile.of(
         state.pnn,
@@ -162,6 +163,7 @@ class NodeProfiles:
             *(state.link_states, state.keys, state.disk.state, state.capabilities, state.sites.shut_out),
             *(state.data_status, state.storage.addresses, state.storage.delay_reason, state.file_digest),
             state.data_generation,
+            state.begun_generations,
             state.pending_fences,
             state.storage.mounts,
             state.parts.text,

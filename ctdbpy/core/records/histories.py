@@ -429,6 +429,7 @@ class Histories:
         state = self._state
         self._served_generation, self._has_served = state.generation, True
         state.data_generation = state.generation if state.policy.lock_is_quorum else INVALID_GENERATION
+        state.begun_generations = ()
         self._is_dirty |= bool(self._missing) or state.policy.lock_is_quorum
         self._missing = {}
         self._kept.clear()

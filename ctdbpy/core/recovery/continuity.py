@@ -13,6 +13,7 @@ Source: docs/decisions/024 and 026.
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
+from typing import Final
 
 from ctdbpy.core.effects import LogLevel
 from ctdbpy.core.membership.election.cluster_lock import ClusterLock
@@ -23,6 +24,9 @@ from ctdbpy.errors import ProtocolError
 from ctdbpy.wire.constants import INVALID_GENERATION
 from ctdbpy.wire.srvids import SRVID_PREVIOUS_GENERATION
 from ctdbpy.wire.structures import VnnMap
+
+#: So many unfinished recoveries in a row are remembered. The lock has the last one that got far enough.
+_BEGUN_MAX: Final = 16
 
 
 class Continuity:
@@ -42,7 +46,7 @@ class Continuity:
 
     @property
     def lock_generation(self) -> int:
-        """What the lock file had when this node took it. Later values have to be later generations."""
+        """The lock's value, which every new generation has to exceed."""
         value = self._lock.value if self._state.policy.lock_is_quorum else None
         return value or INVALID_GENERATION
 
@@ -68,6 +72,8 @@ class Continuity:
         Otherwise its value would grow too old to be compared, and an empty file would prove nothing.
         """
         state = self._state
+        if self._lock.value is not None:
+            self._lock.value = generation
         if state.policy.lock_is_quorum and len(nodes) > len(state.main_others()) > 0:
             self._lock.write_value(generation)
 
@@ -79,10 +85,10 @@ class Continuity:
             reason = "the leader cannot tell whether a recovery went on without this node"
         else:
             reason = "a recovery went on without this node" if is_later(previous, state.generation) else ""
-        has_all = previous is not None and not is_later(previous, state.data_generation)
-        if has_all and state.data_generation != INVALID_GENERATION:
+        is_known = state.data_generation != INVALID_GENERATION
+        if is_known and previous in (state.data_generation, *state.begun_generations):
             # If the leader is lost before this recovery ends, the lock may have this generation already.
-            state.data_generation = generation
+            state.begun_generations = (*state.begun_generations, generation)[-_BEGUN_MAX:]
         state.lease.exclusion_reason = state.lease.exclusion_reason or reason
         self._trusts_lock_value = all(
             state.has_feature(pnn, LOCK_VALUE) for pnn in state.connected() if pnn not in state.sites.remote

@@ -8,7 +8,7 @@ Source: docs/decisions/024.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Mapping
 from typing import Final
 
 from ctdbpy.conditions import codes
@@ -107,17 +107,20 @@ class StaleCopies:
         if is_cold_start(present) and written % len(state.nodes) in present:
             # One of them has led that recovery, and may have been restarted before its end.
             return False
-        known = self._last_generation(present)
-        return known != INVALID_GENERATION and is_later(written, known)
+        told = [self._generations_of(pnn) for pnn in present]
+        # An unfinished generation proves nothing about earlier ones: its leader's clock may be ahead.
+        if not all(told) or any(written in each for each in told):
+            return False
+        served = latest(each[0] for each in told)
+        return served != INVALID_GENERATION and is_later(written, served)
 
-    def _last_generation(self, present: Collection[int]) -> int:
-        """The latest `data_generation` of these nodes. INVALID_GENERATION if one does not tell its own."""
+    def _generations_of(self, pnn: int) -> tuple[int, ...]:
+        """A node's `data_generation`, then its `begun_generations`. Empty if it does not tell them."""
         state = self._state
-        profiles = (state.profiles.get(pnn) for pnn in present if pnn != state.pnn)
-        texts = [each.get("data_generation") if each else "" for each in profiles]
-        if not all(each.isdecimal() for each in texts):
-            return INVALID_GENERATION
-        return latest((state.data_generation, *map(int, texts)))
+        if pnn == state.pnn:
+            return state.data_generation, *state.begun_generations
+        words = state.profiles[pnn].get("generations").split() if pnn in state.profiles else []
+        return tuple(int(word) for word in words if word.isdecimal())
 
     def _warn_of_empty_lock(self) -> None:
         """This leader goes on. Say so if the lock file should have known whether it may."""

@@ -6,8 +6,9 @@ from __future__ import annotations
 import pytest
 
 from ctdbpy.cli.compat.ctdb.resource_agent import is_stranded
+from ctdbpy.conditions import codes
 from ctdbpy.wire.constants import UNKNOWN_PNN, NodeFlag
-from ctdbpy.wire.extensions import SUSPENDED, Reason, ReasonReport, Reasons
+from ctdbpy.wire.extensions import SUSPENDED, TROUBLE, Reason, ReasonReport, Reasons
 from ctdbpy.wire.nodes import NodeEntry
 from ctdbpy.wire.structures import SockAddr
 
@@ -30,3 +31,11 @@ NODES = [
 def test_only_a_node_that_no_leader_will_resume_is_stranded(is_suspended, seconds, leader, expected):
     standing = Reasons((Reason(0, 0, 0, 0, SUSPENDED, "no lease"),) * is_suspended)
     assert is_stranded(ReasonReport(standing, recovering_ms=1000 * seconds), NODES, leader) is expected
+
+
+def test_a_node_that_waits_for_newer_databases_is_not_stranded():
+    stale = codes.DATABASES_STALE(peers=[2])
+    standing = Reasons(
+        (Reason(0, 0, 0, 0, SUSPENDED, "no lease"), Reason(0, 0, 0, 0, TROUBLE, stale.text, stale))
+    )
+    assert not is_stranded(ReasonReport(standing, recovering_ms=600_000), NODES, UNKNOWN_PNN)

@@ -15,6 +15,7 @@ from dataclasses import replace
 from typing import Final
 
 from ctdbpy.cli.compat.ctdb.tool import Tool
+from ctdbpy.conditions import codes
 from ctdbpy.config.paths import Paths
 from ctdbpy.errors import CtdbpyError
 from ctdbpy.wire.constants import NodeFlag
@@ -45,11 +46,13 @@ def with_stranded_unhealthy(tool: Tool, nodes: Sequence[NodeEntry]) -> list[Node
 def is_stranded(report: ReasonReport, nodes: Sequence[NodeEntry], leader: int | None) -> bool:
     """Whether the node of this report has been suspended for long, and has no leader that could end that.
 
-    A leader may take any time for a recovery or a fence.
+    A leader may take any time for a recovery or a fence. A restart ends no wait for newer databases.
     """
     has_leader = any(each.pnn == leader and not each.flags & NodeFlag.DISCONNECTED for each in nodes)
     is_suspended = any(each.kind == SUSPENDED for each in report.standing.entries)
-    return is_suspended and not has_leader and report.recovering_ms >= 1000 * STRANDED_AFTER_S
+    conditions = (each.condition for each in report.standing.entries if each.condition)
+    may_wait = has_leader or any(each.involves(codes.DATABASES_STALE) for each in conditions)
+    return is_suspended and not may_wait and report.recovering_ms >= 1000 * STRANDED_AFTER_S
 
 
 def _should_tell_pacemaker() -> bool:

@@ -118,9 +118,10 @@ class ClusterLock:
         self._check_result: str | None = None
         #: The lock file has been seen on a file system that other hosts can see, too.
         self.was_mounted = False
-        #: The generation that the lock file had when this node took it; None if the lock cannot keep one.
+        #: The generation that the lock file had when this node took it, or that of the last recovery which it
+        #: has led since. None if the lock cannot keep one.
         self.value: int | None = None
-        #: It had no generation then, and this node has written none since.
+        #: The file had no generation then, and this node has written none since.
         self.is_blank = False
         self._writes: list[Promise[None]] = []
         self._has_failed_write = False
