@@ -81,6 +81,8 @@ class RunHistory:
     shut_out: set[int] = field(default_factory=set)
     #: An administrator or a disk has claimed to have the last commits, perhaps wrongly.
     may_be_stale: bool = False
+    #: The arbiter was reset to a disk image, so it may deny that a node was left out: docs/decisions/034.
+    has_old_arbiter: bool = False
     arbiter: SimArbiter | None = None
     #: What PauseTolerance adds to a lease, and to a vote of the arbiter.
     pause_allowance_s: int = 0

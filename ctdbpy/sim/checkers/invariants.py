@@ -625,6 +625,8 @@ class NoStaleSessions(Checker):
             stale.intersection_update(node.host.assigned)
 
     def on_recovered(self, generation: Generation) -> None:
+        if self.history.has_old_arbiter and len(generation.members) == 1:
+            self._stale.pop(min(generation.members), None)
         for pnn in generation.members:
             if stale := self._stale.pop(pnn, set()) & self.history.nodes[pnn].host.assigned.keys():
                 raise self.fail(f"n{pnn} was left out, and serves again with its sessions at {sorted(stale)}")

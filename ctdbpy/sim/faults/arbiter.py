@@ -56,7 +56,7 @@ class ArbiterFaults:
         """The disk is restored from the time when both nodes last had every commit."""
         both = [each for each in self._arbiter.records if each and each.members == each.voters]
         if both:
-            self._cluster.history.may_be_stale = True
+            self._cluster.history.may_be_stale = self._cluster.history.has_old_arbiter = True
             self._arbiter.replace_disk(both[-1])
 
     def cut_from_both(self, node: SimNode) -> None:
