@@ -78,7 +78,8 @@ def test_the_advice_of_a_lone_survivor_works_without_the_other_node():
         status, text = run("node resume 1")
         assert status == 0 and "ctdbctl db accept-stale" in text, text
         assert run("db accept-stale --yes")[0] == 0
-        shows("voted for node 1")
+        # No event script runs here, which would end the maintenance now that commits work.
+        assert run("node resume 1") == (0, "node 1 is in service\n")
 
         lost = ["/etc/ctdbpy/secrets/arbiter.key", "/var/lib/ctdb/state/quorum.1"]
         for path in lost:
@@ -92,12 +93,24 @@ def test_the_advice_of_a_lone_survivor_works_without_the_other_node():
         cluster.start("n1")
         scene.serves("n1")
 
+        # Without a daemon that has the key, the arbiter's copy helps.
+        lab.power_off("n1")
+        lab.path("n1", lost[0]).unlink()
+        lab.power_on("n1")
+        shows("the arbiter has it in /etc/ctdbpy-arbiter", "config check --local")
+        cluster.start("n1")
+        shows("the arbiter has it in /etc/ctdbpy-arbiter")
+        (key,) = lab.path(arbiter.HOST, "/etc/ctdbpy-arbiter").glob("*.key")
+        shutil.copy(key, lab.path("n1", lost[0]))
+        scene.serves("n1")
+
         lab.power_off(arbiter.HOST)
         shutil.rmtree(lab.path(arbiter.HOST, arbiter.STATE))
         lab.power_on(arbiter.HOST)
         shows("ctdbctl cluster force-quorum --lost 0")
         assert run("cluster force-quorum --lost 0 --yes")[0] == 0
-        scene.serves("n1")
+        shows("OK: 1 node serves", "status --check")
+        cluster.tool("n1", "pstore", "kept.tdb", "who", "forced")
 
 
 @pytest.mark.release(large=True)

@@ -14,6 +14,7 @@ import stat
 import threading
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from itertools import count
 from pathlib import Path
 from typing import Final, Protocol
 
@@ -28,8 +29,8 @@ from ctdbpy.wire.cluster_keys import keys_text
 log = logging.getLogger("ctdbpy.daemon")
 
 CHECK_INTERVAL_S: Final = 2.0
-#: While a file is damaged, each check parses it again.
-DAMAGED_INTERVAL_S: Final = 10.0
+#: A damaged file is parsed again by each check. So there is only one in so many intervals then.
+DAMAGED_INTERVALS: Final = 5
 #: Suffix under which a restore keeps what an administrator may have written.
 DAMAGED_SUFFIX: Final = ".damaged"
 
@@ -169,9 +170,10 @@ class StartFiles:
 
     async def watch(self) -> None:
         """Check the files, until the task is cancelled."""
-        while True:
-            await self.check()
-            await asyncio.sleep(DAMAGED_INTERVAL_S if any(self._reported.values()) else CHECK_INTERVAL_S)
+        for interval in count():
+            if interval % DAMAGED_INTERVALS == 0 or not any(self._reported.values()):
+                await self.check()
+            await asyncio.sleep(CHECK_INTERVAL_S)
 
     async def check(self) -> None:
         """Check the files now."""
