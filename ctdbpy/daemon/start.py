@@ -506,7 +506,9 @@ class _Daemon:
             notifier=notifier,
             files=files,
             keys=keys,
-            start_files=StartFiles([*self._site_files(files, node), quorum_file.file, history.file], step),
+            start_files=StartFiles(
+                [*self._site_files(files, node), quorum_file.file, history.file, fences_file.file], step
+            ),
             write_log_level=self.logs.set_level,
             version=version,
             spawn=tasks.spawn,

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Final
 
 from ctdbpy.core.inputs import PendingFencesStored
-from ctdbpy.host.files.atomic import replace_file
+from ctdbpy.daemon.files.start_files import DaemonFile
 
 log = logging.getLogger("ctdbpy.daemon")
 
@@ -20,21 +20,25 @@ class PendingFencesFile:
 
     def __init__(self, state: Path, pnn: int) -> None:
         self.path = state / f"pending-fences.{pnn}"
+        self.file = DaemonFile(self.path, _MODE)
 
     def read(self) -> str:
         """The text; "" if there is no file, or it cannot be read."""
         try:
-            return self.path.read_text(encoding="utf-8-sig", errors="replace")
+            data = self.path.read_bytes()
         except FileNotFoundError:
             return ""
         except OSError as error:
             log.warning("cannot read '%s', so a fence may be skipped: %s", self.path, error.strerror)
             return ""
+        self.file.expect(data)
+        return data.decode("utf-8-sig", errors="replace")
 
     def write(self, text: str) -> PendingFencesStored:
         """Replace the file. Waits for the disk: call it in a thread."""
         try:
-            replace_file(self.path, text.encode(), _MODE)
+            self.file.write(text.encode())
         except OSError as error:
+            self.file.expect(None)  # The core reports the error, and writes again.
             return PendingFencesStored(f"'{self.path}': {error.strerror}")
         return PendingFencesStored()

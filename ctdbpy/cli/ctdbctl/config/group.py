@@ -108,8 +108,9 @@ def check(session: Session, file: Path | None, local: bool) -> int:
 def restore_files(session: Session) -> None:
     """Write back the lost or damaged files that this node needs for its next start.
 
-    The running daemon has them in memory: cluster.yaml, the keys, the quorum, and the history of the
-    databases. No other node is needed. A damaged cluster.yaml is kept as cluster.yaml.damaged.
+    The running daemon has them in memory: cluster.yaml, the keys, the quorum, the pending fences, and the
+    history of the databases. No other node is needed. A damaged cluster.yaml is kept as
+    cluster.yaml.damaged.
     """
     with session.connect() as connection:
         report = connection.ask(Control.CONFIGURE, ConfigurationRequest(ConfigurationAction.RESTORE))

@@ -13,6 +13,7 @@ from ctdbpy.conditions import codes
 from ctdbpy.core import effects
 from ctdbpy.core.quorum import Quorum, QuorumConfig, QuorumRule
 from ctdbpy.daemon.files.history_file import HistoryFile
+from ctdbpy.daemon.files.pending_fences import PendingFencesFile
 from ctdbpy.daemon.files.quorum_file import QuorumFile
 from ctdbpy.daemon.files.start_files import ArbiterKeyFile, StartFiles, optional_file
 from ctdbpy.wire.cluster_keys import ClusterKey, keys_text
@@ -57,6 +58,15 @@ def test_the_quorum_and_the_history_are_restored_as_they_were(tmp_path, damage, 
         assert each.file.check().code == codes.START_FILE_DAMAGED
         assert each.file.restore()
         assert each.path.read_bytes() == before and each.file.check() is None
+
+
+@damages
+def test_pending_fences_are_restored(tmp_path, damage):
+    fences = PendingFencesFile(tmp_path / "state", 1)
+    fences.path.parent.mkdir()
+    fences.write("0\n")
+    damage(fences.path)
+    assert fences.file.restore() and fences.read() == "0\n"
 
 
 def test_a_quorum_that_could_not_be_written_is_reported(tmp_path):
