@@ -73,7 +73,7 @@ class ArbiterSocket:
         before = self._key
         try:
             if not (keys := await asyncio.to_thread(read_keys, self.key_file)):
-                raise ConfigError(f"'{self.key_file}' is missing; repeat 'ctdbctl arbiter add'")
+                raise ConfigError(f"'{self.key_file}' is missing")
             self._key = keys[0]
         except ConfigError as error:
             self.step(inputs.ArbiterAnswered(None, str(error)))
