@@ -22,6 +22,7 @@ from ctdbpy.cache.core.locks import Locks
 from ctdbpy.cache.core.model import MODIFY, NOW, Attr, File, NewAttr, NewFile, Range, User, failure, ignoring
 from ctdbpy.cache.core.names import Names
 from ctdbpy.cache.core.nodes import Node, OpenFile
+from ctdbpy.cache.core.read_back import ReadBack
 from ctdbpy.cache.core.state import LONG_AGO_S, State
 from ctdbpy.cache.core.writes import Writes
 
@@ -36,6 +37,7 @@ class FileSystem:
         self.listings = Listings(state)
         self.names = Names(state, self.listings)
         self._writes = Writes(state)
+        self._read_back = ReadBack(state, self.names)
         self._locks = Locks(state, export)
         self._backlog = Backlog(state, self.root)
         self._drafts = Drafts(state, self._backlog, self._locks)
@@ -194,6 +196,8 @@ class FileSystem:
             raise failure(errno.ESTALE)
         node.unverified = None
         if not node.draft or not await self._drafts.write(node, file.who, offset, data):
+            if not node.attr.size:
+                self._read_back.add(node, file.who)
             await self._writes.write(node, file.who, offset, data)
 
     async def fsync(self, file: OpenFile) -> None:
@@ -228,7 +232,7 @@ class FileSystem:
         node.opens -= 1
         if not node.opens:
             node.epoch += bool(node.spare[1])
-            node.is_live = node.was_empty = False
+            node.is_live = False
             node.content, node.spare, node.samples, node.unverified = None, (0, b""), (), None
             await self.names.remove_hidden(node, file.who)
 
@@ -310,7 +314,7 @@ class FileSystem:
     async def _tick(self) -> None:
         while True:
             await self.state.runner.sleep(_TICK_S)
-            for part in (self._backlog, self._locks, self.listings):
+            for part in (self._backlog, self._locks, self.listings, self._read_back):
                 part.tick(self.state.now_s())
             self._backlog.start_deliveries()
             for node in self._writes.batches:

@@ -131,7 +131,7 @@ class Range(NamedTuple):
 
 #: The handle of a directory, and a name in it.
 Name = tuple[bytes, bytes]
-#: A file's version before a call, if the server tells it, and its attributes afterwards.
+#: A file's version before a call, and its attributes afterwards. None if another change may lie in between.
 Change = tuple[Version | None, Attr]
 
 

@@ -4,6 +4,8 @@
 from __future__ import annotations
 
 import errno
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
 from functools import partial
 from typing import Final
 
@@ -89,7 +91,10 @@ class Names:
         node.is_live |= bool(node.opens)
         with state.changing(node) as asked_s:
             before, after = await retries.setattr(self._source, who, node.file, new)
-        is_unchanged = before == node.attr.version or after.has_content_of(node.attr)
+        node = node.current
+        is_unchanged = before == node.attr.version or after.version == node.attr.version
+        if before and node.expects_ctime:
+            is_unchanged = before[:2] == node.attr.version[:2]
         if node.is_file and (after.size != node.attr.size or not is_unchanged):
             state.outdate(node)
         state.update(node, after, asked_s, is_own=True)
@@ -112,44 +117,85 @@ class Names:
         return node
 
     async def link(self, node: Node, parent: Node, name: bytes, who: User) -> None:
-        with self._state.changing(parent) as asked_s:
-            after = await retries.link(self._source, who, (parent.handle, name), node.handle)
-        self._state.update(parent, after, asked_s, is_own=True)
-        self._state.learn(parent, name, node, asked_s)
-        self._count_link(node, 1)
+        async with self._keeping_content([node], who):
+            with self._state.changing(parent) as asked_s:
+                after = await retries.link(self._source, who, (parent.handle, name), node.handle)
+            self._state.update(parent, after, asked_s, is_own=True)
+            self._state.learn(parent, name, node.current, asked_s)
+            self._count_link(node, 1)
 
     async def remove(self, parent: Node, name: bytes, node: Node, who: User) -> None:
         if node.opens and not node.hidden:
             return await self._hide(parent, name, node, who, keeps_name=False)
-        with self._state.changing(parent) as asked_s:
-            after = await retries.remove(self._source, who, (parent.handle, name), node.file)
-        self._state.update(parent, after, asked_s, is_own=True)
-        self._state.learn(parent, name, None, asked_s)
-        self._count_link(node, -1)
+        async with self._keeping_content([node] if node.attr.nlink > 1 else [], who):
+            with self._state.changing(parent) as asked_s:
+                after = await retries.remove(self._source, who, (parent.handle, name), node.file)
+            self._state.update(parent, after, asked_s, is_own=True)
+            self._state.learn(parent, name, None, asked_s)
+            self._count_link(node, -1)
 
     async def rename(
         self, parent: Node, name: bytes, node: Node, to: Node, new_name: bytes, who: User
     ) -> None:
-        state = self._state
+        state, names = self._state, ((parent.handle, name), (to.handle, new_name))
         replaced = entry.node if (entry := to.find(new_name)) else None
-        if replaced and replaced.opens and not replaced.hidden:
-            with ignoring(errno.ESTALE, errno.ENOENT):
-                await self._hide(to, new_name, replaced, who, keeps_name=True)
-        with state.changing(parent) as asked_s, state.changing(to):
-            names = (parent.handle, name), (to.handle, new_name)
-            attrs = await retries.rename(self._source, who, *names, node.handle)
-        for directory, after in zip((parent, to), attrs, strict=True):
-            state.update(directory, after, asked_s, is_own=True)
-        state.learn(parent, name, None, asked_s)
-        state.learn(to, new_name, node, asked_s)
-        self._count_link(node, 0)
-        if replaced:
-            self._count_link(replaced, -1)
+        is_same_file = replaced is node.current
+        remaining = [node]
+        if replaced and not is_same_file and (replaced.opens or replaced.attr.nlink > 1):
+            remaining.append(replaced)
+        async with self._keeping_content(remaining, who):
+            if replaced and not is_same_file and replaced.opens and not replaced.hidden:
+                with ignoring(errno.ESTALE, errno.ENOENT):
+                    await self._hide(to, new_name, replaced, who, keeps_name=True)
+            with state.changing(parent) as asked_s, state.changing(to):
+                attrs = await retries.rename(self._source, who, *names, node.handle)
+            for directory, after in zip((parent, to), attrs, strict=True):
+                state.update(directory, after, asked_s, is_own=True)
+            if is_same_file:  # the server leaves both names, unless another host has changed one
+                parent.invalid_s = to.invalid_s = state.now_s()
+                return
+            state.learn(parent, name, None, asked_s)
+            state.learn(to, new_name, node.current, asked_s)
+            self._count_link(node, 0)
+            if replaced:
+                self._count_link(replaced, -1)
+
+    @asynccontextmanager
+    async def _keeping_content(self, nodes: list[Node], who: User) -> AsyncIterator[None]:
+        """Surrounds a change of these files' names, which gives them a new ctime.
+
+        The ctime is the only trace of a write whose program has set the mtime back. So a cached file is
+        asked for just before and just after the change, and only a new ctime in between is put down to it.
+        """
+        state = self._state
+
+        async def refresh(node: Node, who: User) -> None:
+            with ignoring(errno.ESTALE):
+                await self.refresh(node.current, who)
+
+        async def finish(node: Node) -> None:
+            with suppress(OSError):
+                await refresh(node, who.no_wait)
+            node.expects_ctime = False
+
+        files = [each.current for each in nodes if each.is_file and not each.current.expects_ctime]
+        cached = [each for each in files if each.opens or state.content(each).has(0)]
+        if cached:
+            await state.runner.gather("refresh", (refresh(each, who) for each in cached))
+        cached = [each.current for each in cached]
+        for each in cached:
+            each.expects_ctime = True
+        try:
+            yield
+        finally:
+            for each in cached:
+                state.spawn(finish(each))
 
     def _count_link(self, node: Node, more: int) -> None:
         """The file has got or lost a name, and with it a new ctime."""
+        node = node.current
         node.attr = node.attr._replace(nlink=max(0, node.attr.nlink + more))
-        node.expects_ctime, node.invalid_s = True, self._state.now_s()
+        node.invalid_s = self._state.now_s()
         if more < 0 and (node.is_directory or not node.attr.nlink):
             self._state.store.forget(node.handle)
 

@@ -62,7 +62,7 @@ class Node:
     answered_s: float = 0
     invalid_s: float = 0  # answers to earlier queries are not trusted
     changed_here_s: float = 0
-    expects_ctime: bool = False  # the next change of ctime alone is this host's
+    expects_ctime: bool = False  # this host is changing its names, which explains a new ctime
     parent: Node | None = None  # where it was seen last
     name: bytes = b""
     place: int = 0  # in its parent's `children`
@@ -82,7 +82,6 @@ class Node:
     opens: int = 0
     is_live: bool = False  # written or locked since it was opened, so its readers see changes
     is_dirty: bool = False  # it has unsent writes
-    was_empty: bool = False  # when the programs that have it open began to write
     unverified: Attr | None = None  # what a writer has opened during an outage, until it is changed
     failures: int = 0  # counts refused writes
     error: int = 0

@@ -193,18 +193,19 @@ class State:
                 else:
                     node = self.outdate(node)
                 self.unsaved.setdefault(node.parent or node, asked_s)
-            node.attr, node.expects_ctime = attr, False
+            node.attr = attr
         node.asked_s, node.answered_s = max(node.asked_s, asked_s), self.now_s()
 
     def outdate(self, node: Node) -> Node:
         """Drop a file's content. Its readers keep this node as a snapshot. Returns the current node."""
+        node = node.current
         self.store.forget(node.handle)
         if node.opens and not node.is_live:
             new = Node(*node.file, node.ino, parent=node.parent, name=node.name, rights=node.rights)
             node.successor = self.nodes[node.handle] = new
             return new
         node.epoch += 1
-        node.content, node.spare, node.samples, node.was_empty = None, (0, b""), (), False
+        node.content, node.spare, node.samples = None, (0, b""), ()
         return node
 
     def content(self, node: Node) -> Content:

@@ -1,5 +1,9 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Writing through to the server. Many writes are in flight, and only close and fsync wait for them."""
+"""Writing through to the server. Many writes are in flight, and only close and fsync wait for them.
+
+What was written stays cached only if the replies prove that no other host has written in between. That needs
+the file's attributes from before each write, which NFS-Ganesha does not send.
+"""
 
 from __future__ import annotations
 
@@ -24,8 +28,8 @@ class _Batch:
     who: User
     content: Content
     began_s: float
-    made: set[Version | None]  # versions that these writes explain
-    seen: set[Version | None] = field(default_factory=set)  # versions that they were applied to
+    made: set[Version]  # versions that these writes explain
+    seen: set[Version | None] = field(default_factory=set)  # what they were applied to; None if unknown
     latest: Attr | None = None
     has_failed: bool = False
     offset: int = 0
@@ -42,10 +46,7 @@ class Writes:
         """Without an offset, append."""
         state = self._state
         if not node.is_dirty:
-            node.was_empty |= not node.attr.size
-            # NFS-Ganesha 4 does not say how a file was before a write. Then only an empty one is certain.
-            made = {node.attr.version, None if node.was_empty else node.attr.version}
-            self.batches[node] = _Batch(who, state.content(node), state.now_s(), made)
+            self.batches[node] = _Batch(who, state.content(node), state.now_s(), {node.attr.version})
         batch, offset = self.batches[node], node.attr.size if offset is None else offset
         if not batch.buffer or who != batch.who or not 0 <= offset - batch.offset <= len(batch.buffer):
             self.send(node)
@@ -104,7 +105,7 @@ class Writes:
         done.resolve(None)
 
     def _finish(self, node: Node, batch: _Batch) -> None:
-        """Keep the cached content if no other host has written to the file meanwhile."""
+        """Keep the cached content if it is certain that no other host has written to the file meanwhile."""
         state, attr = self._state, batch.latest or node.attr
         if attr.size == node.attr.size and batch.seen <= batch.made and not batch.has_failed:
             batch.content.relabel(attr.version)

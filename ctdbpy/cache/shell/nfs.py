@@ -69,7 +69,7 @@ class Nfs:
         guard = [0] if new.guard_ns is None else [1, [divmod(new.guard_ns, 10**9)]]
         args = [_handle(handle), _sattr(new), guard]
         before, after = await self._call(who, "SETATTR", args, lambda ok: self._change(ok.obj_wcc))
-        return before, after or await self.getattr(who, handle)
+        return (before, after) if after else (None, await self.getattr(who, handle))
 
     async def access(self, who: User, handle: bytes) -> tuple[int, int, bytes | None]:
         async def getacl() -> Any:
@@ -149,8 +149,9 @@ class Nfs:
         if not count:
             raise failure(errno.EIO)
         if count < len(data):
-            _, after = await self.write(who, handle, offset + count, data[count:])
-        return before, after or await self.getattr(who, handle)
+            between, last = await self.write(who, handle, offset + count, data[count:])
+            return before if after and between == after.version else None, last
+        return (before, after) if after else (None, await self.getattr(who, handle))
 
     async def create(self, who: User, name: Name, new: NewFile) -> tuple[File, Attr | None]:
         def decode(ok: Any) -> tuple[File, Attr | None]:
