@@ -53,7 +53,8 @@ class FileSystem:
                 )
         if node.successor and node.opens and not node.is_live:
             await reads.follow(self.state, node, who)
-            return node.attr
+            if not node.attr.has_content_of(node.current.attr):
+                return node.attr
         return node.current.attr
 
     async def setattr(self, node: Node, who: User, new: NewAttr) -> None:
@@ -63,6 +64,8 @@ class FileSystem:
             new = new._replace(mode=None)
             if new == NewAttr():
                 return
+        if new.size is not None:
+            node.make_live()
         if await self._drafts.setattr(node, who, new):
             return None if node.is_live else await self._backlog.save(node)
         # A directory may lose the permission that deliveries need, and they would change its times again.
@@ -95,6 +98,7 @@ class FileSystem:
             raise failure(errno.ENOENT)
         if any(each.node for each in node.pending.values()):
             raise failure(errno.ENOTEMPTY)
+        await self.names.wait_for_hidden(node)
         if not await self._drafts.remove(parent, name, node, who):
             await self._backlog.drain([parent.pending.get(name), *node.pending.values()], who)
             await self.names.remove(*self._name_of(node, parent, name), node, who)
@@ -102,7 +106,8 @@ class FileSystem:
     async def rename(self, parent: Node, name: bytes, to: Node, new_name: bytes, who: User) -> None:
         if not (node := await self.names.known(parent, name, who)):
             raise failure(errno.ENOENT)
-        replaced = await self.names.known(to, new_name, who)
+        if replaced := await self.names.known(to, new_name, who):
+            await self.names.wait_for_hidden(replaced)
         if not await self._drafts.rename(parent, node, to, new_name, replaced, who):
             inside = [*node.pending.values(), *(replaced.pending.values() if replaced else ())]
             await self._backlog.drain([parent.pending.get(name), to.pending.get(new_name), *inside], who)
@@ -234,7 +239,8 @@ class FileSystem:
             node.epoch += bool(node.spare[1])
             node.is_live = False
             node.content, node.spare, node.samples, node.unverified = None, (0, b""), (), None
-            await self.names.remove_hidden(node, file.who)
+            node.current.snapshots = tuple(each for each in node.current.snapshots if each.opens)
+            await self.names.remove_hidden(node)
 
     async def lock(
         self, verb: str, file: OpenFile, owner: int, span: Range, waits: Callable[[], bool] | None = None
@@ -247,7 +253,8 @@ class FileSystem:
             await self._before_unlock(file)
         conflict = await self._locks.request(verb, file, owner, span, waits)
         if verb == "lock":  # the last holder may have changed the file, even without changing its times
-            node.is_live, node.unverified, self.state.lockers[file] = True, None, self.state.now_s()
+            node.make_live()
+            node.unverified, self.state.lockers[file] = None, self.state.now_s()
             if node.draft:  # another program has opened the file in an outage, while this one waited
                 await self._backlog.drain([node.draft.pending], file.who)
             await self._writes.flush(node.current)
@@ -285,12 +292,14 @@ class FileSystem:
             with suppress(OSError):
                 await self._backlog.drain([pending], User())
         self.listings.tick(math.inf)
+        await self.names.wait_for_hidden()
         for released in [self._locks.release(each) for each in self._locks.holders]:
             await released
 
     def _begin(self, node: Node, who: User, *, may_write: bool) -> OpenFile:
         node.opens += 1
-        node.is_live |= may_write
+        if may_write or any(each.is_live for each in node.snapshots):
+            node.make_live()
         if not node.draft and not node.is_dirty:
             self.state.content(node)
         return OpenFile(node, who, may_write, node.failures)

@@ -12,10 +12,10 @@ from typing import Final
 from ctdbpy.cache.core import retries, rights
 from ctdbpy.cache.core.listings import Listings
 from ctdbpy.cache.core.model import NAME_MAX, SEARCH, NewAttr, NewFile, User, failure, ignoring
-from ctdbpy.cache.core.nodes import Node
+from ctdbpy.cache.core.nodes import Hidden, Node
 from ctdbpy.cache.core.retries import retry
 from ctdbpy.cache.core.state import State
-from ctdbpy.core.procedures import Cancelled
+from ctdbpy.core.procedures import Cancelled, Promise
 
 #: Nearly all calls are answered within this time.
 _IN_FLIGHT_S: Final = 2.0
@@ -25,6 +25,8 @@ _POLL_S: Final = 1.0
 class Names:
     def __init__(self, state: State, listings: Listings) -> None:
         self._state, self._listings, self._source = state, listings, state.source
+        #: The removals of hidden names that are under way, and their directories.
+        self._removals: dict[Promise[None], Node] = {}
 
     async def lookup(self, parent: Node, name: bytes, who: User) -> Node:
         """Raises ENOENT if the name does not exist."""
@@ -125,7 +127,7 @@ class Names:
             self._count_link(node, 1)
 
     async def remove(self, parent: Node, name: bytes, node: Node, who: User) -> None:
-        if node.opens and not node.hidden:
+        if node.is_open and not node.current.hidden:
             return await self._hide(parent, name, node, who, keeps_name=False)
         async with self._keeping_content([node] if node.attr.nlink > 1 else [], who):
             with self._state.changing(parent) as asked_s:
@@ -141,10 +143,10 @@ class Names:
         replaced = entry.node if (entry := to.find(new_name)) else None
         is_same_file = replaced is node.current
         remaining = [node]
-        if replaced and not is_same_file and (replaced.opens or replaced.attr.nlink > 1):
+        if replaced and not is_same_file and (replaced.is_open or replaced.attr.nlink > 1):
             remaining.append(replaced)
         async with self._keeping_content(remaining, who):
-            if replaced and not is_same_file and replaced.opens and not replaced.hidden:
+            if replaced and not is_same_file and replaced.is_open and not replaced.current.hidden:
                 with ignoring(errno.ESTALE, errno.ENOENT):
                     await self._hide(to, new_name, replaced, who, keeps_name=True)
             with state.changing(parent) as asked_s, state.changing(to):
@@ -204,35 +206,56 @@ class Names:
 
         keeps_name: For the target of a rename, which may still fail, and which other hosts must always find.
         """
-        hidden, node.is_live = b".nfs" + self._state.token(), True
+        hidden = Hidden(parent, b".nfs" + self._state.token(), who._replace(waits=True))
+        node.current.is_live = bool(node.current.opens)
+        is_linked = False
         try:
             if keeps_name:
                 with ignoring(errno.EPERM, errno.EACCES, errno.EOPNOTSUPP, errno.EMLINK):
-                    await self.link(node, parent, hidden, who)
-                    node.hidden = parent, hidden
-            if not node.hidden:
-                await self.rename(parent, name, node, parent, hidden, who)
+                    await self.link(node, parent, hidden.name, who)
+                    is_linked = True
+            if not is_linked:
+                await self.rename(parent, name, node, parent, hidden.name, who)
         except (OSError, Cancelled):
-            self._state.spawn(self._find_hidden(parent, hidden, node, who))
+            self._state.spawn(self._find_hidden(node, hidden))
             raise
-        node.hidden = parent, hidden
-        await self.remove_hidden(node, who)
+        await self._keep_hidden(node, hidden)
 
-    async def _find_hidden(self, parent: Node, name: bytes, node: Node, who: User) -> None:
+    async def _keep_hidden(self, node: Node, hidden: Hidden) -> None:
+        """One hidden name is enough. Programs that remove two links at the same time make two."""
+        if node.current.hidden not in (None, hidden):
+            return await self._remove_for_good(node, hidden)
+        node.current.hidden = hidden
+        await self.remove_hidden(node)
+
+    async def _find_hidden(self, node: Node, hidden: Hidden) -> None:
         """A call that has failed or was cancelled may have made the name, or may still be in flight."""
         await self._state.runner.sleep(_IN_FLIGHT_S)
-        if await self.ask(parent, name, who := who._replace(waits=True)):
-            if node.hidden:
-                return await self.remove(parent, name, node, who)
-            node.hidden = parent, name
-            await self.remove_hidden(node, who)
+        if await self.ask(*hidden):
+            await self._keep_hidden(node, hidden)
 
-    async def remove_hidden(self, node: Node, who: User) -> None:
-        if node.hidden and not node.opens:
-            (parent, name), node.hidden = node.hidden, None
-            self._state.learn(parent, name, None, self._state.now_s())
-            # The removal outlasts an outage and a killed program. A program may remove the directory next.
-            removal = self._state.spawn(self.remove(parent, name, node, who._replace(waits=True)))
-            waited = self._state.runner.sleep(_IN_FLIGHT_S)
-            removal.when_done(lambda: waited.resolve(None))
-            await waited
+    async def remove_hidden(self, node: Node) -> None:
+        """Remove the file's hidden name, if it has one and is not open any more."""
+        if (hidden := node.current.hidden) and not node.is_open:
+            node.current.hidden = None
+            await self._remove_for_good(node, hidden)
+
+    async def wait_for_hidden(self, directory: Node | None = None) -> None:
+        """Wait a moment for the removals of hidden names, in this directory or in all. `close` does not."""
+        for each in [each for each, parent in self._removals.items() if directory in (None, parent)]:
+            await each
+
+    async def _remove_for_good(self, node: Node, hidden: Hidden) -> None:
+        """The removal outlasts an outage and a killed program. The caller waits only for a moment."""
+        state = self._state
+        state.learn(hidden.parent, hidden.name, None, state.now_s())
+        removal = state.spawn(self.remove(hidden.parent, hidden.name, node.current, hidden.remover))
+        waited = state.runner.sleep(_IN_FLIGHT_S)
+        self._removals[waited] = hidden.parent
+
+        def finish() -> None:
+            del self._removals[waited]
+            waited.resolve(None)
+
+        removal.when_done(finish)
+        await waited

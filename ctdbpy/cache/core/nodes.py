@@ -20,6 +20,14 @@ class Entry(NamedTuple):
     learned_s: float
 
 
+class Hidden(NamedTuple):
+    """The name of a file that was removed while it was open. Its readers may lack the right to remove it."""
+
+    parent: Node
+    name: bytes
+    remover: User
+
+
 @dataclass(slots=True, eq=False)
 class Pending:
     """A name that the journal answers for. `waiters` counts the calls that wait for its delivery."""
@@ -93,8 +101,9 @@ class Node:
     samples: Sequence[tuple[int, bytes]] = ()  # the first and last bytes that the kernel has got
     read_s: float = 0
     successor: Node | None = None
+    snapshots: Sequence[Node] = ()  # its older versions that are still open
     draft: Draft | None = None
-    hidden: tuple[Node, bytes] | None = None  # its name since it was removed while open
+    hidden: Hidden | None = None
 
     @property
     def file(self) -> File:
@@ -114,6 +123,19 @@ class Node:
         while self.successor and self.successor.successor:
             self.successor = self.successor.successor
         return self.successor or self
+
+    @property
+    def is_open(self) -> bool:
+        """True if a program has any version of the file open."""
+        return bool(self.current.opens or self.current.snapshots)
+
+    def make_live(self) -> None:
+        """This host changes or locks the file. Its readers here see that, whichever version they have."""
+        for each in (self.current, *self.current.snapshots):
+            each.is_live = bool(each.opens)
+
+    def is_hidden_as(self, parent: Node, name: bytes) -> bool:
+        return self.hidden is not None and self.hidden[:2] == (parent, name)
 
     def lineage(self) -> list[Node]:
         """This node and the directories above it. Outdated parents can form a cycle."""

@@ -202,6 +202,8 @@ class State:
         self.store.forget(node.handle)
         if node.opens and not node.is_live:
             new = Node(*node.file, node.ino, parent=node.parent, name=node.name, rights=node.rights)
+            new.snapshots, new.hidden = [*node.snapshots, node], node.hidden
+            node.snapshots, node.hidden = (), None
             node.successor = self.nodes[node.handle] = new
             return new
         node.epoch += 1

@@ -94,7 +94,12 @@ class Session:
         times = NOW if valid & 128 else _time_ns(s.st_atim), NOW if valid & 256 else _time_ns(s.st_mtim)
         values = s.st_mode, s.st_uid, s.st_gid, s.st_size, *times
         new = NewAttr(*(value if valid >> bit & 1 else None for bit, value in enumerate(values)))
+        epoch = node.current.epoch
         await self._fs.setattr(node, self._who(req), new)
+        if node.current.epoch != epoch and node.is_open:
+            # The kernel takes the new mtime, and keeps its pages. It may hold them until it has the reply.
+            live = [each for each in (node.current, *node.current.snapshots) if each.is_live]
+            self._fs.state.spawn(self._drop_pages(*live))
         return lib.fuse_reply_attr(req, [_stat(node, node.current.attr)], 0)
 
     async def on_getxattr(self, req: Any, node: Node, name: bytes, size: int) -> Any:
@@ -149,6 +154,9 @@ class Session:
         wanted = _WANTED.get(info.flags & (os.O_ACCMODE | _OPEN_EXEC), READ | MODIFY)
         truncates = bool(info.flags & os.O_TRUNC)
         file = await self._fs.open(node, self._who(req), wanted | MODIFY * truncates, truncates=truncates)
+        if file.may_write:
+            for each in node.snapshots:  # from now on, the kernel asks for their attributes before each read
+                lib.fuse_lowlevel_notify_inval_inode(self._session, id(each), -1, 0)
         return lib.fuse_reply_open(req, self._opened(file, info))
 
     async def on_read(self, req: Any, node: Node, size: int, offset: int, info: Any) -> Any:
@@ -156,10 +164,12 @@ class Session:
         data = await self._fs.read(self._files[info.fh], offset, size)
         return lib.fuse_reply_buf(req, data, len(data))
 
-    async def on_write(self, req: Any, _node: Node, data: Any, size: int, offset: int, info: Any) -> Any:
+    async def on_write(self, req: Any, node: Node, data: Any, size: int, offset: int, info: Any) -> Any:
         # The kernel appends at the size that it knows, which another host may have changed.
         appends = info.flags & os.O_APPEND and not info.writepage
         await self._fs.write(self._files[info.fh], None if appends else offset, ffi.unpack(data, size))
+        if node.snapshots:  # they are other inodes for the kernel, and may be mapped
+            await self._drop_pages(*node.snapshots)
         return lib.fuse_reply_write(req, size)
 
     async def on_flush(self, _req: Any, _node: Node, info: Any) -> None:
@@ -188,7 +198,7 @@ class Session:
                 break
             if not entry:
                 param = [{"attr": {"st_ino": parent.attr.fileid, "st_mode": stat.S_IFDIR * (index < 2)}}]
-            elif entry.node and entry.node.hidden != (parent, name):
+            elif entry.node and not entry.node.is_hidden_as(parent, name):
                 param = self._entry(entry.node, is_fresh=self._fs.state.is_current(parent, name))
             else:
                 continue
@@ -213,19 +223,23 @@ class Session:
     async def on_setlk(self, req: Any, node: Node, info: Any, lock: Any, sleeps: int) -> None:
         verb = "unlock" if lock.l_type == fcntl.F_UNLCK else "lock"
         waits = (lambda: not lib.fuse_req_interrupted(req)) if sleeps else None
-        # This also writes the dirty pages of mappings. It waits for requests that the loop has to serve.
-        drop_pages = partial(lib.fuse_lowlevel_notify_inval_inode, self._session, id(node), 0, 0)
         if verb == "unlock" and self._files[info.fh].may_write:
-            await self._loop.in_thread(drop_pages)
+            await self._drop_pages(node)
         await self._fs.lock(verb, self._files[info.fh], info.lock_owner, _range(lock), waits)
         if verb == "lock":
-            await self._loop.in_thread(drop_pages)
+            await self._drop_pages(node)
 
     async def on_flock(self, req: Any, node: Node, info: Any, how: int) -> None:
         kind = {fcntl.LOCK_UN: fcntl.F_UNLCK, fcntl.LOCK_EX: fcntl.F_WRLCK}.get(
             how & ~fcntl.LOCK_NB, fcntl.F_RDLCK
         )
         await self.on_setlk(req, node, info, ffi.new("struct flock *", [kind]), not how & fcntl.LOCK_NB)
+
+    async def _drop_pages(self, *nodes: Node) -> None:
+        """This also writes the dirty pages of mappings. It waits for requests that the loop has to serve."""
+        for node in nodes:
+            drop = partial(lib.fuse_lowlevel_notify_inval_inode, self._session, id(node), 0, 0)
+            await self._loop.in_thread(drop)
 
     def _receive(self, _events: int) -> None:
         if (size := lib.fuse_session_receive_buf(self._session, self._buffer)) > 0:
