@@ -47,7 +47,7 @@ class Backlog:
         pending = self._pending(parent, name)
         self._state.nodes.pop(node.handle, None)
         node.draft = self.drafts[node] = draft
-        node.ino = node.ino or node.attr.fileid
+        node.ino, node.last_read = node.ino or node.attr.fileid, None
         self._show(pending, node)
 
     async def save(self, node: Node, to: tuple[Node, bytes] | None = None) -> None:

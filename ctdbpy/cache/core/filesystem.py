@@ -24,6 +24,7 @@ from ctdbpy.cache.core.names import Names
 from ctdbpy.cache.core.nodes import Node, OpenFile
 from ctdbpy.cache.core.read_back import ReadBack
 from ctdbpy.cache.core.state import LONG_AGO_S, State
+from ctdbpy.cache.core.unseen import Target, UnseenChanges
 from ctdbpy.cache.core.writes import Writes
 
 #: An append asks for the file's size if that is older.
@@ -36,6 +37,7 @@ class FileSystem:
         self.state, self.root = state, state.node_of(root, LONG_AGO_S)
         self.listings = Listings(state)
         self.names = Names(state, self.listings)
+        self._unseen = UnseenChanges(state, self.names)
         self._writes = Writes(state)
         self._read_back = ReadBack(state, self.names)
         self._locks = Locks(state, export)
@@ -57,7 +59,7 @@ class FileSystem:
                 return node.attr
         return node.current.attr
 
-    async def setattr(self, node: Node, who: User, new: NewAttr) -> None:
+    async def setattr(self, node: Node, who: User, new: NewAttr, target: Target = Target.DESCRIPTOR) -> None:
         node = node.current
         # Before a write the kernel clears the set-ID bits, which only the owner may. The server does it too.
         if new.mode and who.uid not in (0, node.attr.uid) and not (new.mode ^ node.attr.mode) & 0o1777:
@@ -71,6 +73,8 @@ class FileSystem:
         # A directory may lose the permission that deliveries need, and they would change its times again.
         await self._backlog.drain(node.pending.values(), who)
         await self._writes.flush(node)
+        if new.size is not None:
+            await self._unseen.check_truncation(node.current, who, new.size, target)
         await self.names.setattr(node.current, who, new)
 
     async def make(
@@ -101,7 +105,9 @@ class FileSystem:
         await self.names.wait_for_hidden(node)
         if not await self._drafts.remove(parent, name, node, who):
             await self._backlog.drain([parent.pending.get(name), *node.pending.values()], who)
-            await self.names.remove(*self._name_of(node, parent, name), node, who)
+            self._check_delivered(node, parent, name)
+            await self._check_seen(parent, name, who)
+            await self.names.remove(parent, name, node.current, who)
 
     async def rename(self, parent: Node, name: bytes, to: Node, new_name: bytes, who: User) -> None:
         if not (node := await self.names.known(parent, name, who)):
@@ -112,7 +118,9 @@ class FileSystem:
             inside = [*node.pending.values(), *(replaced.pending.values() if replaced else ())]
             await self._backlog.drain([parent.pending.get(name), to.pending.get(new_name), *inside], who)
             await self._writes.flush(node)
-            await self.names.rename(*self._name_of(node, parent, name), node, to, new_name, who)
+            self._check_delivered(node, parent, name)
+            await self._check_seen(to, new_name, who)
+            await self.names.rename(parent, name, node, to, new_name, who)
 
     async def create(
         self, parent: Node, name: bytes, who: User, mode: int, *, is_exclusive: bool
@@ -170,11 +178,20 @@ class FileSystem:
         file = self._begin(node, who, may_write=may_write)
         try:
             if truncates:
-                await self.setattr(node, who, NewAttr(size=0, mtime_ns=NOW))
+                await self.setattr(node, who, NewAttr(size=0, mtime_ns=NOW), Target.OPENED_PATH)
         except BaseException:
             state.spawn(self.release(file))
             raise
+        file.may_read = wanted != MODIFY
+        self.note_access(file)
         return file
+
+    def note_access(self, file: OpenFile) -> None:
+        """The kernel may answer a read without a request: from its pages, or because the file is empty."""
+        node = file.node.current if file.node.is_live else file.node
+        last = node.current.last_read
+        if file.may_read and (not node.attr.size or (last and last.attr.has_content_of(node.attr))):
+            self._unseen.note_read(node)
 
     async def read(self, file: OpenFile, offset: int, size: int) -> bytes:
         node = file.node.current if file.node.is_live else file.node
@@ -185,6 +202,7 @@ class FileSystem:
         else:
             data = await reads.read(self.state, node, file, offset, size)
         self.state.count(node, "read_bytes", len(data))
+        self._unseen.note_read(node)
         return data
 
     async def write(self, file: OpenFile, offset: int | None, data: bytes) -> None:
@@ -259,6 +277,7 @@ class FileSystem:
                 await self._backlog.drain([node.draft.pending], file.who)
             await self._writes.flush(node.current)
             self.state.outdate(node.current).invalid_s = self.state.now_s()
+            node.current.last_read = None  # SQLite truncates a file unread, to roll another host's work back
             self.state.barrier(node.parent or node)
         elif verb == "unlock" and not any(each.ranges for each in self._locks.on(node)):
             self.state.lockers.pop(file, None)
@@ -304,11 +323,16 @@ class FileSystem:
             self.state.content(node)
         return OpenFile(node, who, may_write, node.failures)
 
-    def _name_of(self, node: Node, parent: Node, name: bytes) -> tuple[Node, bytes]:
+    def _check_delivered(self, node: Node, parent: Node, name: bytes) -> None:
         """Raises EIO if the node's delivery ended in a conflict: the name is another host's file then."""
         if not node.parent and (entry := parent.find(name)) and entry.node is not node.current:
             raise failure(errno.EIO)
-        return parent, name
+
+    async def _check_seen(self, parent: Node, name: bytes, who: User) -> None:
+        """Raises ESTALE if the name's file has changed since it was read here."""
+        if (entry := parent.find(name)) and entry.node and entry.node.last_read:
+            await self._writes.flush(entry.node)
+        await self._unseen.check_name(parent, name, who)
 
     async def _sync(self, node: Node) -> None:
         await self._backlog.save(node)
@@ -323,7 +347,7 @@ class FileSystem:
     async def _tick(self) -> None:
         while True:
             await self.state.runner.sleep(_TICK_S)
-            for part in (self._backlog, self._locks, self.listings, self._read_back):
+            for part in (self._backlog, self._locks, self.listings, self._read_back, self._unseen):
                 part.tick(self.state.now_s())
             self._backlog.start_deliveries()
             for node in self._writes.batches:

@@ -91,9 +91,19 @@ class Names:
     async def setattr(self, node: Node, who: User, new: NewAttr) -> None:
         state = self._state
         node.is_live |= bool(node.opens)
-        with state.changing(node) as asked_s:
-            before, after = await retries.setattr(self._source, who, node.file, new)
+        known = node.attr
+        try:
+            with state.changing(node) as asked_s:
+                before, after = await retries.setattr(self._source, who, node.file, new)
+        except BaseException:
+            if new.size is not None:  # it may have been carried out, and would pass for another host's
+                node.current.last_read = None
+            raise
         node = node.current
+        if new.size is not None:
+            node.note_own_change(known.version, after, keeps_bytes=after.size == known.size)
+        elif new.mtime_ns is not None:
+            node.note_own_change(before or known.version, after, keeps_bytes=after.size == known.size)
         is_unchanged = before == node.attr.version or after.version == node.attr.version
         if before and node.expects_ctime:
             is_unchanged = before[:2] == node.attr.version[:2]
@@ -156,8 +166,11 @@ class Names:
             if is_same_file:  # the server leaves both names, unless another host has changed one
                 parent.invalid_s = to.invalid_s = state.now_s()
                 return
+            was_read = state.read_names.get(names[0])
             state.learn(parent, name, None, asked_s)
             state.learn(to, new_name, node.current, asked_s)
+            if was_read:
+                state.read_names[names[1]] = was_read
             self._count_link(node, 0)
             if replaced:
                 self._count_link(replaced, -1)

@@ -29,6 +29,16 @@ class Hidden(NamedTuple):
 
 
 @dataclass(slots=True, eq=False)
+class LastRead:
+    """The newest version of a file that programs here have read, with their own changes since."""
+
+    attr: Attr
+    checksums: bytes = b""  # of a small file
+    until_s: float = 0  # for so long, it is compared before the file is destroyed
+    was_refused: bool = False
+
+
+@dataclass(slots=True, eq=False)
 class Pending:
     """A name that the journal answers for. `waiters` counts the calls that wait for its delivery."""
 
@@ -100,6 +110,7 @@ class Node:
     spare: tuple[int, bytes] = (0, b"")  # offset and bytes that are only in memory
     samples: Sequence[tuple[int, bytes]] = ()  # the first and last bytes that the kernel has got
     read_s: float = 0
+    last_read: LastRead | None = None
     successor: Node | None = None
     snapshots: Sequence[Node] = ()  # its older versions that are still open
     draft: Draft | None = None
@@ -133,6 +144,11 @@ class Node:
         """This host changes or locks the file. Its readers here see that, whichever version they have."""
         for each in (self.current, *self.current.snapshots):
             each.is_live = bool(each.opens)
+
+    def note_own_change(self, before: Version, after: Attr, *, keeps_bytes: bool) -> None:
+        """Programs here know the result of their change if they knew the file before it."""
+        if (last := self.last_read) and last.attr.version[:2] == before[:2]:
+            last.attr, last.checksums = after, last.checksums if keeps_bytes else b""
 
     def is_hidden_as(self, parent: Node, name: bytes) -> bool:
         return self.hidden is not None and self.hidden[:2] == (parent, name)
@@ -168,5 +184,6 @@ class OpenFile:
     who: User
     may_write: bool
     failures: int  # how many of the node's refused writes it has reported
+    may_read: bool = False
     next_read: int = 0
     window: int = 0  # how many chunks are read ahead

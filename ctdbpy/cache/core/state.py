@@ -5,14 +5,14 @@ from __future__ import annotations
 
 import errno
 import math
-from collections import Counter, defaultdict
+from collections import Counter, OrderedDict, defaultdict
 from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from typing import Any, Final, TypeVar
 from weakref import WeakValueDictionary
 
-from ctdbpy.cache.core.model import Attr, Content, File, Journal, Source, Store, User, ignoring
+from ctdbpy.cache.core.model import Attr, Content, File, Journal, Name, Source, Store, User, ignoring
 from ctdbpy.cache.core.nodes import Entry, Node, OpenFile
 from ctdbpy.core.procedures import Cancelled, Procedure, Runner
 
@@ -60,6 +60,8 @@ class State:
         self.unsaved: dict[Node, float] = {}
         #: Open files that are locked or were created exclusively, and since when.
         self.lockers: dict[OpenFile, float] = {}
+        #: Under which names programs have read which files, and until when that counts. The oldest is first.
+        self.read_names: OrderedDict[Name, tuple[Node, float]] = OrderedDict()
         self.traffic: defaultdict[bytes, Counter[str]] = defaultdict(Counter)
         self.traffic_until_s = 0.0
         self._shared: dict[object, Procedure[Any]] = {}
@@ -202,7 +204,7 @@ class State:
         self.store.forget(node.handle)
         if node.opens and not node.is_live:
             new = Node(*node.file, node.ino, parent=node.parent, name=node.name, rights=node.rights)
-            new.snapshots, new.hidden = [*node.snapshots, node], node.hidden
+            new.snapshots, new.hidden, new.last_read = [*node.snapshots, node], node.hidden, node.last_read
             node.snapshots, node.hidden = (), None
             node.successor = self.nodes[node.handle] = new
             return new
@@ -221,6 +223,8 @@ class State:
     ) -> None:
         """Record what a name stands for, unless a later query or a change here has overtaken the answer."""
         known = parent.find(name)
+        if is_own:
+            self.read_names.pop((parent.handle, name), None)
         if is_own or not known or known.learned_s < asked_s:
             parent.entries[name] = Entry(node, asked_s, self.now_s() if is_own else asked_s)
             if node:

@@ -11,9 +11,8 @@ import errno
 from dataclasses import dataclass, field
 from typing import Final
 
-from ctdbpy.cache.core.model import CHUNK, Attr, Content, User, Version, stripes
+from ctdbpy.cache.core.model import CHUNK, Attr, Change, Content, User, Version, stripes
 from ctdbpy.cache.core.nodes import Node
-from ctdbpy.cache.core.retries import retry
 from ctdbpy.cache.core.state import State
 from ctdbpy.core.procedures import Promise
 
@@ -28,10 +27,12 @@ class _Batch:
     who: User
     content: Content
     began_s: float
+    base: Version  # what this host took the file for
     made: set[Version]  # versions that these writes explain
     seen: set[Version | None] = field(default_factory=set)  # what they were applied to; None if unknown
     latest: Attr | None = None
     has_failed: bool = False
+    has_lost_reply: bool = False
     offset: int = 0
     buffer: bytearray = field(default_factory=bytearray)
     in_flight: dict[Promise[None], range] = field(default_factory=dict)
@@ -46,7 +47,8 @@ class Writes:
         """Without an offset, append."""
         state = self._state
         if not node.is_dirty:
-            self.batches[node] = _Batch(who, state.content(node), state.now_s(), {node.attr.version})
+            base = node.attr.version
+            self.batches[node] = _Batch(who, state.content(node), state.now_s(), base, {base})
         batch, offset = self.batches[node], node.attr.size if offset is None else offset
         if not batch.buffer or who != batch.who or not 0 <= offset - batch.offset <= len(batch.buffer):
             self.send(node)
@@ -91,7 +93,7 @@ class Writes:
         try:
             with state.changing(node):
                 offset = batch.in_flight[done].start
-                before, after = await retry(state.source.write, who, node.handle, offset, data)
+                before, after = await self._call(node, who, offset, data)
             batch.seen.add(before)
             batch.made.add(after.version)
             batch.latest = max(after, batch.latest or after, key=lambda attr: (attr.ctime_ns, attr.size))
@@ -104,10 +106,23 @@ class Writes:
             self._finish(node, self.batches.pop(node))
         done.resolve(None)
 
+    async def _call(self, node: Node, who: User, offset: int, data: bytes) -> Change:
+        """A write whose reply is lost is repeated. It has made a version that no reply shows."""
+        while True:
+            try:
+                return await self._state.source.write(who, node.handle, offset, data)
+            except ConnectionResetError:
+                self.batches[node].has_lost_reply = True
+
     def _finish(self, node: Node, batch: _Batch) -> None:
         """Keep the cached content if it is certain that no other host has written to the file meanwhile."""
         state, attr = self._state, batch.latest or node.attr
-        if attr.size == node.attr.size and batch.seen <= batch.made and not batch.has_failed:
+        is_explained = attr.size == node.attr.size and batch.seen - {None} <= batch.made
+        if batch.has_failed or batch.has_lost_reply:
+            node.last_read = None  # nothing tells this host's changes from those of others any more
+        elif is_explained:
+            node.note_own_change(batch.base, attr, keeps_bytes=False)
+        if is_explained and None not in batch.seen and not batch.has_failed:
             batch.content.relabel(attr.version)
         else:
             state.outdate(node)

@@ -21,6 +21,7 @@ from ctdbpy.cache.core.filesystem import FileSystem
 from ctdbpy.cache.core.model import MODIFY, NOW, READ, Attr, NewAttr, NewFile, Range, User, failure
 from ctdbpy.cache.core.nodes import Node, OpenFile
 from ctdbpy.cache.core.retries import retry
+from ctdbpy.cache.core.unseen import Target
 from ctdbpy.cache.shell.loop import Loop
 from ctdbpy.cache.shell.native import ffi, lib
 from ctdbpy.core.procedures import Cancelled, Procedure, Promise
@@ -85,17 +86,19 @@ class Session:
             self._nodes.pop(id(node), None)
         return lib.fuse_reply_none(req) or 0
 
-    async def on_getattr(self, req: Any, node: Node, _info: Any) -> Any:
+    async def on_getattr(self, req: Any, node: Node, info: Any) -> Any:
         attr = await self._fs.getattr(node, self._who(req))
+        if info and node.is_file and info.fh in self._files:  # the kernel names the open file before a read
+            self._fs.note_access(self._files[info.fh])
         return lib.fuse_reply_attr(req, [_stat(node, attr)], 0 if node.successor else self._ttl_s)
 
-    async def on_setattr(self, req: Any, node: Node, s: Any, valid: int, _info: Any) -> Any:
+    async def on_setattr(self, req: Any, node: Node, s: Any, valid: int, info: Any) -> Any:
         # The bits of `valid` have the order of `NewAttr`. Two more say that a time is "now".
         times = NOW if valid & 128 else _time_ns(s.st_atim), NOW if valid & 256 else _time_ns(s.st_mtim)
         values = s.st_mode, s.st_uid, s.st_gid, s.st_size, *times
         new = NewAttr(*(value if valid >> bit & 1 else None for bit, value in enumerate(values)))
         epoch = node.current.epoch
-        await self._fs.setattr(node, self._who(req), new)
+        await self._fs.setattr(node, self._who(req), new, Target.DESCRIPTOR if info else Target.PATH)
         if node.current.epoch != epoch and node.is_open:
             # The kernel takes the new mtime, and keeps its pages. It may hold them until it has the reply.
             live = [each for each in (node.current, *node.current.snapshots) if each.is_live]

@@ -85,6 +85,10 @@ class DiskContent:
             self.sums[index] = 0
         return None
 
+    def checksums(self) -> bytes:
+        count = -(-self.version[0] // CHUNK)
+        return self.sums[:count].tobytes() if all(map(self.has, range(count))) else b""
+
     def put(self, index: int, data: bytes) -> bool:
         store = self._store
         is_wanted = self.version[0] <= _FILE_BYTES_MAX and store.contents.get(self.handle) is self

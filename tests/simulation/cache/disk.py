@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import errno
+import zlib
 
 from ctdbpy.cache.core.model import CHUNK, failure
 from tests.simulation.cache.server import patched
@@ -20,6 +21,10 @@ class Content:
         if len(self.chunks.get(index, b"")) != min(CHUNK, self.version[0] - index * CHUNK):
             self.chunks.pop(index, None)
         return self.chunks.get(index)
+
+    def checksums(self):
+        chunks = [self.get(at // CHUNK) for at in range(0, self.version[0], CHUNK)]
+        return b" ".join(b"%x" % zlib.crc32(each) for each in chunks) if all(chunks) else b""
 
     def put(self, index, data):
         if fits := not self.store.is_full and self.store.contents.get(self.handle) is self:
