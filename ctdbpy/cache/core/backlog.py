@@ -38,6 +38,9 @@ class Backlog:
             pending = self._pending(parent, row.name[1])
             pending.row, pending.was_tried, self._serial = row, True, row.serial
             pending.unfinished = row if row.is_in_place else None
+            if saved := state.store.fact(_reservation_fact(row.name)):
+                mode, _, verifier = saved.partition(b" ")
+                pending.reservation = NewFile(int(mode), verifier=verifier)
             if row.content:
                 draft = Draft(row.content, row.who, row.sets_owner, row.attr.size)
                 self.add(parent, row.name[1], Node(row.base.handle if row.is_edit else b"", row.attr), draft)
@@ -49,6 +52,12 @@ class Backlog:
         node.draft = self.drafts[node] = draft
         node.ino, node.last_read = node.ino or node.attr.fileid, None
         self._show(pending, node)
+
+    def set_reservation(self, pending: Pending, new: NewFile | None) -> None:
+        """It outlasts a crash. The next mount would otherwise take the empty file for another host's."""
+        pending.reservation = new
+        saved = b"%d %s" % (new.mode, new.verifier) if new else b""
+        self._state.store.set_fact(_reservation_fact(pending.row.name), saved)
 
     async def save(self, node: Node, to: tuple[Node, bytes] | None = None) -> None:
         """Make a draft survive a power loss as it is now. `to`: and rename it."""
@@ -104,9 +113,10 @@ class Backlog:
                 state.spawn(self._deliver(each))
 
     def tick(self, now_s: float) -> None:
-        """Save drafts that have stayed open for long, and remove the journal's unused files."""
-        for node in [node for node, since_s in self.unsaved.items() if now_s - since_s > _UNSAVED_S_MAX]:
-            self._state.spawn(self.save(node), ("save", node))
+        """Save drafts that have stayed open for long or whose save has failed. Remove unused files."""
+        for node, since_s in self.unsaved.items():
+            if now_s - since_s > (_UNSAVED_S_MAX if node.opens else _RETRY_S):
+                self._state.spawn(self.save(node), ("save", node))
         self.drafts = {node: d for node, d in self.drafts.items() if node.draft and (d.pending or node.opens)}
         rows = [*(each.row for each in self.queue.values()), *self._in_flight.values()]
         rows += [each.unfinished for each in self.queue.values() if each.unfinished]
@@ -172,7 +182,8 @@ class Backlog:
             file, _ = await self._state.source.create(pending.row.who, pending.row.name, new)
             if not file.attr.size:
                 self._store(pending, pending.row._replace(base=file))
-        pending.reservation = None
+                pending.unfinished = None  # no row is attempted before its reservation
+        self.set_reservation(pending, None)
 
     async def _attempt(self, pending: Pending, row: Row) -> None:
         """Deliver a row. Programs may change `pending.row` meanwhile."""
@@ -244,3 +255,7 @@ class Backlog:
             if node.handle != base.handle:
                 node.ino, node.parent = 0, None
         state.learn(parent, name, state.node_of(base, LONG_AGO_S) if base.handle else None, LONG_AGO_S)
+
+
+def _reservation_fact(name: Name) -> bytes:
+    return b"reservation %s/%s" % name

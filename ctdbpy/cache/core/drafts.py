@@ -46,7 +46,8 @@ class Drafts:
             self._backlog.add(parent, name, node, Draft(content, who.no_wait))
             self._backlog.unsaved[node] = self._state.now_s()
             if reservation:
-                parent.pending[name].reservation, parent.pending[name].was_tried = reservation, True
+                self._backlog.set_reservation(parent.pending[name], reservation)
+                parent.pending[name].was_tried = True
             return node
         return None
 

@@ -59,6 +59,34 @@ async def test_a_reserved_name_does_not_conflict_with_its_own_draft(world, offic
     assert world.server.files() == {b"f": b"old", b"g": b"new"}
 
 
+@pytest.mark.parametrize("is_removed", [False, True])
+@scene(writes_back=True)
+async def test_a_reserved_name_is_recognised_after_a_crash(world, office, is_removed):
+    lose_reply(office, "create", for_s=10)
+    await office.write(b"g", b"new", "x")
+    if is_removed:
+        await office.remove(b"g")
+    office.crash()
+    await world.sleep(20)
+    assert world.server.files() == {b"f": b"old"} | ({} if is_removed else {b"g": b"new"})
+
+
+@scene(writes_back=True)
+async def test_a_closed_draft_is_saved_soon_after_the_disk_has_room_again(world, office):
+    with fails(errno.ENOSPC):
+        async with office.open(b"g", "w") as file:
+            await office.fs.write(file, 0, b"new")
+            office.journal.save = refuse
+    await world.sleep(1)
+    del office.journal.save
+    await world.sleep(10)
+    assert world.server.files()[b"g"] == b"new"
+
+
+def refuse(*_rows):
+    raise OSError(errno.ENOSPC, "")
+
+
 @pytest.mark.parametrize("is_reply_lost", [False, True])
 @scene(waits=False)
 async def test_the_hidden_name_of_an_open_file_is_removed_afterwards(world, office, is_reply_lost):
