@@ -236,6 +236,21 @@ def test_a_damaged_file_of_pending_fences_is_replaced(text):
     assert node.local_disk.pending_fences.strip() == "[]"
 
 
+def test_a_restarted_node_with_the_vote_does_not_let_the_other_one_keep_its_sessions():
+    stage = Stage(2, arbiter=True, addresses=4, pause_tolerance_s=3)
+    survivor, lost = by_role(stage)
+    world = stage.cluster.world
+    stage.cluster.faults.arbiter.cut_from_both(lost)
+    stage.commit(survivor)
+    assert lost.host.assigned
+    restart(stage, survivor, 0.1)
+    assert world.run_until(lambda: survivor.node.state.is_leader, 5, 0.001)
+    stage.cluster.network.heal()
+    first_line = len(world.trace)
+    stage.serve(*stage.nodes)
+    assert any(f"n{lost.pnn} drops public addresses" in line for line in world.trace[first_line:])
+
+
 @pytest.mark.parametrize("tolerance_s", [0, 10])
 def test_a_failover_needs_one_write_of_a_slow_arbiter(tolerance_s):
     stage = Stage(2, arbiter=True, pause_tolerance_s=tolerance_s)

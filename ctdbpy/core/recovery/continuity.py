@@ -103,9 +103,9 @@ class Continuity:
         all_nodes = {state.pnn, *(node.pnn for node in state.main_others())}
         if state.membership.trusted_generations or with_map >= all_nodes:
             return last
-        if state.policy.leases_from_majority and state.quorum_config.is_met_by(
-            state.arbiter.with_witness(with_map)
-        ):
+        # The arbiter vouches for this node's map, and not for that of the other one.
+        witnesses = state.arbiter.with_witness(with_map) if state.pnn in with_map else tuple(with_map)
+        if state.policy.leases_from_majority and state.quorum_config.is_met_by(witnesses):
             return last
         if state.policy.lock_is_quorum and self._trusts_lock_value and self._lock.value is not None:
             return latest((last, self._lock.value))
