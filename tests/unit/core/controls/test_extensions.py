@@ -202,6 +202,6 @@ def test_nodes_without_arriving_heartbeats_are_named() -> None:
 
 def test_an_action_that_does_not_exist_is_refused() -> None:
     harness = Harness()
-    reply = harness.ask(Control.CONFIGURE, ConfigurationRequest(3).pack())
-    assert (reply.status, reply.error) == (-1, "there is no action 3 on a configuration")
+    reply = harness.ask(Control.CONFIGURE, ConfigurationRequest(99).pack())
+    assert (reply.status, reply.error) == (-1, "there is no action 99 on a configuration")
     assert not any(isinstance(each, InspectConfiguration) for each in harness.effects)
