@@ -169,7 +169,9 @@ class Seed:
             case "link" | "rename":
                 # Linux checks no rights if both names have one inode. Two versions are two inodes for it.
                 is_same = self._inode(path) == self._inode(other)
-                self._do(site, _ALICE if is_same else uid, ["rename", path, other])
+                # Linux's NFS client hides an open target first, also if the rename is then refused.
+                is_hidden = site is self._sites.main and self._inode(other) in [each.inode for each in own]
+                self._do(site, _ALICE if is_same or is_hidden else uid, ["rename", path, other])
             case "unlink":
                 self._do(site, uid, ["unlink", path])
             case "other":
