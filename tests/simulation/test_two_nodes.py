@@ -251,6 +251,26 @@ def test_a_restarted_node_with_the_vote_does_not_let_the_other_one_keep_its_sess
     assert any(f"n{lost.pnn} drops public addresses" in line for line in world.trace[first_line:])
 
 
+def test_a_recovery_that_has_lost_the_vote_does_not_make_its_node_the_current_one():
+    stage = Stage(2, arbiter=True)
+    first, second = stage.nodes
+    arbiter, state = stage.cluster.arbiter, first.node.state
+    stage.cluster.faults.arbiter.cut_from_both(second)
+    assert stage.cluster.world.run_until(
+        lambda: state.is_leader and state.is_recovering and state.arbiter.has_vote, 5, 0.0001
+    )
+    arbiter.power_off()
+    stage.cluster.world.run(1)
+    arbiter.heal()
+    arbiter.cut(first.pnn)
+    stage.until(lambda: serving(stage.cluster) == [second.pnn])
+    assert state.membership.map_is_new
+    stage.commit(second)
+    second.power_off()
+    arbiter.heal()
+    stage.waits(first)
+
+
 @pytest.mark.parametrize("tolerance_s", [0, 10])
 def test_a_failover_needs_one_write_of_a_slow_arbiter(tolerance_s):
     stage = Stage(2, arbiter=True, pause_tolerance_s=tolerance_s)

@@ -69,6 +69,8 @@ class ArbiterClient:
         self._was_paired = False
         #: The generation for which the arbiter has recorded that this node is alone.
         self._alone_in = INVALID_GENERATION
+        #: A generation whose recovery has lost its quorum. The other node may have served alone since.
+        self._abandoned = INVALID_GENERATION
         #: From when this node asks for the vote. None while it needs none.
         self._asks_from_s: float | None = None
         self._reply: Promise[None] = Promise()
@@ -81,6 +83,9 @@ class ArbiterClient:
         self._retarget()
         if self._target is None:
             return
+        has_quorum = state.arbiter.has_vote or self._peer in state.linked
+        if state.is_recovering and not (state.is_leader and has_quorum):
+            self._abandoned = state.generation
         state.arbiter.unrecorded = self._peer if self._is_unrecorded else None
         is_paired = self._is_paired
         if is_paired and not self._was_paired and self._paired_term != self._term:
@@ -319,7 +324,7 @@ class ArbiterClient:
     def _is_alone(self) -> bool:
         """True from the moment at which this node has a map without the other one."""
         state, membership = self._state, self._state.membership
-        has_map = membership.map_is_new or not state.is_recovering
+        has_map = not state.is_recovering or (membership.map_is_new and state.generation != self._abandoned)
         return has_map and state.pnn in membership.members and self._peer not in membership.members
 
     @property

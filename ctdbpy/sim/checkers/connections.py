@@ -84,4 +84,7 @@ class NoHealthyClientCutOff(Checker):
         if worse_s is not None and worse_s >= since_s:
             return True
         peers = [each for each in self.history.nodes if each is not node]
-        return node.part_failed_s >= since_s and any(each.parts_worked_s >= since_s for each in peers)
+        # A node that has just booted has yet to probe its parts.
+        works = (each.is_up and not (each.has_dead_port or each.workers.hangs) for each in peers)
+        has_worked = (each.parts_worked_s >= since_s for each in peers)
+        return node.part_failed_s >= since_s and (any(works) or any(has_worked))
