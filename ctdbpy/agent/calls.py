@@ -184,7 +184,8 @@ def _run(program: Program) -> int:
     except SystemExit as request:
         return request.code if isinstance(request.code, int) else int(request.code is not None)
     except Exception:
-        traceback.print_exc()
+        with suppress(OSError):  # The reader of stderr may have ended, as at the daemon's shutdown.
+            traceback.print_exc()
         return 1
     finally:
         with suppress(OSError):
