@@ -4,11 +4,16 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from typing import Final
 
+from ctdbpy.client.connection import Connection
 from ctdbpy.client.names import node_sites, node_texts
 from ctdbpy.client.nodes import Cluster, connected
 from ctdbpy.errors import ClientError
 from ctdbpy.wire.controls import Control
+
+#: Linux waits at least this long before it sends a TCP segment again.
+_RETRANSMISSION_S: Final = 0.2
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,6 +39,12 @@ def sites_of(cluster: Cluster) -> list[Site]:
         reached = tuple(pnn for pnn in nodes if pnn in up)
         found.append(Site(name, nodes[0] not in remote, nodes, reached, min(times, default=None)))
     return found
+
+
+def wan_allowance_s(connection: Connection) -> float:
+    """How much longer nodes at other sites may need for an answer, with one lost packet. 0 without any."""
+    round_trips_ms = [int(each) for each in node_texts(connection, "round_trip_ms").values()]
+    return 3 * max(round_trips_ms) / 1000 + _RETRANSMISSION_S if round_trips_ms else 0.0
 
 
 def find_site(sites: list[Site], name: str) -> Site:

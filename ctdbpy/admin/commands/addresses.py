@@ -11,7 +11,7 @@ from ctdbpy.admin.commands.answers import Answer, Done, pnn_or_none
 from ctdbpy.admin.commands.confirmation import predict, warned
 from ctdbpy.admin.commands.definition import Role, command
 from ctdbpy.admin.commands.pause import is_paused
-from ctdbpy.admin.commands.targets import SHORT_TIMEOUT_S, reasons_of, resolve_node
+from ctdbpy.admin.commands.targets import reasons_of, resolve_node, short_timeout_s
 from ctdbpy.admin.maintenance import impact
 from ctdbpy.client import addresses
 from ctdbpy.client.connection import Refused
@@ -132,7 +132,7 @@ def list_(cluster: Cluster, *, node: int | None = None) -> AddressList:
         ips = addresses.addresses_of(connection, resolve_node(connection, node))
         return AddressList(tuple(Address(each.address.host, pnn_or_none(each.pnn)) for each in ips))
     entries = cluster.nodes()
-    reply = addresses.all_addresses(connection, active(entries), SHORT_TIMEOUT_S)
+    reply = addresses.all_addresses(connection, active(entries), short_timeout_s(connection))
     local_view = {each.address: each.pnn for each in addresses.addresses_of(connection, connection.pnn)}
     flags = {each.pnn: each.flags for each in entries}
     answers = []

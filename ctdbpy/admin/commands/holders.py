@@ -8,7 +8,7 @@ from typing import Final
 
 from ctdbpy.admin.commands.answers import Answer, Holder
 from ctdbpy.admin.commands.definition import Role, command
-from ctdbpy.admin.commands.targets import SHORT_TIMEOUT_S, resolve_node
+from ctdbpy.admin.commands.targets import resolve_node, short_timeout_s
 from ctdbpy.client import addresses
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.nodes import Cluster, active
@@ -45,7 +45,10 @@ def holders(cluster: Cluster, *, address: str = "", node: int | None = None) -> 
     pnns = active(cluster.nodes())
     if address:
         ip = addresses.parse_address(address)
-        if all(each.address != ip for each in addresses.all_addresses(connection, pnns, SHORT_TIMEOUT_S)):
+        if all(
+            each.address != ip
+            for each in addresses.all_addresses(connection, pnns, short_timeout_s(connection))
+        ):
             raise NotFound(f"cannot find {ip}: it is not a public address")
         address = ip.host
     if node is not None:

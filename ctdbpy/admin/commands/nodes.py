@@ -14,7 +14,7 @@ from ctdbpy.admin.commands.answers import Answer, Done, pnn_or_none
 from ctdbpy.admin.commands.confirmation import predict, warned
 from ctdbpy.admin.commands.definition import Command, Role, command
 from ctdbpy.admin.commands.states import NodeState, node_states
-from ctdbpy.admin.commands.targets import SHORT_TIMEOUT_S, nodes_of, reasons_of, resolve_node
+from ctdbpy.admin.commands.targets import nodes_of, reasons_of, resolve_node, short_timeout_s
 from ctdbpy.admin.health.snapshot import find_outage
 from ctdbpy.admin.maintenance import drain as draining
 from ctdbpy.admin.maintenance import impact, records
@@ -53,7 +53,7 @@ def list_(cluster: Cluster) -> NodeList:
     leader = pnn_or_none(connection.try_ask(Control.GET_LEADER))
     served = {
         each.address.host: pnn_or_none(each.pnn)
-        for each in all_addresses(connection, active(nodes), SHORT_TIMEOUT_S)
+        for each in all_addresses(connection, active(nodes), short_timeout_s(connection))
     }
     reasons = report.standing.entries if report is not None else ()
     return NodeList(node_states(connection, nodes, reasons, leader, profiles_of(connection), served))

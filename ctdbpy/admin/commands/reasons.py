@@ -12,7 +12,7 @@ from ctdbpy.admin.commands.answers import Answer, format_timestamp, pnn_or_none
 from ctdbpy.admin.commands.cluster import Verdict, verdict_of
 from ctdbpy.admin.commands.definition import Role, command
 from ctdbpy.admin.commands.states import ban_seconds_left, link_to
-from ctdbpy.admin.commands.targets import SHORT_TIMEOUT_S, nodes_of, unknown_node_error
+from ctdbpy.admin.commands.targets import nodes_of, short_timeout_s, unknown_node_error
 from ctdbpy.admin.health import verdict
 from ctdbpy.admin.health.older_releases import condition_of
 from ctdbpy.admin.health.snapshot import collect
@@ -321,7 +321,10 @@ def why_recovery(cluster: Cluster) -> Recoveries:
     """Explain why recoveries ran, as reported by their leaders."""
     connection = cluster.connection
     replies = connection.controls(
-        Control.GET_REASONS, UNKNOWN_PNN, nodes=connected(cluster.nodes()), timeout_s=SHORT_TIMEOUT_S
+        Control.GET_REASONS,
+        UNKNOWN_PNN,
+        nodes=connected(cluster.nodes()),
+        timeout_s=short_timeout_s(connection),
     )
     mode = connection.control(Control.GET_RECMODE).status
     reports: list[ReasonReport] = [
@@ -412,7 +415,7 @@ def why_address(cluster: Cluster, *, address: str) -> AddressReason:
     connection = cluster.connection
     ips = {ip.address.host: ip for ip in connection.ask(Control.GET_PUBLIC_IPS).ips}
     if address not in ips:
-        elsewhere = all_addresses(connection, active(nodes_of(connection)), SHORT_TIMEOUT_S)
+        elsewhere = all_addresses(connection, active(nodes_of(connection)), short_timeout_s(connection))
         ips |= {ip.address.host: ip for ip in elsewhere}
     if address not in ips:
         names = ", ".join(sorted(ips)[:NAMES_MAX]) or "none"

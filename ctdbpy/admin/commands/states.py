@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from typing import ClassVar
 
 from ctdbpy.admin.commands.answers import Answer, format_timestamp
-from ctdbpy.admin.commands.targets import SHORT_TIMEOUT_S
+from ctdbpy.admin.commands.targets import short_timeout_s
 from ctdbpy.admin.health.link_security import link_of
 from ctdbpy.admin.health.older_releases import condition_of
 from ctdbpy.client.connection import Connection
@@ -111,10 +111,10 @@ def link_to(connection: Connection, profiles: Mapping[int, Profile], pnn: int) -
 def _partially_online(connection: Connection, nodes: Iterable[NodeEntry]) -> set[int]:
     """Healthy nodes that have an interface without a link.
 
-    Nodes that do not answer within `SHORT_TIMEOUT_S` are left out.
+    Nodes that do not answer within `short_timeout_s` are left out.
     """
     healthy = [node.pnn for node in nodes if not node.flags]
-    replies = connection.ask_each(Control.GET_IFACES, nodes=healthy, timeout_s=SHORT_TIMEOUT_S)
+    replies = connection.ask_each(Control.GET_IFACES, nodes=healthy, timeout_s=short_timeout_s(connection))
     return {pnn for pnn, reply in replies.items() if any(not iface.link_state for iface in reply.ifaces)}
 
 
@@ -124,7 +124,7 @@ def ban_seconds_left(
     """Seconds until the ban of each node ends, by pnn.
 
     This includes the short bans of flapping nodes.
-    Nodes that cannot be reached, or do not answer within `SHORT_TIMEOUT_S`, are left out.
+    Nodes that cannot be reached, or do not answer within `short_timeout_s`, are left out.
     """
     banned = [
         node.pnn
@@ -132,7 +132,7 @@ def ban_seconds_left(
         if node.flags & NodeFlag.BANNED and not node.flags & (NodeFlag.DISCONNECTED | NodeFlag.DELETED)
     ]
     since_us = {each.pnn: each.wall_us for each in standing if each.flags == NodeFlag.BANNED}
-    replies = connection.ask_each(Control.GET_BAN_STATE, nodes=banned, timeout_s=SHORT_TIMEOUT_S)
+    replies = connection.ask_each(Control.GET_BAN_STATE, nodes=banned, timeout_s=short_timeout_s(connection))
     return {
         pnn: max(0, round(ban.time_s + since_us[pnn] / 1_000_000 - time.time()))
         for pnn, ban in replies.items()

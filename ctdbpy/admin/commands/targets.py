@@ -8,14 +8,20 @@ from typing import Any
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.names import no_such_node, node_names
 from ctdbpy.client.nodes import Cluster, connected
+from ctdbpy.client.sites import wan_allowance_s
 from ctdbpy.errors import ClientError
 from ctdbpy.wire.constants import UNKNOWN_PNN, NodeFlag, flag_names
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.extensions import ReasonReport
 from ctdbpy.wire.nodes import NodeEntry, NodeMap
 
-#: The timeout for optional details. Nodes that have not replied by then are omitted.
+#: The timeout for optional details within a site. Nodes that have not replied by then are omitted.
 SHORT_TIMEOUT_S = 0.15
+
+
+def short_timeout_s(connection: Connection) -> float:
+    """`SHORT_TIMEOUT_S`, and the time that nodes at other sites need beyond that."""
+    return SHORT_TIMEOUT_S + wan_allowance_s(connection)
 
 
 def nodes_of(connection: Connection) -> list[NodeEntry]:
@@ -60,7 +66,9 @@ def reasons_of(connection: Connection, pnn: int = UNKNOWN_PNN) -> ReasonReport |
 
 
 def poll_connected(cluster: Cluster, opcode: Control, value: object = None) -> dict[int, Any]:
-    """The decoded replies of the connected nodes that answer within SHORT_TIMEOUT_S, sorted by pnn."""
+    """The decoded replies of the connected nodes that answer within `short_timeout_s`, sorted by pnn."""
     nodes = connected(cluster.nodes())
-    replies = cluster.connection.ask_each(opcode, value, nodes=nodes, timeout_s=SHORT_TIMEOUT_S)
+    replies = cluster.connection.ask_each(
+        opcode, value, nodes=nodes, timeout_s=short_timeout_s(cluster.connection)
+    )
     return dict(sorted(replies.items()))

@@ -18,6 +18,7 @@ from ctdbpy.client.maintenance import maintenance_of
 from ctdbpy.client.nodes import active, connected
 from ctdbpy.client.quorum import profiles_of
 from ctdbpy.client.risks import RiskFiles
+from ctdbpy.client.sites import wan_allowance_s
 from ctdbpy.conditions import codes
 from ctdbpy.errors import HostError
 from ctdbpy.host.ip import netlink
@@ -49,7 +50,7 @@ def collect(
 ) -> Snapshot:
     """Collect the facts about the cluster. Raises ClientError.
 
-    patience_s: How long other nodes have to answer. With 0, only this node is asked.
+    patience_s: How long other nodes of this site have to answer. With 0, only this node is asked.
     settle_s: How long to wait for the end of a recovery or a move of addresses that is under way.
     """
     deadline_s = time.monotonic() + settle_s
@@ -69,6 +70,8 @@ def find_outage(connection: Connection) -> Finding | None:
 
 
 def _collect_once(connection: Connection, peer_timeout_s: float) -> Snapshot:
+    if peer_timeout_s:
+        peer_timeout_s += wan_allowance_s(connection)
     nodemap: NodeMap = connection.ask(Control.GET_NODEMAP)
     nodes = tuple(node for node in nodemap.nodes if not node.flags & NodeFlag.DELETED)
     report = connection.try_ask(Control.GET_REASONS, UNKNOWN_PNN) or ReasonReport()

@@ -12,7 +12,7 @@ from ctdbpy.admin.commands import addresses, nodes, reasons
 from ctdbpy.admin.commands.answers import Answer
 from ctdbpy.admin.commands.nodes import Running
 from ctdbpy.admin.commands.reasons import AddressReason, NodeReasons
-from ctdbpy.admin.commands.targets import SHORT_TIMEOUT_S, nodes_of
+from ctdbpy.admin.commands.targets import nodes_of, short_timeout_s
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.errors import ClientError
 from ctdbpy.wire.addresses import SockAddr
@@ -52,7 +52,10 @@ def address_details(cluster: Cluster, *, address: str) -> AddressDetails:
     connection = cluster.connection
     healthy = [node.pnn for node in nodes_of(connection) if not node.flags]
     replies = connection.ask_each(
-        Control.GET_PUBLIC_IP_INFO, SockAddr(why.address), nodes=healthy, timeout_s=SHORT_TIMEOUT_S
+        Control.GET_PUBLIC_IP_INFO,
+        SockAddr(why.address),
+        nodes=healthy,
+        timeout_s=short_timeout_s(connection),
     )
     hosts = sorted(pnn for pnn, info in replies.items() if any(each.link_state for each in info.ifaces))
     count: Counter[str] = Counter()
