@@ -115,6 +115,8 @@ def _get_node_names(components: Components, _request: ControlRequest, _value: No
         fields = {"name": node.name, "site": node.site, "remote": "yes" if node.is_remote else ""}
         if (rtt_s := components.state.sites.rtt_s.get(node.pnn)) and node.is_connected:
             fields["round_trip_ms"] = f"{1000 * rtt_s:.0f}"
+        if components.sites.has_left_out(node.pnn):
+            fields["left_out"] = "yes"
         if nonempty := {field: text for field, text in fields.items() if text}:
             profiles.append(Profile.of(node.pnn, **nonempty))
     return ControlReply(data=Profiles(tuple(profiles)).pack())

@@ -53,6 +53,13 @@ class MainSite:
         state.shut_out(state.shut_out_nodes().difference(members))
         return ""
 
+    def has_left_out(self, pnn: int) -> bool:
+        """True if this node is at the main site, which serves without that remote node since its loss."""
+        state = self._state
+        is_lost = pnn in state.sites.remote and pnn not in state.linked
+        is_member = pnn in state.sites.members - state.shut_out_nodes()
+        return is_lost and not (is_member or state.is_recovering or state.own.is_remote)
+
     async def promote(self) -> str:
         """Make this node's site the main one. Returns an error, or ""."""
         state = self._state

@@ -24,6 +24,7 @@ from ctdbpy.wire import addresses
 from ctdbpy.wire.constants import BROADCAST_CONNECTED, NodeFlag
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.packets import ReqMessage
+from ctdbpy.wire.profiles import Profiles
 from ctdbpy.wire.srvids import (
     SRVID_NFS_REQUESTS_HELD,
     SRVID_NFSD_RANGE,
@@ -139,7 +140,9 @@ class DaemonLink:
         health = {each.pnn: _health(each.flags) for each in nodes if not each.flags & NodeFlag.DISCONNECTED}
         hosted = frozenset(each.address.host for each in ips if each.pnn == self.pnn)
         is_recovering = self._asker.control(Control.GET_RECMODE).status != 0
-        return inputs.ClusterChanged(health, hosted, self.public, is_recovering)
+        sites = (self._asker.try_ask(Control.GET_NODE_NAMES) or Profiles()).entries
+        remote, left_out = (frozenset(n.pnn for n in sites if n.get(key)) for key in ("remote", "left_out"))
+        return inputs.ClusterChanged(health, hosted, self.public, is_recovering, remote, left_out)
 
     def _publish(self, cluster: inputs.ClusterChanged) -> None:
         if cluster != self._cluster:

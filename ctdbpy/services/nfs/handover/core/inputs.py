@@ -29,12 +29,15 @@ class ClusterChanged:
     """The daemon's view: the connected nodes, and the public addresses that this node has or is taking.
 
     configured: the public addresses that this node may have.
+    remote: the nodes at remote sites. left_out: those of them that the main site has gone on without.
     """
 
     nodes: Mapping[int, Health]
     addresses: frozenset[str]
     configured: frozenset[str]
     is_recovering: bool
+    remote: frozenset[int] = frozenset()
+    left_out: frozenset[int] = frozenset()
 
 
 @dataclass(frozen=True, slots=True)

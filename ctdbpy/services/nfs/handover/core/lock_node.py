@@ -126,10 +126,20 @@ class LockManager:
     def _candidates(self) -> list[int]:
         """The nodes that may have a server: the healthy ones, or else all active ones."""
         nodes, reports = self._state.nodes, self._peers.everyone
-        able = [pnn for pnn in sorted(nodes) if pnn not in reports or reports[pnn].server]
+        near = sorted(nodes.keys() - self._too_far())
+        able = [pnn for pnn in near if pnn not in reports or reports[pnn].server]
         return [pnn for pnn in able if nodes[pnn] == "healthy"] or [p for p in able if nodes[p] != "inactive"]
+
+    def _too_far(self) -> frozenset[int]:
+        """The remote nodes, while the main site serves NFS. Each of its locks would cross the WAN link."""
+        state = self._state
+        serving = {pnn for pnn, each in self._peers.live.items() if each.server}
+        serving |= {state.pnn} if self._peers.own.server else set()
+        does_main_serve = any(state.nodes.get(pnn) == "healthy" for pnn in serving - state.remote)
+        return state.remote if does_main_serve else frozenset()
 
     def _may_stay(self, pnn: int) -> bool:
         """A healthy lock node stays while its server restarts after a crash."""
         is_stopping = pnn in self._peers.everyone and self._peers.everyone[pnn].is_stopping
-        return (self._state.nodes.get(pnn) == "healthy" and not is_stopping) or pnn in self._candidates()
+        is_fit = self._state.nodes.get(pnn) == "healthy" and not is_stopping and pnn not in self._too_far()
+        return is_fit or pnn in self._candidates()

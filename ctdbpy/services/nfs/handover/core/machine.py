@@ -124,6 +124,7 @@ class Handover:
                 )
                 state.nodes, state.is_recovering = event.nodes, event.is_recovering
                 self._hosted, state.configured = event.addresses, event.configured
+                state.remote, state.left_out = event.remote, event.left_out
                 self._has_addresses = True
                 if has_changed:
                     self._peers.drop_doubtful()
@@ -311,6 +312,7 @@ class Handover:
             arriving=roles.names_in(ARRIVING),
             needs_grace=bool(own),
             lock_free=lock_free,
+            cannot_take=self._orphans.cannot_take,
             epoch=self._locks.routed_epoch,
             notified=self._locks.notified,
             wants_notices=bool(lock_role and lock_role.phase is Phase.RECLAIMING),

@@ -135,6 +135,7 @@ class Report:
     that leaves as planned also counts as served until the server has told what its clients hold.
     needs_grace: all nodes have to be in a grace period.
     lock_free: by role that is moving from or to this node, the hosts that hold no lock through it.
+    cannot_take: the addresses that a lost remote node had last, and that this node may not have.
     epoch: that of the lock node to which it sends lock traffic.
     notified: the addresses from which it has told the NFSv3 clients of that epoch to reclaim.
     wants_notices: it is the lock node, and waits for that.
@@ -150,6 +151,7 @@ class Report:
     arriving: frozenset[str] = frozenset()
     needs_grace: bool = False
     lock_free: Mapping[str, frozenset[str]] = field(default_factory=dict)
+    cannot_take: frozenset[str] = frozenset()
     epoch: int = 0
     notified: frozenset[str] = frozenset()
     wants_notices: bool = False

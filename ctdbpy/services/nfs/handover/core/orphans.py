@@ -2,7 +2,8 @@
 """Recorded clients that no server answers. Each node is in a grace period for them, without being asked.
 
 This covers every way in which a node can fail without a word. It ends when a node serves their role again, or
-when their leases have run out. Only clients that are reported to hold no lock need none.
+when their leases have run out. Only clients that are reported to hold no lock need none. Nor do those
+of a lost remote site: their records are deleted at once, so that the main site does not wait for it.
 """
 
 from __future__ import annotations
@@ -77,8 +78,18 @@ class Orphans:
             if self._peers.unheard and is_address(role)
             else Record()
             for role, since_s in self._absent_s.items()
-            if state.service_s >= since_s + state.traits.client_timeout_s or self._is_removed(role)
+            if state.service_s >= since_s + state.traits.client_timeout_s
+            or self._is_removed(role)
+            or self._is_abandoned(role)
         }
+
+    @property
+    def cannot_take(self) -> frozenset[str]:
+        """The addresses that a lost remote node had last, and that this node may not have."""
+        state = self._state
+        lost = state.remote - state.nodes.keys()
+        roles = (role for role, record in state.records.roles.items() if record.pnn in lost)
+        return frozenset(filter(is_address, roles)) - state.configured
 
     @property
     def forgotten(self) -> frozenset[int]:
@@ -113,6 +124,14 @@ class Orphans:
         has_unknown = state.records.unplaced or state.traits.hides_clients or not state.has_records
         if not has_unknown or not (self.awaits_unknown or self.forgotten):
             self._moved_s = None
+
+    def _is_abandoned(self, role: str) -> bool:
+        """Whether the main site has gone on without all nodes that may take this address."""
+        state, peers = self._state, self._peers
+        is_left_out = state.records.of(role).pnn in state.left_out
+        return (
+            is_left_out and not peers.unheard and all(role in r.cannot_take for r in peers.everyone.values())
+        )
 
     def _is_removed(self, role: str) -> bool:
         """Whether an administrator has removed an address that this node had last, and that has no clients.

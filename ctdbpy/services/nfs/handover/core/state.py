@@ -49,6 +49,8 @@ class State:
         self.service_s = 0.0
         self.nodes: Mapping[int, Health] = {}
         self.configured: frozenset[str] = frozenset()
+        self.remote: frozenset[int] = frozenset()
+        self.left_out: frozenset[int] = frozenset()
         self.is_recovering = True
         self.has_daemon = True
         self.server = ""

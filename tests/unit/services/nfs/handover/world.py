@@ -161,10 +161,10 @@ class Node:
 
     def show_cluster(self):
         if self.pnn in self.world.health:
-            health, configured = dict(self.world.health), self.world.configured
-            self.post(
-                inputs.ClusterChanged(health, frozenset(self.addresses), configured, self.world.is_recovering)
-            )
+            world = self.world
+            addresses = frozenset(self.addresses), frozenset(world.may_take.get(self.pnn, world.configured))
+            sites = world.remote, world.left_out
+            self.post(inputs.ClusterChanged(dict(world.health), *addresses, world.is_recovering, *sites))
 
     def read(self):
         if self.world.health.get(self.pnn, "inactive") != "inactive":
@@ -325,6 +325,7 @@ class World:
         self.values, self.health, self.sentinels, self.servers = {}, {}, {}, {}
         self.clients, self.log, self._timers = [], [], []
         self.configured, self.is_recovering = frozenset(ADDRESSES), False
+        self.may_take, self.remote, self.left_out = {}, frozenset(), frozenset()
         self.nodes = [Node(self, pnn) for pnn in range(3)]
         self._tick()
         for node, address in zip(self.nodes, ADDRESSES, strict=True):
