@@ -57,6 +57,7 @@ from ctdbpy.core.membership.promptness import Promptness
 from ctdbpy.core.membership.quorum_config import QuorumStore
 from ctdbpy.core.membership.rejected_heartbeats import RejectedHeartbeats
 from ctdbpy.core.messaging.process_checks import ProcessChecks
+from ctdbpy.core.messaging.remote_processes import RemoteProcesses
 from ctdbpy.core.messaging.routing import ControlRouter
 from ctdbpy.core.procedures import Runner
 from ctdbpy.core.records.attaches import Attaches
@@ -121,7 +122,13 @@ class Components:
             lambda faults: self.addresses.relapses.on_checked(faults),
             lambda: bool(self.addresses.table.entries),
         )
-        self.absence = AbsenceEvents(state, self.runner, self.events, self.health.require_check)
+        self.absence = AbsenceEvents(
+            state,
+            self.runner,
+            self.events,
+            self.health.require_check,
+            lambda reason: self.addresses.request_run(reason),
+        )
         self.profiles = NodeProfiles(state)
         self.older_releases = OlderReleases(state, self.runner, self.routing)
         self.keys = ClusterKeys(state, self.runner, self.routing)
@@ -133,7 +140,10 @@ class Components:
         self.links = PeerLinks(state, self.routing, self.flap_damping)
         self.lease = NodeLease(state)
         self.early_serving = EarlyServing(state, self.runner, self.lease.obstacle_to_serving)
-        self.process_checks = ProcessChecks(state, self.runner, self.routing, self.lease.obstacle_to_serving)
+        self.remote_processes = RemoteProcesses(state)
+        self.process_checks = ProcessChecks(
+            state, self.runner, self.routing, self.remote_processes, self.lease.obstacle_to_serving
+        )
         self.freeze_blockers = FreezeBlockers(state)
         self.stuck_holders = StuckHolders(state)
         self.histories = Histories(state, self.runner, self.jobs)
@@ -308,6 +318,7 @@ class Components:
         self.links.link_down(pnn, reason)
         self.profiles.link_down(pnn)
         self.traverses.node_gone(pnn)
+        self.remote_processes.link_down(pnn)
         self.election.link_down(pnn)
 
     def on_peer_state(self, event: PeerStateChanged) -> None:

@@ -235,7 +235,12 @@ def execute_effect(effect: effects.Effect, engine: EnginePort, host: HostPort) -
             host.change_addresses(effect)
         case effects.AnnounceAddress() | effects.StopAnnouncing() | effects.SendTickles():
             host.change_addresses(effect)
-        case effects.SilenceAddresses() | effects.ResumeAddresses() | effects.PauseProcesses():
+        case (
+            effects.SilenceAddresses()
+            | effects.ResumeAddresses()
+            | effects.ResetBeforeSilence()
+            | effects.PauseProcesses()
+        ):
             host.change_addresses(effect)
         case effects.NotifyServiceManager(text, ready):
             host.notify_service_manager(text, ready=ready)

@@ -749,6 +749,13 @@ class ResumeAddresses:
 
 
 @dataclass(frozen=True, slots=True)
+class ResetBeforeSilence:
+    """Whether the host resets all clients before its addresses go silent, also at the end of a lease."""
+
+    is_on: bool
+
+
+@dataclass(frozen=True, slots=True)
 class PauseProcesses:
     """Pause exactly these processes. They continue when the daemon exits."""
 
@@ -791,6 +798,7 @@ AddressEffect = (
     | StopAnnouncing
     | SilenceAddresses
     | ResumeAddresses
+    | ResetBeforeSilence
     | PauseProcesses
     | SendTickles
 )

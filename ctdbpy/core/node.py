@@ -368,6 +368,7 @@ class Node:
             return
         for srvid, data in client.notifications.items():
             self.state.send_message(BROADCAST_CONNECTED, srvid, data)
+        self.components.remote_processes.client_gone(client)
         self.components.connections.client_gone(client)
         self.components.traverses.client_gone(client)
         self.components.commits.client_gone(client)

@@ -352,6 +352,8 @@ class State:
         self.newly_suspended: set[int] = set()
         #: Nodes that have said that they shut down.
         self.leaving: set[int] = set()
+        #: This node was left out, and takes no address before it has applied the changes that it has missed.
+        self.is_catching_up = False
         #: The lost nodes of the main site that, as far as this node knows, have yet to be fenced.
         self.pending_fences: tuple[int, ...] = ()
         #: By pnn, this node included: what a node says about itself. Nodes that run upstream's daemon, or the

@@ -93,6 +93,7 @@ class AddressHelper:
         self._is_silent = False
         #: Processes that are to be paused, and those that the last helper had paused when it ended.
         self._paused = self._left_paused = effects.PauseProcesses(())
+        self._resets = effects.ResetBeforeSilence(is_on=False)
         #: Pending operations, oldest first, each with its deadline.
         self._pending: dict[int, tuple[_Operation, float]] = {}
         self._timeout_timer: asyncio.TimerHandle | None = None
@@ -119,6 +120,8 @@ class AddressHelper:
             self._send("priority")
         for address, interface in self._held.items():
             self._send(f"hold {address} {interface}")
+        if self._resets.is_on:
+            self._send(_format_request(self._resets))
         if self._is_silent:
             self._send(_format_request(effects.SilenceAddresses(0)))
         if self._left_paused.pids or self._paused.pids:
@@ -148,6 +151,8 @@ class AddressHelper:
             self._is_silent = isinstance(effect, effects.SilenceAddresses)
         elif isinstance(effect, effects.PauseProcesses):
             self._paused = effect
+        elif isinstance(effect, effects.ResetBeforeSilence):
+            self._resets = effect
         if isinstance(effect, _Operation):
             self._pending[effect.operation_id] = (effect, self._loop.time() + OPERATION_TIMEOUT_S)
             self._arm_timeout()
@@ -329,6 +334,8 @@ def _format_request(effect: Effect) -> str:
             return f"silence {operation_id}"
         case effects.ResumeAddresses():
             return "resume"
+        case effects.ResetBeforeSilence(is_on):
+            return f"reset_first {int(is_on)}"
         case effects.PauseProcesses(pids):
             return " ".join(("pause", *map(str, pids)))
         case effects.SendTickles(connections):

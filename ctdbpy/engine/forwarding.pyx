@@ -63,6 +63,9 @@ cdef class ControlForwarding(FastControls):
                 or self.node_flags[pnn] & NODE_DISCONNECTED or not self.is_reachable(pnn) \
                 or self.forwarded.size() >= FORWARDED_MAX:
             return False
+        if pnn < self.remote.size() and self.remote[pnn]:
+            # The core may know the answer, which saves a round trip over the WAN link.
+            return False
         reqid = self.new_reqid()
         q = self.begin_node_packet(pnn, OP_REQ_CONTROL, n, reqid, self.pnn)
         if q == NULL:

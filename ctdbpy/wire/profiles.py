@@ -58,6 +58,8 @@ HISTORIES: Final = "histories"
 DIRECTORY_REBUILD: Final = "directory-rebuild"
 #: Feature: the node answers GET_UNCONFIRMED_COPIES, and as leader sends CONFIRM_LEFT_COPY.
 CONFIRMED_COPIES: Final = "confirmed-copies"
+#: Feature: at a remote site, the node sends SRVID_PROCESS_ENDED.
+PROCESS_ENDS: Final = "process-ends"
 #: Feature: the node answers TRY_EMPTY_RECORDS.
 TWO_PASS_VACUUM: Final = "two-pass-vacuum"
 

@@ -45,6 +45,8 @@ SRVID_RELEASE_NODE: Final = 0xF4CC << 48
 SRVID_POWERED_OFF: Final = 0xF4CF << 48
 #: Our own, between daemons: a `PowerCut`.
 SRVID_POWER_CUT: Final = 0xF4D4 << 48
+#: Our own, from a remote node to the main site: the pid of a client that has disconnected.
+SRVID_PROCESS_ENDED: Final = 0xF4DE << 48
 #: Our own, between the APIs of nodes: a request for the cluster's events after a position, and its reply.
 SRVID_EVENTS_ASKED: Final = 0xF4D0 << 48
 SRVID_EVENTS_TOLD: Final = 0xF4D1 << 48

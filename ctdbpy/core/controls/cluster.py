@@ -16,7 +16,7 @@ from ctdbpy.core.records.transaction_locks import abort_transactions, record_loc
 from ctdbpy.core.recovery.generations import is_later
 from ctdbpy.core.state import NOBODY, FreezeState
 from ctdbpy.wire.codecs import U32
-from ctdbpy.wire.constants import Capability, RecoveryMode, RunState
+from ctdbpy.wire.constants import INVALID_GENERATION, Capability, RecoveryMode, RunState
 from ctdbpy.wire.controls import Control, encode_reply
 from ctdbpy.wire.records import db_id_of
 from ctdbpy.wire.sites import LOCKS
@@ -132,6 +132,10 @@ async def _set_vnnmap(components: Components, request: ControlRequest, vnnmap: V
     if was_left_out:
         components.mounts.on_left_out()
     was_inactive = any(each.is_invalid for each in state.databases.values())
+    # A node whose addresses still answer has kept its lease, so it has missed nothing.
+    is_answering = components.addresses.table.local and not components.addresses.table.is_silent
+    if (was_left_out or generation == INVALID_GENERATION) and not is_answering:
+        components.absence.on_left_out()
     # A remote node has done this at STAND_BY.
     if not state.own.is_remote and (was_inactive or was_left_out):
         if was_inactive or components.addresses.table.is_silent:

@@ -32,6 +32,7 @@ def listen(components: Components) -> None:
     members.listen(components.state)
     progress.listen(components.state)
     components.continuity.begin()
+    components.remote_processes.begin()
     for srvid, (codec, handler) in _HANDLERS.items():
         components.state.listen(srvid, _make_listener(components, srvid, codec, handler))
 

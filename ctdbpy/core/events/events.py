@@ -43,6 +43,7 @@ EVENTS: Final = {
     "storagelost": EventSpec(in_recovery=True),
     "outofservice": EventSpec(in_recovery=True),
     "inservice": EventSpec(),
+    "catchup": EventSpec(),
     "recovered": EventSpec(ignores_timeout=True),
     "takeip": EventSpec(args=3, ignores_timeout=True),
     "releaseip": EventSpec(args=3, in_recovery=True, ignores_timeout=True),

@@ -474,7 +474,7 @@ class LocalAddresses:
     def last_resort_addresses(self, *, may_take: bool) -> list[AddressEntry]:
         """Addresses to serve if no other node can: those held now, and new ones if `may_take`."""
         state = self._state
-        if state.runstate is not RunState.RUNNING or state.own.flags & ~NodeFlag.UNHEALTHY:
+        if not self._is_up_to_date or state.own.flags & ~NodeFlag.UNHEALTHY:
             return []
         # An address that has vanished with its link counts, until `address_repair` gives it up.
         kept = [entry for entry in self.table.local.values() if self.table.may_keep(entry)]
@@ -504,7 +504,11 @@ class LocalAddresses:
         """True if this node may serve addresses."""
         state = self._state
         blocked = int.__and__(state.own.flags, _BLOCKING_FLAGS)
-        return state.runstate is RunState.RUNNING and not blocked and not state.lease.suspended
+        return self._is_up_to_date and not blocked and not state.lease.suspended
+
+    @property
+    def _is_up_to_date(self) -> bool:
+        return self._state.runstate is RunState.RUNNING and not self._state.is_catching_up
 
     # -- dropping when this node must not serve ------------------------------------------------------
 
@@ -524,6 +528,8 @@ class LocalAddresses:
         if self.table.local and (reason := self._reason_to_drop()):
             self.drop_all(reason)
         smbd_sessions.kill_if_inactive(state)
+        if state.own.is_remote and self.table.is_silent:
+            smbd_sessions.kill_if_cut_off(state)
         self.silence.reconcile()
         self.relapses.reconcile()
         if self._takeip_retry_s and not state.is_recovering:

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from ctdbpy.core.effects import LogLevel, PauseProcesses, ResumeAddresses
+from ctdbpy.core.effects import LogLevel, PauseProcesses, ResetBeforeSilence, ResumeAddresses
 from ctdbpy.core.failover.address_operations import AddressOperations
 from ctdbpy.core.failover.table import AddressTable
 from ctdbpy.core.procedures import Promise
@@ -35,6 +35,7 @@ class AddressSilence:
         #: While this node is silent: the result of `AddressOperations.silence`.
         self._result: Promise[str] | None = None
         self._paused_pids: tuple[int, ...] = ()
+        self._resets_first = False
 
     def begin(self, reason: str) -> None:
         """Go silent, unless this node already is."""
@@ -74,6 +75,10 @@ class AddressSilence:
 
     def reconcile(self) -> None:
         """Pause the server processes while this node is silent. Resume after a recovery."""
+        # No session of a remote node outlasts a silence, and no successor may be there to tell the clients.
+        if self._resets_first != (self._state.own.is_remote and self._state.config.manages_interfaces):
+            self._resets_first = not self._resets_first
+            self._state.emit(ResetBeforeSilence(self._resets_first))
         if self._result is None:
             return
         if (pids := self._pids_to_pause()) != self._paused_pids:

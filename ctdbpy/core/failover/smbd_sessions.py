@@ -51,6 +51,12 @@ def kill_if_inactive(state: State) -> None:
             state.emit(DropClient(client.client_id, "it was killed, and may hang in the file system"))
 
 
+def kill_if_cut_off(state: State) -> None:
+    """A remote node has reset its clients. Their smbd processes still hold locks in the file system."""
+    if state.lease.suspended and all(each.is_frozen for each in state.databases.values()):
+        _kill(state, "this node has lost the main site")
+
+
 def kill_stale(state: State) -> None:
     """This node was left out, and its databases are still frozen. Its sessions have been reset.
 

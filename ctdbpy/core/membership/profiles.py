@@ -29,6 +29,7 @@ from ctdbpy.wire.profiles import (
     NAMED_FAULTS,
     PERSISTENT_HANDLES,
     PLANNED_CHANGES,
+    PROCESS_ENDS,
     SHARE_PURPOSES,
     TWO_PASS_VACUUM,
     UNDECIDED_COPIES,
@@ -73,6 +74,7 @@ FEATURES: Final = (
     NAMED_FAULTS,
     WRITE_THROUGH_DEFAULT,
     ACCOUNT_SIDS,
+    PROCESS_ENDS,
 )
 
 

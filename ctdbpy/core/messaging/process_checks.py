@@ -14,6 +14,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
+from ctdbpy.core.messaging.remote_processes import RemoteProcesses
 from ctdbpy.core.messaging.requests import OK, ClientRequester, ControlReply
 from ctdbpy.core.messaging.routing import DISCONNECTED, NOT_CONNECTED, TIMED_OUT, ControlRouter
 from ctdbpy.core.procedures import Promise, Runner
@@ -30,17 +31,23 @@ _CHECKS: Final = (Control.PROCESS_EXISTS, Control.CHECK_PID_SRVID)
 
 
 class ProcessChecks:
-    """Sends PROCESS_EXISTS and CHECK_PID_SRVID to other nodes. The engine does so while the link is up.
+    """Sends PROCESS_EXISTS and CHECK_PID_SRVID to other nodes. Within a site, the engine does while linked.
 
     why_not_serve: why this node has no lease or no leader, "" if it has both.
     """
 
     def __init__(
-        self, state: State, runner: Runner, routing: ControlRouter, why_not_serve: Callable[[], str]
+        self,
+        state: State,
+        runner: Runner,
+        routing: ControlRouter,
+        remote: RemoteProcesses,
+        why_not_serve: Callable[[], str],
     ) -> None:
         self._state = state
         self._runner = runner
         self._routing = routing
+        self._remote = remote
         self._why_not_serve = why_not_serve
         #: By pnn: done when that node is linked again or has been left out, at the latest after `_POLL_S`.
         self._decisions: dict[int, Promise[None]] = {}
@@ -72,8 +79,12 @@ class ProcessChecks:
     async def _ask(self, pnn: int, opcode: Control, data: bytes, client_id: int) -> ControlReply:
         state = self._state
         until_s = state.now_s + state.tunables.control_timeout
+        if self._remote.is_known(pnn, data):
+            return OK
         while True:
             reply = await self._routing.call(pnn, opcode, data, client_id=client_id)
+            if reply.is_good:
+                self._remote.add(pnn, data)
             if reply.error not in (NOT_CONNECTED, DISCONNECTED):
                 return OK if reply.error == TIMED_OUT else reply
             if self._is_member_across_wan(pnn):

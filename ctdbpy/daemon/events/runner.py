@@ -42,7 +42,7 @@ COMPONENT: Final = "legacy"
 MONITOR: Final = "monitor"
 OUT_OF_SERVICE: Final = "outofservice"
 #: Only scripts that contain the name of such an event take part in it. Those for ctdbd do not expect it.
-_OPT_IN_EVENTS: Final = (OUT_OF_SERVICE, "inservice")
+_OPT_IN_EVENTS: Final = (OUT_OF_SERVICE, "inservice", "catchup")
 
 #: Last results are kept for this many events of a component: tools can run events of any name.
 RESULTS_MAX: Final = 100

@@ -27,6 +27,7 @@ _EVENTS_AFTER_STARTUP: Final = frozenset(
         "storagelost",
         "outofservice",
         "inservice",
+        "catchup",
         "recovered",
         "takeip",
         "releaseip",

@@ -31,6 +31,7 @@ tickle [SERVER PORT CLIENT PORT]…                       none
 kill ADDRESS                                            none: end the connections of the address
 silence ID                                              `done ID`: no packet passes for any address
 resume                                                  none: end the silence
+reset_first 0|1                                         none: whether clients are reset before a silence
 pause [PID]…                                            none: pause these processes, resume all others
 lease GRACE_US|-                                        none: hold addresses only under a lease; `-`: without
                                                         one. The first such line has two descriptors: of the
@@ -94,6 +95,8 @@ TAKEOVER_DELAY_S: Final = 0.3
 LINGER_MAX_S: Final = UNSERVED_MAX_S + REPEATS * INTERVAL_S
 #: The helper of an earlier daemon has this long to remove its addresses. The new daemon removes the rest.
 PREDECESSOR_GRACE_S: Final = 2.0
+#: With `reset_first`, the silence begins this long before the lease ends, while a RST still passes.
+RESET_LEAD_S: Final = 0.03
 #: The position of the lease's expiry time in the shared page.
 _HOLD_UNTIL_OFFSET: Final = 24
 _US_PER_S: Final = 1_000_000
@@ -165,6 +168,7 @@ class AddressServer:
         self._listener: TakeoverListener | None = None
         self._poll = select.poll()
         self._lease_eventfd = -1
+        self._resets_first = False
         #: The addresses that were added here, with their interfaces.
         self._held: dict[bytes, str] = {}
         self._last_report = ""
@@ -240,19 +244,27 @@ class AddressServer:
             probe_due_s,
         )
         waits = [due - now_s for due in deadlines if due is not None]
-        if self._held and self._listener is None and (remaining_s := self._lease.remaining_s) is not None:
+        if (remaining_s := self._until_silence_s) is not None:
             waits.append(remaining_s)
         # Rounded up, because otherwise the loop would spin during the last millisecond.
         return max(0.0, min(waits)) * 1000 + 1 if waits else None
 
+    @property
+    def _until_silence_s(self) -> float | None:
+        """Seconds until the end of the lease silences addresses; None if it will not."""
+        if not self._held or self._listener is not None or (remaining_s := self._lease.remaining_s) is None:
+            return None
+        return remaining_s - RESET_LEAD_S * self._resets_first
+
     def _check_lease(self) -> None:
-        remaining_s = self._lease.remaining_s
-        if self._held and self._listener is None and remaining_s is not None and remaining_s <= 0:
+        if (remaining_s := self._until_silence_s) is not None and remaining_s <= 0:
             self._send("silenced")
             self._silence()
 
     def _silence(self) -> None:
         if self._listener is None:
+            if self._resets_first and self._held and self._host.can_destroy:
+                self._kill_connections(*self._held)
             self._listener = TakeoverListener()
             for each in self._listener.sockets:
                 self._poll.register(each, select.POLLIN)
@@ -413,6 +425,8 @@ class AddressServer:
                 self._send(f"done {request_id}")
             case "resume", []:
                 self._resume()
+            case "reset_first", [is_on]:
+                self._resets_first = bool(int(is_on))
             case "pause", pids:
                 self._paused.set(map(int, pids))
             case "lease", [grace_us]:

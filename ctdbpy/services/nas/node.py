@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""When a node's reconciler runs: at `startup`, after each commit, and when a health check sees a change.
+"""When the reconciler runs: at `startup` and `catchup`, after a commit, and when `monitor` sees a change.
 
-Except at `startup` it is a job of the agent, because any other event cancels `monitor`.
+Except in those two events it is a job of the agent, because any other event cancels `monitor`.
 """
 
 from __future__ import annotations
@@ -64,6 +64,11 @@ def run(event: ScriptEvent) -> None:
     elif event.name == "startup":
         with checks.locked(lock_file(event)):
             reconciler.start(event)
+    elif event.name == "catchup":
+        # The node takes no address meanwhile. The job repeats and reports what fails here.
+        with checks.locked(lock_file(event)):
+            if store.is_current(event):
+                _apply(event, [])
     elif event.name == "reconcile":
         wake.function(event)
 

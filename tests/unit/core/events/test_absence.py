@@ -1,15 +1,18 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The events `outofservice` and `inservice`."""
+"""The events `outofservice`, `inservice` and `catchup`."""
 
 from __future__ import annotations
 
 import errno
 
+import pytest
+
 from ctdbpy.conditions import codes
-from ctdbpy.core.inputs import EventEnded
+from ctdbpy.core.inputs import EventEnded, Paused
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.controls import Control
 from tests.unit.core.events.test_health import names
+from tests.unit.core.failover.test_addresses import alone
 from tests.unit.core.fakes import Harness
 
 
@@ -42,3 +45,26 @@ def test_a_node_with_a_stopped_service_returns_unhealthy_and_retries_the_start()
     harness.advance(60)
     assert names(harness).count("inservice") == failures + 1 > 2
     assert not harness.node.state.own.flags
+
+
+@pytest.mark.parametrize("status", [0, errno.ENOEXEC, errno.ETIMEDOUT])
+def test_a_node_that_was_left_out_takes_no_address_until_catchup_has_ended(status):
+    harness = alone()
+    addresses = harness.node.components.addresses
+    harness.ask(Control.STOP_NODE)
+    harness.advance(10)
+    harness.held_events = {"catchup"}
+    harness.ask(Control.CONTINUE_NODE)
+    harness.advance(10)
+    assert not harness.node.state.is_recovering
+    assert (addresses.available(), addresses.last_resort_addresses(may_take=True)) == ([], [])
+    (event,) = (each for each in harness.events if each.name == "catchup")
+    harness.give(EventEnded(event.event_id, status))
+    assert addresses.available()
+
+
+def test_a_recovery_that_leaves_no_node_out_needs_no_catchup():
+    harness = alone()
+    harness.give(Paused(2.0))
+    harness.advance(10)
+    assert not harness.node.state.is_recovering and "catchup" not in names(harness)
