@@ -47,6 +47,8 @@ class NodeLease:
         self._last_inputs: tuple[object, ...] = ()
         self._leaderless_deadline_s: float | None = None
         self._freeze_began_s = 0.0
+        #: The databases that were attached at that time.
+        self._freezing: set[int] = set()
         self._freeze_deadline_s: float | None = None
         #: When a suspension is logged at the latest, even if the guard has not said why.
         self._log_deadline_s: float | None = None
@@ -120,7 +122,8 @@ class NodeLease:
         if not self._is_quiesced():
             # Needed again if a recovery thawed databases and then failed.
             state.lease.suspensions += 1
-            self._freeze_began_s, self._freeze_deadline_s = state.now_s, state.now_s + FREEZE_TIMEOUT_S
+            self._begin_freeze()
+            self._freeze_deadline_s = state.now_s + FREEZE_TIMEOUT_S
         if state.lease.service is ServiceState.SUSPENDED:
             if any(
                 each.freeze in (FreezeState.THAWED, FreezeState.THAWING) for each in state.databases.values()
@@ -134,6 +137,9 @@ class NodeLease:
         if reason != _NO_LEASE:
             self._log_suspension()
         state.request_recovery(reason.text)
+
+    def _begin_freeze(self) -> None:
+        self._freeze_began_s, self._freezing = self._state.now_s, set(self._state.databases)
 
     def _enter(self, service: ServiceState, reason: Condition | None = None) -> None:
         lease = self._state.lease
@@ -387,9 +393,11 @@ class NodeLease:
         if self._log_deadline_s is not None and now_s >= self._log_deadline_s:
             self._log_suspension()
         if self._freeze_deadline_s is not None and now_s >= self._freeze_deadline_s:
-            if now_s - self._freeze_deadline_s > REPORT_INTERVAL_S:
-                # This host was paused, so its workers have had no time to freeze.
-                self._freeze_began_s = now_s
+            was_paused = now_s - self._freeze_deadline_s > REPORT_INTERVAL_S
+            unfrozen = {each.db_id for each in self._state.databases.values() if not each.is_closed}
+            if was_paused or unfrozen - self._freezing:
+                # The workers have had no time to freeze: this host was paused, or a database is new.
+                self._begin_freeze()
             due_s = progress.deadline_s(
                 self._freeze_began_s, self._state.progress.workers_s, FREEZE_TIMEOUT_S
             )

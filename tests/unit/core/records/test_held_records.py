@@ -8,13 +8,14 @@ import pytest
 from ctdbpy.conditions import codes
 from ctdbpy.core.effects import Exit, JobKind, KillProcess, Log, StartJob
 from ctdbpy.core.inputs import JobAnswered, LocksSampled, NodeControlArrived, TimeElapsed
+from ctdbpy.core.membership.lease import FREEZE_TIMEOUT_S
 from ctdbpy.core.membership.profiles import EMPTY_COPIES
 from ctdbpy.core.model.parts import Part
 from ctdbpy.core.records.stuck_holders import StuckHolders
 from ctdbpy.core.state import Quorum
 from ctdbpy.errors import ProtocolError
 from ctdbpy.wire.codecs import Str0
-from ctdbpy.wire.constants import NodeFlag
+from ctdbpy.wire.constants import DbFlag, NodeFlag
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.lock_holders import REPORT_INTERVAL_S, ContendedLock, LockHolder, LockHolders
 from ctdbpy.wire.packets import ReqControl
@@ -302,6 +303,21 @@ def test_a_suspended_daemon_ends_only_if_other_programs_can_still_lock_records(
     cluster.cut(follower, other)
     holder.keep(2.5, is_exclusive=is_exclusive)
     assert bool(of_kind(cluster.nodes[follower].effects, Exit)) is not is_exclusive
+
+
+def test_a_database_that_is_attached_late_has_its_own_time_to_freeze(cluster: Cluster) -> None:
+    leader, follower, other = roles(cluster)
+    node = cluster.nodes[follower]
+    cluster.cut(follower, leader)
+    cluster.cut(follower, other)
+    cluster.advance(FREEZE_TIMEOUT_S - 0.1)
+    HeldJobs(cluster, follower, JobKind.FREEZE, db_id_of("late.tdb"))
+    node.node.components.attaches.attach("late.tdb", DbFlag(0))
+    cluster.give(follower, TimeElapsed())
+    cluster.advance(1)
+    assert not of_kind(node.effects, Exit)
+    cluster.advance(FREEZE_TIMEOUT_S)
+    assert of_kind(node.effects, Exit)
 
 
 def test_a_report_of_holders_survives_its_bytes() -> None:
