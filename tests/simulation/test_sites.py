@@ -222,6 +222,46 @@ def test_a_site_that_lacks_commits_is_not_promoted_beside_a_whole_main_site() ->
     assert cluster.nodes[2].is_remote
 
 
+@pytest.mark.parametrize(("nodes", "remote"), [(3, 1), (5, 2)])
+def test_a_planned_promotion_does_not_wait_for_the_leader_timeout(nodes: int, remote: int) -> None:
+    cluster = working(nodes, remote)
+    far = cluster.nodes[-1]
+    cluster.send_control(far, Control.PROMOTE)
+    assert cluster.world.run_until(lambda: not far.is_remote, 1.0)
+    assert cluster.world.run_until(lambda: not far.node.state.is_recovering, 2.0)
+    cluster.heal_and_verify()
+
+
+def patient() -> SimCluster:
+    """Two nodes with a cluster lock, and a remote one that outlasts a gap of 15 s."""
+    cluster = SimCluster(1, nodes=3, remote=1, pause_tolerance_s=15)
+    cluster.boot()
+    cluster.world.run(15.0)
+    return cluster
+
+
+def test_the_free_lock_of_a_dead_leader_does_not_ban_a_remote_node() -> None:
+    cluster = patient()
+    *main, far = cluster.nodes
+    for node in main:
+        node.power_off()
+    assert not cluster.world.run_until(lambda: bool(far.node.state.lock.doubt), 14.0)
+
+
+def test_a_site_that_was_left_out_for_its_lock_can_be_promoted() -> None:
+    cluster = patient()
+    *main, far = cluster.nodes
+    cluster.lock.rename(far)
+    assert cluster.world.run_until(lambda: far.node.state.is_inactive, 20.0)
+    for node in main:
+        node.power_off()
+    cluster.world.run(20.0)
+    # The promoted site leads with its own lock, which the checkers forbid.
+    cluster.checkers = ()
+    cluster.send_control(far, Control.PROMOTE)
+    assert cluster.world.run_until(lambda: not far.node.state.is_recovering, 60.0)
+
+
 @pytest.mark.parametrize("check_s", [0.02, 3.0])
 @pytest.mark.parametrize("restarts", [False, True])
 def test_an_old_main_site_serves_only_with_the_cluster_lock_of_the_promoted_one(

@@ -145,6 +145,9 @@ class LockConsistency:
             self._evaluate_as_leader()
         elif state.is_following:
             self._evaluate_as_follower()
+        elif state.sites.is_newly_promoted:
+            # The doubt was about the lock of the old main site. From now on this site's lock counts.
+            self._trust()
         elif state.lock.disk != self._disk or (
             (retry_s := self._retry_s) is not None and state.now_s >= retry_s
         ):
@@ -170,10 +173,12 @@ class LockConsistency:
         """True until the leader has sent a packet after its lock was found free.
 
         The file system may release the lock of a dead leader before this node declares that leader dead. This
-        node then has the right lock, and must be able to lead. A remote node never leads.
+        node then has the right lock, and must be able to lead. A remote node that waits for its admission
+        gets no such benefit of the doubt: a cut of the WAN link may have split the file system.
         """
         state = self._state
-        if state.own.is_remote or not (self._is_proven and self._verdict is LockVerdict.TRUSTED):
+        is_returning = state.own.is_remote and state.is_recovering
+        if is_returning or not (self._is_proven and self._verdict is LockVerdict.TRUSTED):
             return False
         packets = state.records.packets_from(leader)
         if self._packets_when_free is None:

@@ -95,6 +95,9 @@ class Election:
             state.log(LogLevel.WARNING, f"ignored an invalid leader broadcast: {reason}")
             return
         if not self._is_voter(source):
+            if state.is_following and source == state.leader and leader == NOBODY:
+                # It has heard that another site was promoted, and has stopped serving.
+                self._call_election(f"leader {source} is at a remote site now")
             return
         if not state.policy.is_voter:
             if source == leader:
