@@ -37,6 +37,16 @@ def test_the_survivor_of_two_nodes_serves_after_each_restart(tmp_path):
     assert re.search(r"a survivor served alone +9 times", done.stdout)
 
 
+def test_two_sites_survive_cuts_and_a_promotion(tmp_path):
+    kinds = [f"--only={each}" for each in ("wan-cut", "wan-one-way-cut", "wan-loss", "promotion")]
+    options = ["--sites", *kinds, "--from-burst", "2", "--faults", "6", "--no-iscsi"]
+    done = subprocess.run([*SOAK, *options, "--logs", tmp_path], capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert "wan-" in done.stdout
+    assert "promotion of berlin" in done.stdout
+    assert re.search(r"ok +revoked rights in use +none", done.stdout)
+
+
 def test_a_soak_stops_at_what_only_a_human_can_repair_and_keeps_the_logs(tmp_path):
     output = tmp_path / "output"
     argv = [*SOAK, "--only", "clock-jump", "--patience", "30", "--logs", tmp_path]

@@ -25,7 +25,7 @@ from ctdbpy.lab.everyday.table import EVENTS
 from ctdbpy.lab.services import FLAVOURS
 from ctdbpy.lab.soak import report
 from ctdbpy.lab.soak.nas import Nas, NasSpec
-from ctdbpy.lab.soak.plan import AGENT_KINDS, ARBITER_KINDS, NFS_KINDS, Kind
+from ctdbpy.lab.soak.plan import AGENT_KINDS, ARBITER_KINDS, NFS_KINDS, SITE_KINDS, Kind
 from ctdbpy.lab.soak.run import Campaign, Soak, clock_time
 from ctdbpy.lab.stack import spec
 from ctdbpy.lab.stack.storage import FILE_SYSTEMS
@@ -45,7 +45,9 @@ def main(argv: Sequence[str] | None = None) -> int:
         args.no_nfs = True  # See `NasSpec.can_stall`.
     services = ["smb", *["nfs"] * (not args.no_nfs), *["iscsi"] * (not args.no_iscsi)]
     stack = spec.from_options(args, args.nodes)
-    nas_spec = NasSpec(args.nodes, stack, args.flavour, args.fencing, args.lock, args.tolerance, services)
+    nas_spec = NasSpec(
+        args.nodes, stack, args.flavour, args.fencing, args.lock, args.tolerance, services, args.sites
+    )
     kinds = set(map(Kind, args.only or Kind)) - set(args.without)
     kinds -= set() if nas_spec.can_stall else {Kind.STORAGE_STALL}
     kinds -= set() if stack and FILE_SYSTEMS[stack.fs].servers else {Kind.STORAGE_CUT}
@@ -55,6 +57,10 @@ def main(argv: Sequence[str] | None = None) -> int:
     kinds -= set() if args.arbiter else ARBITER_KINDS
     kinds -= set() if nas_spec.has_survivor else {Kind.SURVIVOR}
     kinds -= set() if args.domain else {Kind.CONTROLLER_OUTAGE}
+    # Those two kinds expect that any node can take over from any other.
+    kinds -= {Kind.EVERYDAY, Kind.STANDING} if args.sites else SITE_KINDS
+    if args.sites:
+        _check_sites(parser, args)
     if not kinds:
         parser.error("no fault is left that this cluster can have")
     if args.nodes < 2:
@@ -90,6 +96,16 @@ def main(argv: Sequence[str] | None = None) -> int:
     except KeyboardInterrupt:
         print("soak: interrupted", file=sys.stderr)
     return 1
+
+
+def _check_sites(parser: argparse.ArgumentParser, args: argparse.Namespace) -> None:
+    if args.nodes < 3:
+        parser.error("--sites needs at least 3 nodes")
+    if args.flavour != "ctdbpy" or args.fs not in (None, "shared"):
+        parser.error("--sites needs ctdbpyd and the shared directory")
+    for name in ("domain", "fencing", "arbiter"):
+        if getattr(args, name):
+            parser.error(f"--sites cannot be combined with --{name}")
 
 
 def _soak(nas: Nas, campaign: Campaign, args: argparse.Namespace, cleanup: ExitStack) -> int:
@@ -133,7 +149,7 @@ def _replay_command(args: argparse.Namespace, burst: int) -> str:
     for name in ("nodes", "samba", "fs", "flavour", "lock", "tolerance"):
         if getattr(args, name) != getattr(defaults, name):
             words += [f"--{name}", str(getattr(args, name))]
-    words += [f"--{name}" for name in ("domain", "fencing", "arbiter") if getattr(args, name)]
+    words += [f"--{name}" for name in ("domain", "fencing", "arbiter", "sites") if getattr(args, name)]
     words += [f"--no-{name}" for name in ("nfs", "iscsi") if getattr(args, f"no_{name}")]
     words += [f"--{name}={kind}" for name in ("only", "without", "event") for kind in getattr(args, name)]
     return shlex.join(words)
@@ -185,6 +201,7 @@ def _parser() -> argparse.ArgumentParser:
         metavar="N",
         help="two have a cluster lock or --arbiter (default: %(default)s)",
     )
+    add("--sites", action="store_true", help="the last node and its clients are behind a WAN link")
     add("--flavour", choices=FLAVOURS, default="ctdbpy", help="debian runs Samba's ctdbd, for comparison")
     add("--no-nfs", action="store_true", help="no export and no NFS clients, as with ctdbd")
     add("--no-iscsi", action="store_true", help="no LUN and no initiator, as with ctdbd")

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from itertools import groupby, pairwise
 from typing import Final, TypeVar
 
-from ctdbpy.lab.soak.history import WAITER_RETRY_S, Burst, History, Hold, Level, Size
+from ctdbpy.lab.soak.history import WAITER_RETRY_S, Burst, History, Hold, Level, LockLoss, Size
 
 #: The verdict may lag by a MonitorInterval and the time until a check counts as hung. This has a margin.
 VERDICT_LAG_S: Final = 35.0
@@ -29,6 +29,10 @@ SERVICE_TIMEOUT_S: Final = 120.0
 DOMAIN_CHECK_LAG_S: Final = 100.0
 #: Without a login, a change in the domain counts within this time, if a controller answers.
 DOMAIN_LAG_S: Final = 600.0
+#: The thread of a client that was reset may run so much later than that of the next holder.
+_RESET_LAG_S: Final = 1.0
+#: A fault of the WAN link may cost the main site's clients as much as a failover, but no grace period.
+MAIN_SITE_WAIT_S: Final = 30.0
 #: By field of `Size`: how much it may grow while one daemon runs.
 _GROWTH_MAX: Final = {
     "memory_kb": 8 << 10,
@@ -65,12 +69,27 @@ def two_holders(history: History) -> Iterator[Violation]:
                 yield Violation(hold.granted_s, f"{both} both held '{hold.file}' for {seconds:.2f} s")
             if longest is None or hold.confirmed_s > longest.confirmed_s:
                 longest = hold
-    yield from (Violation(each.at_s, each.text) for each in history.lock_losses if each.is_stolen)
+    yield from (Violation(each.at_s, each.text) for each in _unexcused_losses(history) if each.is_stolen)
+
+
+def untold_holders(history: History) -> Iterator[Violation]:
+    """A cut-off site resets its SMB clients before the main site gives their locks and opens to others."""
+    for holds in _holds_by_file(history):
+        remote: Hold | None = None
+        for hold in holds:
+            if hold.address == history.remote_address:
+                remote = hold
+            elif remote and hold.written and remote.ended_s > hold.granted_s + _RESET_LAG_S:
+                burst = _burst_at(history, hold.granted_s)
+                if burst and burst.hits_only_wan:
+                    text = f"the holder at {remote.address} was not reset"
+                    yield Violation(hold.granted_s, f"{hold.address} has granted '{hold.file}', but {text}")
+                remote = None
 
 
 def lost_locks(history: History) -> Iterator[Violation]:
     """No server refuses the reclaim of an NFS lock, or revokes one."""
-    return (Violation(each.at_s, each.text) for each in history.lock_losses if not each.is_stolen)
+    return (Violation(each.at_s, each.text) for each in _unexcused_losses(history) if not each.is_stolen)
 
 
 def sleeping_waiters(history: History) -> Iterator[Violation]:
@@ -204,6 +223,34 @@ def wrong_rights(history: History) -> Iterator[Violation]:
             yield Violation(each.at_s, f"by {each.protocol}, {each.what} {answer}, {age}")
 
 
+def revoked_rights(history: History) -> Iterator[Violation]:
+    """No client writes with a right after the command that revokes it has returned."""
+    for revocation in history.revocations:
+        uses = (
+            each
+            for each in history.uses
+            if each.right == revocation.right
+            and revocation.began_s < each.began_s
+            and each.ended_s < revocation.ended_s
+        )
+        for first, *_others in _grouped(uses, lambda each: each.address):
+            age = f"{first.ended_s - revocation.began_s:.1f} s after it was revoked"
+            yield Violation(first.ended_s, f"a client at {first.address} has used {first.right}, {age}")
+
+
+def stalled_main_site(history: History) -> Iterator[Violation]:
+    """While only the WAN link fails, the main site's clients wait no longer than for a failover."""
+    for burst in history.bursts:
+        if not burst.hits_only_wan or burst.whole_s is None:
+            continue
+        for client in history.main_clients:
+            wait_s = longest_wait_s(history.progress[client], burst.began_s, burst.whole_s)
+            if wait_s > MAIN_SITE_WAIT_S:
+                yield Violation(
+                    burst.began_s, f"only the WAN link failed, but {client} waited {wait_s:.0f} s"
+                )
+
+
 def leaks(history: History) -> Iterator[Violation]:
     """Nothing keeps growing while a daemon runs: its last sizes are not all far above its first ones."""
     for sizes in _grouped(history.sizes, lambda each: (each.host, each.started_s)):
@@ -219,6 +266,7 @@ def crashes(history: History) -> Iterator[Violation]:
 
 CHECKERS: Final[dict[str, Callable[[History], Iterator[Violation]]]] = {
     "two holders": two_holders,
+    "untold holders": untold_holders,
     "lost NFS locks": lost_locks,
     "sleeping waiters": sleeping_waiters,
     "lost sessions": lost_sessions,
@@ -231,6 +279,8 @@ CHECKERS: Final[dict[str, Callable[[History], Iterator[Violation]]]] = {
     "skipped fences": skipped_fences,
     "idle survivors": idle_survivors,
     "wrong rights": wrong_rights,
+    "revoked rights in use": revoked_rights,
+    "a stalled main site": stalled_main_site,
     "leaks": leaks,
     "exits and tracebacks": crashes,
 }
@@ -246,6 +296,37 @@ def growth(sizes: Sequence[Size], name: str) -> int:
 def longest_wait_s(progress: Sequence[float], since_s: float, until_s: float) -> float:
     """Return the longest time without progress between two moments."""
     return max(b - a for a, b in pairwise([since_s, *_between(progress, since_s, until_s), until_s]))
+
+
+def was_site_lost(history: History, address: str, since_s: float, until_s: float) -> bool:
+    """Return whether the cluster may have gone on without the site of an address, between two moments.
+
+    The remote site was lost if no host answered for its address. The main site was only by a promotion.
+    """
+    if address == history.remote_address:
+        rounds = (each for each in history.arp_rounds if each.address == address)
+        return any(since_s <= each.at_s <= until_s and not each.hosts for each in rounds)
+    return any(
+        each.loses_main_site and each.began_s <= until_s and since_s <= (each.whole_s or math.inf)
+        for each in history.bursts
+    )
+
+
+def _unexcused_losses(history: History) -> Iterator[LockLoss]:
+    """The NFS clients of a lost site lose their locks. No server may let them go on as if they had not."""
+    for loss in history.lock_losses:
+        burst = _burst_at(history, loss.at_s)
+        if (
+            loss.is_unnoticed
+            or not burst
+            or not was_site_lost(history, loss.address, burst.began_s, loss.at_s)
+        ):
+            yield loss
+
+
+def _burst_at(history: History, at_s: float) -> Burst | None:
+    """Return the latest burst that had begun by then."""
+    return next((each for each in reversed(history.bursts) if each.began_s <= at_s), None)
 
 
 def _undisturbed_clients(history: History, burst: Burst, until_s: float) -> set[str]:

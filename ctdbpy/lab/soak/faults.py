@@ -9,7 +9,7 @@ import threading
 import time
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, ExitStack
-from itertools import permutations
+from itertools import permutations, product
 from random import Random
 from typing import Final
 
@@ -203,9 +203,15 @@ class Injector:
                     shutil.rmtree(nas.lab.path(arbiter.HOST, arbiter.STATE), ignore_errors=True)
             case Kind.CONTROLLER_OUTAGE:
                 self._hold(fault.duration_s, hardware.cut(CONTROLLER, "public", "silent"))
+            case Kind.WAN_CUT | Kind.WAN_BLIP:
+                self._hold(fault.duration_s, hardware.wan_lossy(100))
+            case Kind.WAN_LOSS:
+                self._hold(fault.duration_s, hardware.wan_lossy(random.choice((1, 5, 15, 30))))
+            case Kind.WAN_ONE_WAY_CUT:
+                self._cut_wan_one_way(fault, random)
             case Kind.EVERYDAY:
                 self._cause_event(fault)
-            case Kind.STANDING | Kind.SURVIVOR:
+            case Kind.STANDING | Kind.SURVIVOR | Kind.PROMOTION:
                 raise AssertionError(f"'{fault.kind}' has a burst of its own")
 
     def undo_commands(self) -> None:
@@ -229,6 +235,14 @@ class Injector:
             self._log(f"    {fault.event} was cut short: {' '.join(str(error).split())}")
         else:
             self.events.append(True)
+
+    def _cut_wan_one_way(self, fault: Fault, random: Random) -> None:
+        sites = self._nas.sites
+        assert sites, "only two sites have a WAN link"
+        senders, receivers = random.sample([sites.main_hosts, [sites.remote_host]], 2)
+        self._log(f"    {fault.kind} drops the packets of {' and '.join(senders)}")
+        links = product(senders, receivers, ("private", "public"))
+        self._hold(fault.duration_s, *(self.hardware.unheard(*each) for each in links))
 
     def _damage_copy(self, host: str) -> None:
         """Flip a bit of the user's password. A burst damages one copy, so that a good one is left."""
@@ -273,8 +287,10 @@ class Injector:
         """Return an administrator's command, and the one that undoes it on the fault's host."""
         nas, pnn, seconds = self._nas, fault.host[1:], math.ceil(fault.duration_s)
         own = nas.run(fault.host, "ip -brief address")
-        elsewhere = [each for each in nas.addresses if not own or f"{each}/" not in own.stdout]
-        address, path = random.choice(elsewhere or nas.addresses), f"/cluster/export-{fault.seed}"
+        site = nas.client_of(nas.addresses[int(pnn)])
+        allowed = [each for each in nas.addresses if nas.client_of(each) == site]
+        elsewhere = [each for each in allowed if not own or f"{each}/" not in own.stdout]
+        address, path = random.choice(elsewhere or allowed), f"/cluster/export-{fault.seed}"
         if not nas.is_ours:
             return {
                 Kind.DRAIN: (f"ctdb -n {pnn} stop", "ctdb continue"),

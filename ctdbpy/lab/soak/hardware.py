@@ -30,6 +30,8 @@ class Hardware:
         self._lock = threading.Lock()
         self._faults: Counter[tuple[str, ...]] = Counter()
         self._repairs: list[Callable[[], object]] = []
+        #: The loss of each present fault of the WAN link, in percent.
+        self._wan_losses = [0]
 
     def without_power(self, host: str) -> AbstractContextManager[None]:
         return self._broken(
@@ -49,6 +51,21 @@ class Hardware:
     def unheard(self, host: str, peer: str, side: str = "private") -> AbstractContextManager[None]:
         link = (host, peer, side)
         return self._broken(link, partial(self._lab.silence, *link), partial(self._lab.unsilence, *link))
+
+    @contextmanager
+    def wan_lossy(self, percent: int) -> Iterator[None]:
+        """The WAN link loses as many packets as the worst of its faults says. 100 cuts it."""
+        sites = self._nas.sites
+        assert sites, "only two sites have a WAN link"
+        with self._lock:
+            self._wan_losses.append(percent)
+            sites.set_loss(max(self._wan_losses))
+        try:
+            yield
+        finally:
+            with self._lock:
+                self._wan_losses.remove(percent)
+                sites.set_loss(max(self._wan_losses))
 
     @contextmanager
     def lossy(self, host: str, percent: int) -> Iterator[None]:

@@ -22,7 +22,7 @@ class Hold:
     The client is certainly the holder from `granted_s`, when the answer arrived, to `confirmed_s`, when it
     sent the last write that succeeded. `found`: the number that it has read, 0 in an empty file.
     `unanswered`: a write that may or may not happen. `is_taken`: the server said that the lock is not the
-    client's.
+    client's. `ended_s`: the client has decided to let go, or has got an error.
     """
 
     file: str
@@ -33,15 +33,21 @@ class Hold:
     written: list[int] = field(default_factory=list)
     unanswered: int | None = None
     is_taken: bool = False
+    ended_s: float = math.inf
 
 
 @dataclass(frozen=True, slots=True)
 class LockLoss:
-    """An NFS client has lost a lock: a rival has got it (`is_stolen`), or a server has refused it."""
+    """An NFS client has lost a lock: a rival has got it (`is_stolen`), or a server has refused it.
+
+    `address`: the holder's. `is_unnoticed`: after the theft, a server has accepted a write under that lock.
+    """
 
     at_s: float
     text: str
     is_stolen: bool
+    address: str = ""
+    is_unnoticed: bool = False
 
 
 @dataclass(slots=True)
@@ -185,6 +191,25 @@ class Attempt:
 
 
 @dataclass(slots=True)
+class Revocation:
+    """A right is revoked from the return of that command to the start of the one that grants it again."""
+
+    right: str
+    began_s: float
+    ended_s: float = math.inf
+
+
+@dataclass(frozen=True, slots=True)
+class Use:
+    """A client has written with a right. It has sent its request after `began_s`."""
+
+    right: str
+    address: str
+    began_s: float
+    ended_s: float
+
+
+@dataclass(slots=True)
 class Burst:
     """A burst: from its first fault, to the end of its last one, to a cluster that is whole again."""
 
@@ -198,6 +223,10 @@ class Burst:
     undisturbed: list[str] = field(default_factory=list)
     #: An event pauses the storage for longer than an iSCSI initiator waits for a command.
     stalls_storage: bool = False
+    #: All nodes work, and only the WAN link fails.
+    hits_only_wan: bool = False
+    #: The remote site is promoted.
+    loses_main_site: bool = False
 
 
 @dataclass(slots=True)
@@ -206,10 +235,12 @@ class History:
 
     `progress`: by client, when its requests succeeded. `writers`: by address, the name of its writer.
     `read_backs`: those of the latest burst. `stops_late_writes`: fencing or the file system keeps a lost node
-    from writing.
+    from writing. `remote_address`: that of the remote site. `main_clients`: those that need nothing of it.
     """
 
     stops_late_writes: bool = True
+    remote_address: str = ""
+    main_clients: list[str] = field(default_factory=list)
     bursts: list[Burst] = field(default_factory=list)
     recoveries_s: list[float] = field(default_factory=list)
     #: For each rebuild of locking.tdb: why it was a full one, or "".
@@ -230,6 +261,10 @@ class History:
     #: When each outage of the domain controller has begun, and when each has ended.
     controller_losses_s: list[float] = field(default_factory=list)
     controller_returns_s: list[float] = field(default_factory=list)
+    revocations: list[Revocation] = field(default_factory=list)
+    uses: list[Use] = field(default_factory=list)
+    #: How often the clients of those rights were refused.
+    refusals: int = 0
     verdicts: list[Verdict] = field(default_factory=list)
     sizes: list[Size] = field(default_factory=list)
     crashes: list[Crash] = field(default_factory=list)

@@ -7,7 +7,7 @@ import re
 import time
 from collections.abc import Callable, Collection, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from dataclasses import dataclass
 from itertools import product
 from pathlib import Path
@@ -24,7 +24,8 @@ from ctdbpy.lab.lab import Lab
 from ctdbpy.lab.namespaces.state_dirs import BOOT_SCRIPT, DATABASE_DIR
 from ctdbpy.lab.services import DAEMON_OUTPUT, PASSWORD, RUN_DIRECTORIES, USER, Cluster, Samba
 from ctdbpy.lab.soak.history import Crash, Size
-from ctdbpy.lab.soak.plan import Handicap, NodeFault, StandingFault
+from ctdbpy.lab.soak.plan import LOST_MARGIN_S, Handicap, NodeFault, StandingFault
+from ctdbpy.lab.soak.sites import REMOTE_CLIENT, Sites
 from ctdbpy.lab.stack import Stack, StackSpec
 from ctdbpy.lab.stack.storage import FILE_SYSTEMS, CephFs, ClusterFileSystem
 from ctdbpy.wire.tunables import Tunables
@@ -67,6 +68,7 @@ class NasSpec:
 
     `lock`: the setting `cluster lock`, "none", or None for a file if the cluster cannot do without.
     `tolerance_s`: None for the default of `PauseTolerance`. `services`: ctdbd serves only SMB.
+    `has_sites`: the last node is at a remote site.
     """
 
     nodes: int
@@ -76,6 +78,7 @@ class NasSpec:
     lock: str | None = None
     tolerance_s: int | None = None
     services: Collection[str] = SERVICES
+    has_sites: bool = False
 
     def serves(self, service: str) -> bool:
         if self.stack and service not in FILE_SYSTEMS[self.stack.fs].services:
@@ -100,15 +103,16 @@ class NasSpec:
     @property
     def lost_s(self) -> float:
         """A little more than the time after which ctdbpyd gives up a silent node."""
-        return (Tunables().pause_tolerance if self.tolerance_s is None else self.tolerance_s) + 2.0
+        return (Tunables().pause_tolerance if self.tolerance_s is None else self.tolerance_s) + LOST_MARGIN_S
 
     def __str__(self) -> str:
         daemon = "ctdbpyd" if self.flavour == "ctdbpy" else "Debian's ctdbd"
-        return f"{self.stack or f'{self.nodes} nodes, a shared directory'}, {daemon}"
+        sites = ", two sites" if self.has_sites else ""
+        return f"{self.stack or f'{self.nodes} nodes, a shared directory'}{sites}, {daemon}"
 
 
 class Nas:
-    """The nodes, a host for clients (c0), and one that watches the addresses (c1)."""
+    """The nodes, a host for clients (c0), and one that watches the addresses (c1). See also `Sites`."""
 
     def __init__(self, spec: NasSpec, name: str | None, *, stays_up: bool) -> None:
         self.spec = spec
@@ -119,13 +123,17 @@ class Nas:
         self.storage: ClusterFileSystem | None = None
         self._stack: Stack | None = None
         self.bed: Bed | None = None
+        self.sites: Sites | None = None
         if self.is_ours:
             options = {"--lock": spec.lock, "--pause-tolerance": spec.tolerance_s}
+            if spec.has_sites and spec.nodes == 3:
+                # A remote node counts for no majority.
+                options["--lock"] = spec.lock or FILE_SYSTEMS["shared"].lock
             self.bed = bed = Bed(
                 spec.stack or spec.nodes,
                 list(filter(spec.serves, SERVICES)),
                 name=name,
-                clients=2,
+                clients=4 if spec.has_sites else 2,
                 stays_up=stays_up,
                 share=POSIX_SHARE,
                 init_options=[f"{option}={value}" for option, value in options.items() if value is not None],
@@ -135,6 +143,7 @@ class Nas:
                 environ=scene.ENVIRON,
             )
             self.cluster, self.storage, self.user = bed.cluster, bed.storage, bed.user
+            self.sites = Sites(bed) if spec.has_sites else None
         elif spec.stack:
             self._stack = stack = Stack(
                 spec.stack,
@@ -216,6 +225,8 @@ class Nas:
             self.lab.power_on(host)
         if self.bed:
             self.bed.start()
+            if self.sites:
+                self.sites.stretch()
             # `share add` cannot switch POSIX locks off, so the other share is a copy that is made by hand.
             settings = self.lab.shell("n0", f"net conf showshare {POSIX_SHARE}").partition("\n")[2]
             section = f"[{SHARE}]\n{settings}\tposix locking = no\n"
@@ -258,13 +269,19 @@ class Nas:
             pass
         return None
 
+    def client_of(self, address: str) -> str:
+        """Return the host of the clients that use an address."""
+        return REMOTE_CLIENT if self.sites and address == self.sites.remote_address else "c0"
+
     def connect(
-        self, address: str, timeout_s: float = smb.RESPONSE_TIMEOUT_S, share: str = SHARE
+        self, address: str, timeout_s: float = smb.RESPONSE_TIMEOUT_S, share: str = SHARE, user: str = ""
     ) -> smb.SmbConnection:
         """Log in from a thread that is in the clients' network. Raises `OSError` and `smb.SmbError`."""
-        return smb.SmbConnection(
-            address, share, self.user, PASSWORD, connect_timeout_s=_CONNECT_TIMEOUT_S, timeout_s=timeout_s
-        )
+        sites, user = self.sites, user or self.user
+        with sites.remote_network() if sites and address == sites.remote_address else nullcontext():
+            return smb.SmbConnection(
+                address, share, user, PASSWORD, connect_timeout_s=_CONNECT_TIMEOUT_S, timeout_s=timeout_s
+            )
 
     def on_all_nodes(self, action: Callable[[str], _T]) -> list[_T]:
         """Call a function for all nodes at once."""

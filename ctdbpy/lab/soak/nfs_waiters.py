@@ -28,8 +28,14 @@ class NfsWaiters:
     """on_error: gets a client's name and its error. The waits go to the history."""
 
     def __init__(
-        self, bed: Bed, history: History, stopping: threading.Event, on_error: Callable[[str, NfsError], None]
+        self,
+        bed: Bed,
+        history: History,
+        stopping: threading.Event,
+        on_error: Callable[[str, NfsError], None],
+        client_of: Callable[[str], str],
     ) -> None:
+        self._client_of = client_of
         self._bed = bed
         self._history = history
         self._stopping = stopping
@@ -43,15 +49,16 @@ class NfsWaiters:
         for version, (address, following) in itertools.product(
             versions, itertools.pairwise([*addresses, addresses[0]])
         ):
-            holder = partial(MOUNTS[max(versions)], self._host(), following, EXPORT)
-            waiter = partial(MOUNTS[version], self._host(), address, EXPORT)
+            holder = partial(MOUNTS[max(versions)], self._host(following), following, EXPORT)
+            waiter = partial(MOUNTS[version], self._host(address), address, EXPORT)
             yield partial(self._run, f"the NFSv{version} waiter at {address}", holder, waiter)
 
     def close(self) -> None:
         self._hosts.close()
 
-    def _host(self) -> NfsHost:
-        return self._hosts.enter_context(NfsHost(self._bed.lab, patience_s=math.inf))
+    def _host(self, address: str) -> NfsHost:
+        host = NfsHost(self._bed.lab, self._client_of(address), patience_s=math.inf)
+        return self._hosts.enter_context(host)
 
     def _run(self, name: str, *makers: Callable[[], NfsMount]) -> None:
         mounts: list[NfsMount] = []

@@ -4,6 +4,9 @@
 For each version and address there are a lock holder and its rival (`Lockers`), and an appender. The appenders
 of one version share a file: each locks it, asks for its size, and writes a record there. `nfs_waiters` has
 the clients that wait for locks.
+
+With two sites, NFSv4 has holders and rivals on any file system, because a fault of the WAN link ends no
+server. If the file system cannot keep their locks in a failover, their losses count only in such bursts.
 """
 
 from __future__ import annotations
@@ -21,7 +24,8 @@ from typing import Final
 from ctdbpy.errors import LabError
 from ctdbpy.lab.bed import EXPORT, Bed
 from ctdbpy.lab.clients.nfs import MOUNTS, Nfs3Mount, NfsError, NfsHost, NfsMount, UnmountedError
-from ctdbpy.lab.clients.nfs.lockers import Lockers
+from ctdbpy.lab.clients.nfs.lockers import Locker, Lockers, Loss
+from ctdbpy.lab.soak.checkers import was_site_lost
 from ctdbpy.lab.soak.history import History, LockLoss, ReadBack
 from ctdbpy.lab.soak.nfs_waiters import NfsWaiters
 
@@ -33,11 +37,21 @@ _RECORD_BYTES: Final = 16
 
 
 class NfsWorkloads:
-    """`appends`: by version, each acknowledged record and its offset. `errors`: what clients have got."""
+    """`appends`: by version, each acknowledged record and its offset. `errors`: what clients have got.
+
+    `unguarded`: the offsets to which a client has appended by NFSv3 although its site, and so perhaps its
+    lock, was lost meanwhile. A write of that version names no lock, so no server can refuse it.
+    """
 
     def __init__(
-        self, bed: Bed, history: History, stopping: threading.Event, log: Callable[[str], None]
+        self,
+        bed: Bed,
+        history: History,
+        stopping: threading.Event,
+        log: Callable[[str], None],
+        client_of: Callable[[str], str] = lambda _address: "c0",
     ) -> None:
+        self._client_of = client_of
         self._bed = bed
         self._history = history
         self._stopping = stopping
@@ -46,9 +60,15 @@ class NfsWorkloads:
         self._hosts = ExitStack()
         self._read_addresses = itertools.cycle(bed.addresses)
         versions = bed.storage.failover_nfs_versions
-        self._lockers = Lockers(bed, versions, interval_s=_LOCKERS_INTERVAL_S, log=self._on_problem)
-        self._waiters = NfsWaiters(bed, history, stopping, self._on_error)
-        self._problems_s: dict[str, float] = {}
+        self._lockers = Lockers(
+            bed,
+            bed.nfs_versions if history.remote_address else versions,
+            interval_s=_LOCKERS_INTERVAL_S,
+            log=lambda text: log(f"    {text}"),
+            client_of=client_of,
+        )
+        self._waiters = NfsWaiters(bed, history, stopping, self._on_error, client_of)
+        self.unguarded: set[int] = set()
         self.appends: dict[int, list[tuple[str, int]]] = {version: [] for version in versions}
         self.errors: list[str] = []
 
@@ -62,11 +82,13 @@ class NfsWorkloads:
         self._hosts.callback(self._lockers.close)
         self._lockers.start()
         self._history.progress |= {str(each): times for each, times in self._lockers.progress.items()}
+        self._history.main_clients += map(str, filter(self._needs_only_main_site, self._lockers.progress))
         self._reader = self._hosts.enter_context(NfsHost(self._bed.lab, patience_s=_READ_TIMEOUT_S))
         for version, address in itertools.product(self.appends, self._bed.addresses):
             name = f"the NFSv{version} appender at {address}"
             self._history.progress[name] = []
-            host = self._hosts.enter_context(NfsHost(self._bed.lab, patience_s=math.inf))
+            host = NfsHost(self._bed.lab, self._client_of(address), patience_s=math.inf)
+            self._hosts.enter_context(host)
             yield partial(self._run_appender, name, host, version, address)
         self._hosts.callback(self._waiters.close)
         yield from self._waiters.loops()
@@ -75,15 +97,25 @@ class NfsWorkloads:
         self._hosts.close()
 
     def record_losses(self) -> None:
-        """Add to the history what the holders and rivals have found since the last call."""
-        report = self._lockers.take_report()
-        self.errors += report.errors
-        for text in (*report.lost, *report.stolen):
-            self._history.lock_losses.append(LockLoss(self._problems_s[text], text, text in report.stolen))
+        """Put into the history what the holders and rivals have found."""
+        self.errors += self._lockers.take_report().errors
+        self._history.lock_losses = [
+            # No server can refuse an NFSv3 write for a lost lock.
+            LockLoss(
+                each.at_s,
+                each.text,
+                each.is_stolen,
+                each.holder.address,
+                each.is_unnoticed and each.holder.version != 3,
+            )
+            for each in filter(self._counts, self._lockers.losses)
+        ]
 
     def read_appends(self, version: int) -> ReadBack | None:
         """Read a file by NFSv3, each time at the next address. Returns None if that fails."""
         acknowledged, place, data = dict(self.appends[version]), next(self._read_addresses), b""
+        if version == 3:
+            acknowledged = {each: at for each, at in acknowledged.items() if at not in self.unguarded}
         size = max(acknowledged.values(), default=0) + _RECORD_BYTES
         try:
             mount = Nfs3Mount(self._reader, place, EXPORT)
@@ -102,9 +134,16 @@ class NfsWorkloads:
         )
         return ReadBack(time.monotonic(), f"appends by NFSv{version}", place, frozenset(acknowledged), found)
 
-    def _on_problem(self, text: str) -> None:
-        self._problems_s[text] = time.monotonic()
-        self._log(f"    {text}")
+    def _counts(self, loss: Loss) -> bool:
+        if loss.holder.version in self._bed.storage.failover_nfs_versions:
+            return True
+        bursts = [each for each in self._history.bursts if each.began_s <= loss.at_s]
+        return not bursts or bursts[-1].hits_only_wan
+
+    def _needs_only_main_site(self, locker: Locker) -> bool:
+        """The rival at the first address is that of the holder at the last, which is the remote one."""
+        is_far_rival = locker.role == "rival" and locker.address == self._bed.addresses[0]
+        return locker.address != self._history.remote_address and not is_far_rival
 
     def _run_appender(self, name: str, host: NfsHost, version: int, address: str) -> None:
         mount = None
@@ -128,9 +167,12 @@ class NfsWorkloads:
         """The file stays open, since an open would make the server drop what it has cached."""
         file, random = mount.open(_file_name(version)), Random(next(self._numbers))
         while not self._stopping.wait(_APPEND_INTERVAL_S * random.uniform(0.5, 1.5)):
+            asked_s = time.monotonic()
             if mount.lock(file):
                 record, offset = str(next(self._numbers)), mount.size(file)
                 mount.write(file, offset, _record(record))
+                if version == 3 and was_site_lost(self._history, mount.address, asked_s, time.monotonic()):
+                    self.unguarded.add(offset)
                 self.appends[version].append((record, offset))
                 mount.unlock(file)
                 progress.append(time.monotonic())

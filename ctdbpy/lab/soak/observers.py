@@ -8,9 +8,10 @@ import json
 import re
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
+from functools import partial
 from typing import Final
 
 from ctdbpy.lab.clients import arp_watch
@@ -18,6 +19,7 @@ from ctdbpy.lab.services import DAEMON_OUTPUT
 from ctdbpy.lab.soak.checkers import STANDSTILL_S, VERDICT_LAG_S
 from ctdbpy.lab.soak.history import ArpRound, History, Level, Verdict
 from ctdbpy.lab.soak.nas import Nas
+from ctdbpy.lab.soak.sites import REMOTE_WATCHER
 
 _ARP_INTERVAL_S: Final = 0.2
 #: A recovery may take only some tens of milliseconds.
@@ -41,11 +43,20 @@ class Observers:
         #: By address: the hosts that have answered the last request.
         self.hosts: dict[str, tuple[str, ...]] = dict.fromkeys(nas.addresses, ())
 
-    def watch_addresses(self) -> None:
+    def loops(self) -> Iterator[Callable[[], None]]:
+        """Yield one function for each observer. Each site watches its own addresses."""
+        sites = self._nas.sites
+        yield partial(self.watch_addresses, "c1", sites.main_addresses if sites else self._nas.addresses)
+        if sites:
+            yield partial(self.watch_addresses, REMOTE_WATCHER, [sites.remote_address])
+        yield self.watch_recoveries
+        yield self.watch_verdicts
+
+    def watch_addresses(self, host: str, addresses: list[str]) -> None:
         """Ask by ARP, from a host whose cache no client uses."""
-        lab, addresses = self._nas.lab, self._nas.addresses
-        with lab.network("c1"):
-            for answers in arp_watch.ask(_ARP_INTERVAL_S, "pub0", lab.address("c1"), addresses):
+        lab = self._nas.lab
+        with lab.network(host):
+            for answers in arp_watch.ask(_ARP_INTERVAL_S, "pub0", lab.address(host), addresses):
                 if self._stopping.is_set():
                     return
                 for address in addresses:

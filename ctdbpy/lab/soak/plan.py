@@ -63,6 +63,11 @@ class Kind(StrEnum):
     ARBITER_READ_ONLY = "arbiter-read-only"
     ARBITER_SLOW_DISK = "arbiter-slow-disk"
     CONTROLLER_OUTAGE = "controller-outage"
+    WAN_CUT = "wan-cut"
+    WAN_ONE_WAY_CUT = "wan-one-way-cut"
+    WAN_LOSS = "wan-loss"
+    WAN_BLIP = "wan-blip"
+    PROMOTION = "promotion"
     EVERYDAY = "everyday"
     STANDING = "standing"
     SURVIVOR = "survivor"
@@ -114,6 +119,8 @@ class Handicap(StrEnum):
 ARBITER_KINDS: Final = frozenset(each for each in Kind if each.startswith("arbiter"))
 AGENT_KINDS: Final = frozenset((Kind.AGENT_KILL, Kind.AGENT_STOP, Kind.ALL_AGENTS_KILL, Kind.ALL_AGENTS_STOP))
 NFS_KINDS: Final = frozenset((Kind.NFS_KILL, Kind.EXPORT_ADD, Kind.APPLY))
+WAN_KINDS: Final = frozenset(each for each in Kind if each.startswith("wan"))
+SITE_KINDS: Final = WAN_KINDS | {Kind.PROMOTION}
 
 _WEIGHTS: Final = dict.fromkeys(Kind, 2) | {
     Kind.POWER_LOSS: 4,
@@ -124,6 +131,9 @@ _WEIGHTS: Final = dict.fromkeys(Kind, 2) | {
     Kind.NFS_KILL: 3,
     Kind.IP_MOVE: 3,
     Kind.CONTROLLER_OUTAGE: 12,
+    Kind.WAN_CUT: 16,
+    Kind.WAN_ONE_WAY_CUT: 12,
+    Kind.WAN_LOSS: 12,
     Kind.EVERYDAY: 12,
     Kind.BLACKOUT: 0,
 }
@@ -133,6 +143,7 @@ COMMANDS: Final = (Kind.DRAIN, Kind.STOP, Kind.DISABLE, Kind.BAN, Kind.IP_MOVE, 
 _OPENERS: Final = (
     *(Kind.POWER_LOSS, Kind.QUICK_REBOOT, Kind.PAUSE, Kind.UNPLUGGED),
     *(Kind.PRIVATE_CUT, Kind.LINK_CUT, Kind.SWITCH_OUTAGE, Kind.DAEMON_KILL),
+    *(Kind.WAN_CUT, Kind.WAN_ONE_WAY_CUT),
 )
 _ENDS_DAEMON: Final = (Kind.POWER_LOSS, Kind.QUICK_REBOOT, Kind.DAEMON_KILL, Kind.RESTART, Kind.DEAD_DISK)
 _HITS_ALL: Final = (
@@ -146,6 +157,7 @@ _HITS_ALL: Final = (
     Kind.ALL_AGENTS_STOP,
     Kind.CONTROLLER_OUTAGE,
     *ARBITER_KINDS - {Kind.ARBITER_CUT},
+    *WAN_KINDS,
 )
 _INSTANT: Final = (
     *(Kind.QUICK_REBOOT, Kind.DAEMON_KILL, Kind.HELPER_KILL, Kind.SMBD_KILL, Kind.RESTART),
@@ -161,6 +173,11 @@ AGENT_BURST, AGENT_FAILOVER_BURST = 3, 4
 EVERYDAY_BURSTS: Final = (6, 9, 13)
 #: These have a fault of one node twice, the second time beside a standing fault of all nodes.
 STANDING_BURSTS: Final = (2, 5, 8, 11)
+_ANY: Final = frozenset(Kind) - {Kind.PROMOTION}
+#: With two sites, the bursts draw from these in turn.
+_SITE_TURNS: Final = (WAN_KINDS, _ANY, {Kind.PROMOTION}, {Kind.WAN_BLIP}, _ANY, _ANY)
+#: `lost_s` is this much longer than PauseTolerance.
+LOST_MARGIN_S: Final = 2.0
 #: Durations, as multiples of the time after which a silent node is lost.
 _SHORT, _LONG = (0.3, 0.7), (1.05, 1.3, 2.0)
 #: The cluster takes so much longer to act on the failure of a part.
@@ -168,6 +185,8 @@ _STRETCH: Final = {
     **dict.fromkeys((Kind.STORAGE_CUT, Kind.DEAD_PUBLIC_PORT, Kind.LOSSY_PORT, Kind.STUCK_SMBD), 3),
     Kind.CONTROLLER_OUTAGE: 4,
     Kind.ARBITER_SLOW_DISK: 2,
+    # The administrator needs time to revoke rights while the remote site is left out.
+    **dict.fromkeys((Kind.WAN_CUT, Kind.WAN_ONE_WAY_CUT, Kind.WAN_LOSS), 2),
     **dict.fromkeys((Kind.DEAD_SWITCH, Kind.DEAD_DISK, Kind.ARBITER_READ_ONLY, *AGENT_KINDS), 2),
 }
 
@@ -209,6 +228,20 @@ class SurvivorPlan:
     actions: Sequence[Action]
 
 
+@dataclass(frozen=True, slots=True)
+class PromotionPlan:
+    """The faults of a burst of `Kind.PROMOTION`. `seed` decides the administrator's changes.
+
+    `cut_s`: the WAN link is cut this long before the main site loses power, or not at all. `wait_s`: from
+    then to the promotion. `boots_cut_off`: the old nodes boot before the WAN link is repaired.
+    """
+
+    cut_s: float
+    wait_s: float
+    boots_cut_off: bool
+    seed: int
+
+
 def plan_burst(
     seed: int,
     number: int,
@@ -222,7 +255,7 @@ def plan_burst(
     events: the names from which `Kind.EVERYDAY` draws.
     """
     random = Random(f"{seed}/{number}")
-    kinds = set(kinds) - {Kind.STANDING, Kind.SURVIVOR}
+    kinds = set(kinds) - {Kind.STANDING, Kind.SURVIVOR, Kind.PROMOTION}
     fault_kinds = set(kinds) - {Kind.EVERYDAY}
     if Kind.EVERYDAY in kinds and events and (number % SPARED_BURSTS in EVERYDAY_BURSTS or not fault_kinds):
         return _plan_events(random, hosts, events)
@@ -236,6 +269,8 @@ def plan_burst(
         peer = random.choice([each for each in hosts if each != host])
         duration_s = lost_s * random.choice(_SHORT + _LONG if faults else _LONG) + random.random()
         duration_s *= 0 if kind in _INSTANT else _STRETCH.get(kind, 1)
+        if kind is Kind.WAN_BLIP:
+            duration_s = (lost_s - LOST_MARGIN_S) * random.uniform(0.2, 0.8)
         recovery = random.choice((0, 0, 1, 1, 1, 2)) if faults else 0
         delay_s = (recovery + 0.3) * lost_s if recovery else random.uniform(0, lost_s) * bool(faults)
         event = random.choice(mixing) if kind is Kind.EVERYDAY else ""
@@ -291,18 +326,47 @@ def plan_survivor(
     )
 
 
+def site_turn(number: int, kinds: Collection[Kind]) -> Collection[Kind]:
+    """Return the kinds of a burst. Without faults of sites among them, these are all."""
+    if SITE_KINDS.isdisjoint(kinds):
+        return kinds
+    turns = [both for each in _SITE_TURNS if (both := set(kinds).intersection(each))]
+    return turns[(number - 1) % len(turns)]
+
+
+def plan_promotion(seed: int, number: int, kinds: Collection[Kind], lost_s: float) -> PromotionPlan:
+    """Return the faults of a burst. Of two promotions, one has each variant. kinds: those of the soak."""
+    random = Random(f"{seed}/{number}")
+    turn = sum(Kind.PROMOTION in site_turn(each, kinds) for each in range(1, number))
+    is_cut = _in_turn(f"{seed}/cut", turn, [False, True])
+    return PromotionPlan(
+        round(lost_s * random.choice(_SHORT + _LONG), 1) if is_cut else 0,
+        lost_s * random.choice(_LONG),
+        _in_turn(f"{seed}/boot", turn, [False, True]),
+        random.getrandbits(32),
+    )
+
+
+def is_harmless(faults: Sequence[Fault]) -> bool:
+    """Return whether a burst has only faults that may cost no session if they come one after the other."""
+    return is_everyday(faults) or all(each.kind is Kind.WAN_BLIP for each in faults)
+
+
 def is_everyday(faults: Sequence[Fault]) -> bool:
     """Return whether a burst has nothing but everyday events."""
     return all(each.kind is Kind.EVERYDAY for each in faults)
 
 
-def undisturbed_hosts(faults: Sequence[Fault], hosts: Sequence[str]) -> list[str]:
-    """Return the nodes whose clients have to keep their sessions in a burst."""
+def undisturbed_hosts(faults: Sequence[Fault], hosts: Sequence[str], remote: str = "") -> list[str]:
+    """Return the nodes whose clients have to keep their sessions in a burst. remote: the remote node."""
     others = [each for each in faults if each.kind not in AGENT_KINDS]
-    if not others or is_everyday(faults):
+    if not others or is_harmless(faults):
         return list(hosts)
+    if all(each.kind in WAN_KINDS for each in others):
+        return [host for host in hosts if host != remote]
     if [each.kind for each in others] == [Kind.POWER_LOSS]:
-        return [host for host in hosts if host != others[0].host]
+        # The clients of a remote node connect again if the leader changes.
+        return [host for host in hosts if host not in (others[0].host, remote)]
     return []
 
 

@@ -41,6 +41,10 @@ def results(soak: Soak) -> Iterator[tuple[str, str, bool | None]]:
         lags_s = [each.at_s - each.changed_s for each in history.attempts if each.is_allowed != each.is_due]
         outdated = f"{len(lags_s)} outdated, for at most {max(lags_s, default=0):.0f} s"
         yield "attempts of its users", f"{len(history.attempts):,}; {outdated}", None
+    if soak.rights:
+        changes = f"{soak.rights.changes}, of which {len(history.revocations)} revoked one"
+        yield "changes of rights", changes, None
+        yield "attempts to use them", f"{len(history.uses):,} allowed, {history.refusals:,} refused", None
     if soak.commands:
         yield "administrators' commands", f"{sum(soak.commands)} of {len(soak.commands)} succeeded", None
     if soak.events:
@@ -69,6 +73,9 @@ def results(soak: Soak) -> Iterator[tuple[str, str, bool | None]]:
         if waits_s := [each.ended_s - each.freed_s for each in history.waits if each.ended_s]:
             median_s = statistics.median(waits_s)
             yield "waits for a freed NFS lock", f"{len(waits_s):,}, {median_s:.1f} s (median)", None
+        if history.remote_address:
+            yield "NFS locks that were lost", str(len(history.lock_losses)), None
+            yield "NFSv3 appends across the loss of a site", f"{len(nfs.unguarded)}, not read back", None
         yield (
             "errors of NFS clients",
             f"{len(nfs.errors)}, first: {nfs.errors[0]}" if nfs.errors else "none",

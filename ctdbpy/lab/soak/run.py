@@ -9,6 +9,7 @@ import time
 from collections.abc import Callable, Collection, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
+from functools import partial
 from random import Random
 from typing import Final
 
@@ -21,18 +22,23 @@ from ctdbpy.lab.soak.history import Burst, History, Level
 from ctdbpy.lab.soak.nas import Nas
 from ctdbpy.lab.soak.observers import Observers
 from ctdbpy.lab.soak.plan import (
+    WAN_KINDS,
     Fault,
     Kind,
     NodeFault,
     StandingFault,
     SurvivorPlan,
-    is_everyday,
+    is_harmless,
     plan_burst,
+    plan_promotion,
     plan_standing,
     plan_survivor,
     share_turns,
+    site_turn,
     undisturbed_hosts,
 )
+from ctdbpy.lab.soak.promotion import Promotion
+from ctdbpy.lab.soak.rights import Rights
 from ctdbpy.lab.soak.standing import TwoFaults
 from ctdbpy.lab.soak.survivor import Survival
 from ctdbpy.lab.soak.workloads import CONTESTED, Workloads
@@ -83,7 +89,7 @@ class Soak:
 
     def __init__(self, nas: Nas, campaign: Campaign, log: Callable[[str], None]) -> None:
         self.nas = nas
-        self.history = History(nas.stops_late_writes)
+        self.history = History(nas.stops_late_writes, nas.sites.remote_address if nas.sites else "")
         self.violations: list[tuple[str, int, Violation]] = []
         self.fenced = 0
         self._campaign = campaign
@@ -98,18 +104,23 @@ class Soak:
         self.commands = self._injector.commands
         self.events = self._injector.events
         self._domain = DomainUsers(nas.bed, self.history, log) if nas.bed and nas.bed.spec.domain else None
+        self.rights: Rights | None = None
+        if nas.bed and nas.sites:
+            self.rights = Rights(nas, nas.bed, self.history, self._stopping, log)
 
     def run(self) -> None:
         """Run the campaign. Raises `LabError` if the lab fails, or the cluster does not begin to serve."""
-        observers = self._observers
         try:
             with self.nas.lab.network("c0"):
                 create, patience_s = self.workloads.create_contested, self._campaign.patience_s
                 wait_until("a client can write", create, timeout_s=patience_s, pause_s=_RETRY_S)
                 if self._domain:
                     self._domain.create()
-                watchers = (observers.watch_addresses, observers.watch_recoveries, observers.watch_verdicts)
-                for loop in [*self.workloads.loops(), *watchers]:
+                loops: list[Callable[[], None]] = []
+                if self.rights:
+                    self.rights.create()
+                    loops += self.rights.loops()
+                for loop in [*loops, *self.workloads.loops(), *self._observers.loops()]:
                     threading.Thread(target=self._guard, args=(loop,), daemon=True).start()
                 if lacks := self._wait_whole(Level.OK):
                     raise LabError(f"cannot begin: {'; '.join(lacks)}")
@@ -123,6 +134,8 @@ class Soak:
             self.workloads.nfs.close()
         if self._domain:
             self._domain.close()
+        if self.rights:
+            self.rights.close()
 
     def _run_bursts(self) -> None:
         campaign, bursts = self._campaign, self.history.bursts
@@ -135,9 +148,9 @@ class Soak:
             burst = Burst(number, time.monotonic())
             bursts.append(burst)
             self._log(f"burst {burst.number}")
-            self._inject(burst)
+            lacks = self._inject(burst)
             burst.healed_s = time.monotonic()
-            lacks = self._wait_whole(Level.WARNING)
+            lacks = lacks or self._wait_whole(Level.WARNING)
             if not lacks:
                 self._record_whole(burst)
             self._check(burst, lacks)
@@ -156,22 +169,31 @@ class Soak:
                 break
         domain.survey(with_logins=True)
 
-    def _inject(self, burst: Burst) -> None:
-        """Cause the faults of a burst, and return when all hardware works again."""
-        campaign, recoveries = self._campaign, len(self.history.recoveries_s)
+    def _inject(self, burst: Burst) -> list[str]:
+        """Cause the faults of a burst until all hardware works again. Returns what has cut that short."""
+        campaign = self._campaign
         number, kinds = share_turns(burst.number, campaign.kinds)
+        kinds = site_turn(number, kinds)
+        if Kind.PROMOTION in kinds:
+            return self._inject_promotion(burst)
+        if self.rights:
+            random = Random(f"rights/{campaign.seed}/{number}")
+            self.rights.change_some(random, random.uniform(0, self.nas.spec.lost_s))
         if Kind.SURVIVOR in kinds:
             plan = plan_survivor(campaign.seed, number, self.nas.hosts, self.nas.handicaps)
             self._inject_on_survivor(burst, plan)
-            return
-        if two := plan_standing(campaign.seed, number, self.nas.hosts, kinds, self.nas.fault_pairs):
+        elif two := plan_standing(campaign.seed, number, self.nas.hosts, kinds, self.nas.fault_pairs):
             self._inject_twice(burst, *two)
-            return
-        faults = plan_burst(
-            campaign.seed, number, self.nas.hosts, kinds, self.nas.spec.lost_s, campaign.events
-        )
-        burst.undisturbed = undisturbed_hosts(faults, self.nas.hosts)
-        if is_everyday(faults):
+        else:
+            hosts, lost_s = self.nas.hosts, self.nas.spec.lost_s
+            self._inject_all(burst, plan_burst(campaign.seed, number, hosts, kinds, lost_s, campaign.events))
+        return []
+
+    def _inject_all(self, burst: Burst, faults: list[Fault]) -> None:
+        sites, recoveries = self.nas.sites, len(self.history.recoveries_s)
+        burst.undisturbed = undisturbed_hosts(faults, self.nas.hosts, sites.remote_host if sites else "")
+        burst.hits_only_wan = all(each.kind in WAN_KINDS for each in faults)
+        if is_harmless(faults):
             self._inject_in_turn(burst, faults)
             return
 
@@ -209,6 +231,22 @@ class Soak:
         self._injector.hardware.repeat_repairs()
         self._log("  the hardware works again")
 
+    def _inject_promotion(self, burst: Burst) -> list[str]:
+        nas, campaign, wait_whole = self.nas, self._campaign, partial(self._wait_whole, Level.WARNING)
+        assert nas.sites and self.rights, "only two sites have a promotion"
+        promotion = Promotion(
+            nas,
+            nas.sites,
+            self._injector,
+            self.workloads,
+            self.rights,
+            self.history,
+            burst,
+            wait_whole,
+            self._log,
+        )
+        return promotion.run(plan_promotion(campaign.seed, burst.number, campaign.kinds, nas.spec.lost_s))
+
     def _inject_on_survivor(self, burst: Burst, plan: SurvivorPlan) -> None:
         nas, hosts = self.nas, self._observers.hosts
         assert nas.bed, "only the test bed has a survivor"
@@ -232,10 +270,10 @@ class Soak:
             self._log(f"    {self.history.failovers[-1]}")
 
     def _inject_in_turn(self, burst: Burst, events: list[Fault]) -> None:
-        """Cause everyday events. Two at once could add up to a fault, so all clients work between them."""
+        """Cause harmless events. Two at once could add up to a fault, so all clients work between them."""
         for event in events:
             burst.faults.append(str(event))
-            burst.stalls_storage |= EVENTS[event.event].stalls_storage
+            burst.stalls_storage |= bool(event.event) and EVENTS[event.event].stalls_storage
             self._log(f"  {event}")
             self._injector.inject(event)
             if event is not events[-1] and self._wait_whole(Level.WARNING):
@@ -289,6 +327,8 @@ class Soak:
         for wait in self.history.waits:
             if wait.ended_s is None and wait.freed_s < recent_s:
                 yield f"{wait.client} does not get a free lock"
+        if self.rights:
+            yield from self.rights.lacks(recent_s)
         granted = {
             each.file for each in self.history.holds[-200:] if each.granted_s > recent_s and each.written
         }

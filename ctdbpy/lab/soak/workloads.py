@@ -12,7 +12,7 @@ import itertools
 import re
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from contextlib import closing
 from functools import partial
 from random import Random
@@ -53,10 +53,11 @@ class Workloads:
         self._numbers = itertools.count(1)
         #: By address: how many records its writer has had acknowledged.
         self.records = dict.fromkeys(nas.addresses, 0)
-        self.commits: list[str] = []
-        self.nfs = (
-            NfsWorkloads(nas.bed, history, stopping, log) if nas.bed and nas.spec.serves("nfs") else None
-        )
+        #: By key: the node that has acknowledged it, and when.
+        self.commits: dict[str, tuple[str, float]] = {}
+        self.nfs: NfsWorkloads | None = None
+        if nas.bed and nas.spec.serves("nfs"):
+            self.nfs = NfsWorkloads(nas.bed, history, stopping, log, nas.client_of)
         self.iscsi: IscsiWriter | None = None
         if nas.bed and nas.spec.serves("iscsi"):
             self.iscsi = IscsiWriter(
@@ -86,6 +87,8 @@ class Workloads:
         for address in self._nas.addresses:
             name = self._history.writers[address] = f"the writer at {address}"
             yield self._client(name, address, SHARE, self._write)
+            if address != self._history.remote_address:
+                self._history.main_clients.append(name)
             for file, share in CONTESTED.items():
                 name = f"the contender for '{file}' at {address}"
                 yield self._client(name, address, share, partial(self._contend, file))
@@ -128,6 +131,12 @@ class Workloads:
     def has_committed(self, host: str, since_s: float) -> bool:
         """Return whether a node has acknowledged a commit since this time."""
         return max(self._history.progress[_committer(host)], default=0) > since_s
+
+    def give_up_commits(self, hosts: Collection[str], since_s: float) -> None:
+        """These nodes are lost, and what they have committed since this time may be lost with them."""
+        for key, (host, at_s) in self.commits.copy().items():
+            if host in hosts and at_s > since_s:
+                del self.commits[key]
 
     def read_records(self, address: str, place: str) -> ReadBack | None:
         """Read one writer's records at the address `place`. Returns None if that fails.
@@ -199,7 +208,10 @@ class Workloads:
             hold = Hold(name, address, time.monotonic())
             self._history.holds.append(hold)
             try:
-                self._update(connection, file, hold, random.choice(_HOLDS_S), progress)
+                try:
+                    self._update(connection, file, hold, random.choice(_HOLDS_S), progress)
+                finally:
+                    hold.ended_s = time.monotonic()
                 connection.call(smb.lock(file, 0, _RECORD_BYTES, smb.UNLOCK) if locked else smb.close(file))
             except smb.SmbError as error:
                 # With POSIX locks, a conflict may be the file system's answer, and proves no second holder.
@@ -232,7 +244,7 @@ class Workloads:
             key = f"{host}-{next(self._numbers)}"
             done = self._nas.run(host, f"exec {_DBWRAP_TOOL} store {key} string value", _COMMIT_TIMEOUT_S)
             if done is not None and done.returncode == 0:
-                self.commits.append(key)
+                self.commits[key] = (host, time.monotonic())
                 progress.append(time.monotonic())
             if self._stopping.wait(_COMMIT_INTERVAL_S):
                 return

@@ -45,6 +45,18 @@ class Locker(NamedTuple):
 
 
 @dataclass(slots=True)
+class Loss:
+    """A holder has lost its lock: to its rival (`is_stolen`), or because a server has refused it."""
+
+    at_s: float
+    holder: Locker
+    text: str
+    is_stolen: bool
+    #: After the theft, a server has accepted the holder's next write under that lock.
+    is_unnoticed: bool = False
+
+
+@dataclass(slots=True)
 class LockReport:
     """Events since the last report. `stuck`: clients that still wait. `waits_s`: the longest of each."""
 
@@ -73,6 +85,8 @@ class _Pair:
     holder: Locker
     rival: Locker
     file: NfsFile | None = None
+    #: The theft that the holder does not know of yet, and its file.
+    theft: tuple[Loss, NfsFile] | None = None
 
 
 class Lockers:
@@ -85,6 +99,7 @@ class Lockers:
     - locks: how many each holder has. Its rival asks for the one that is reclaimed last.
     - name, reclaim_pause_s: as for `NfsMount`. log: gets each problem when it happens.
     - interval_s: each client's pause between two requests.
+    - client_of: for an address, the host of the lab that has its clients.
     """
 
     def __init__(
@@ -100,6 +115,7 @@ class Lockers:
         reclaim_pause_s: float = 0.0,
         interval_s: float = _INTERVAL_S,
         log: Callable[[str], None] = lambda _text: None,
+        client_of: Callable[[str], str] = lambda _address: "c0",
     ) -> None:
         following = dict(itertools.pairwise(bed.addresses))
         self._pairs = [
@@ -113,6 +129,9 @@ class Lockers:
         self.mounts: dict[Locker, NfsMount] = {}
         #: By client: when its requests have succeeded.
         self.progress: dict[Locker, list[float]] = {}
+        #: All since the start.
+        self.losses: list[Loss] = []
+        self._client_of = client_of
         self._interval_s = interval_s
         self._lab = bed.lab
         self._path = path
@@ -147,7 +166,8 @@ class Lockers:
         """Start the clients. They have their locks when the first `report` returns."""
         for pair in self._pairs:
             for locker, step in ((pair.holder, self._hold), (pair.rival, self._contend)):
-                host = self._hosts.enter_context(NfsHost(self._lab, patience_s=math.inf))
+                host = NfsHost(self._lab, self._client_of(locker.address), patience_s=math.inf)
+                self._hosts.enter_context(host)
                 self._served_s[locker], self.progress[locker] = 0.0, []
                 thread = threading.Thread(target=self._run, args=(locker, host, pair, step), daemon=True)
                 self._threads.append(thread)
@@ -225,10 +245,15 @@ class Lockers:
                 raise
         if file.lost:
             pair.file = None
-            self._note(self._report.lost, f"{pair.holder} has lost its lock: {file.lost}")
+            self._note_loss(pair, f"{pair.holder} has lost its lock: {file.lost}", is_stolen=False)
         return is_due and not file.lost
 
     def _take_locks(self, mount: NfsMount, pair: _Pair) -> NfsFile:
+        if pair.theft:
+            (loss, stolen), pair.theft = pair.theft, None
+            with suppress(NfsError):
+                mount.write(stolen, 0, b"x")
+                loss.is_unnoticed = not stolen.lost
         for old in list(mount.files):
             mount.close(old)
         file = mount.open(f"held-{os.getpid()}-{next(_serial)}")
@@ -245,10 +270,16 @@ class Lockers:
         file = mount.files[0] if mount.files else mount.open(held.name, create=False)
         if mount.lock(file, self._offsets[-1], 1):
             if pair.file is held and not self._stopping.is_set():
-                pair.file = None
-                self._note(self._report.stolen, f"{pair.rival} got the lock of {pair.holder}")
+                loss = self._note_loss(pair, f"{pair.rival} got the lock of {pair.holder}", is_stolen=True)
+                pair.theft, pair.file = (loss, held), None
             mount.close(file)
         return True
+
+    def _note_loss(self, pair: _Pair, text: str, *, is_stolen: bool) -> Loss:
+        loss = Loss(time.monotonic(), pair.holder, text, is_stolen)
+        self.losses.append(loss)
+        self._note(self._report.stolen if is_stolen else self._report.lost, text)
+        return loss
 
     def _note(self, problems: list[str], text: str) -> None:
         if text not in problems:

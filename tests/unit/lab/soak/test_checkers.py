@@ -21,7 +21,9 @@ from ctdbpy.lab.soak.history import (
     LockLoss,
     ReadBack,
     Resumption,
+    Revocation,
     Size,
+    Use,
     Verdict,
     Wait,
 )
@@ -76,6 +78,30 @@ def absent(at_s, address, host, **times):
     return History(absences=[absence], arp_rounds=[ArpRound(at_s, address, (host,))])
 
 
+def cut_off(*, hits_only_wan=True, **fields):
+    """B is the remote address. No host answers for it at 30 s."""
+    burst = Burst(1, 10, 60, 90, hits_only_wan=hits_only_wan)
+    return History(remote_address=B, bursts=[burst], arp_rounds=[ArpRound(30, B, ())], **fields)
+
+
+def taken_over(reset_s, **fields):
+    remote = Hold("lock", B, 12, 20, found=0, written=[1], ended_s=reset_s)
+    return cut_off(holds=[remote, Hold("lock", A, 31, 32, found=1, written=[2])], **fields)
+
+
+def stolen(at_s, address, **fields):
+    return cut_off(lock_losses=[LockLoss(at_s, "granted", True, address, **fields)])
+
+
+def waited(wait_s, **fields):
+    progress = {"opener": [each for each in range(100) if not 20 < each < 20 + wait_s]}
+    return cut_off(main_clients=["opener"], progress=progress, **fields)
+
+
+def used(began_s, ended_s, right="group"):
+    return History(revocations=[Revocation("group", 10, 50)], uses=[Use(right, B, began_s, ended_s)])
+
+
 FIRST = Hold("lock", A, 1, 5, found=0, written=[1, 2])
 INTERRUPTED = replace(FIRST, unanswered=3)
 SECOND = Hold("lock", B, 6, 7, found=2, written=[4])
@@ -121,9 +147,28 @@ WRONG = {
     "database files": ("leaks", grown("databases", range(20, 40, 2))),
     "database sizes": ("leaks", grown("databases_kb", range(9000, 99_000, 9000))),
     "a removed member writes": ("wrong rights", History(attempts=[Attempt(1, 0, "SMB", "ada", False, True)])),
+    "a cut-off holder that is not reset": ("untold holders", taken_over(60)),
+    "a theft before the site is lost": ("two holders", stolen(25, B)),
+    "a theft at the main site during a cut": ("two holders", stolen(35, A)),
+    "a write under a lost lock": ("two holders", stolen(35, B, is_unnoticed=True)),
+    "a theft in a later burst": (
+        "two holders",
+        replace(stolen(110, B), bursts=[Burst(1, 10, 60, 90), Burst(2, 100)]),
+    ),
+    "a grace period for the lost site": ("a stalled main site", waited(60)),
+    "a write after the revocation": ("revoked rights in use", used(11, 12)),
     "an exit": ("exits and tracebacks", History(crashes=[Crash(0, "n0", "the daemon ended with status 75")])),
 }
 RIGHT = {
+    "a cut-off holder that is reset": taken_over(30),
+    "a holder whose node is dead": taken_over(60, hits_only_wan=False),
+    "a lock of the lost remote site": stolen(35, B),
+    "a lock of the lost main site": replace(stolen(35, A), bursts=[Burst(1, 10, loses_main_site=True)]),
+    "a short wait for the lost site": waited(13),
+    "a long wait among other faults": waited(60, hits_only_wan=False),
+    "a write while the command runs": used(9, 11),
+    "a write while the right is granted again": used(49, 51),
+    "a write with another right": used(11, 12, "login"),
     "the survivor serves alone": absent(50, B, "n0", stale_s=30),
     "a node serves until it is left out": absent(20, B, "n1", stale_s=30),
     "a node serves after its return": absent(95, B, "n1", stale_s=30),

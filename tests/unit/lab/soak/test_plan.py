@@ -10,8 +10,10 @@ from ctdbpy.lab.soak.plan import (
     AGENT_BURST,
     AGENT_FAILOVER_BURST,
     EVERYDAY_BURSTS,
+    SITE_KINDS,
     SPARED_BURSTS,
     STANDING_BURSTS,
+    WAN_KINDS,
     Action,
     Handicap,
     Kind,
@@ -19,9 +21,11 @@ from ctdbpy.lab.soak.plan import (
     Outage,
     StandingFault,
     plan_burst,
+    plan_promotion,
     plan_standing,
     plan_survivor,
     share_turns,
+    site_turn,
     undisturbed_hosts,
 )
 
@@ -47,7 +51,7 @@ def test_each_burst_begins_with_a_fault_that_the_cluster_cannot_wait_out():
 
 def test_a_campaign_has_every_kind_of_fault_and_many_at_recoveries():
     faults = [fault for burst in bursts(range(1, 200), events=list(EVENTS)) for fault in burst]
-    assert {fault.kind for fault in faults} == set(Kind) - {Kind.STANDING, Kind.SURVIVOR}
+    assert {fault.kind for fault in faults} == set(Kind) - {Kind.STANDING, Kind.SURVIVOR, Kind.PROMOTION}
     assert sum(bool(fault.recovery) for fault in faults) > len(faults) / 3
 
 
@@ -114,3 +118,25 @@ def test_the_agent_fails_alone_and_during_a_failover():
     assert not undisturbed_hosts(mixed, HOSTS)
     assert undisturbed_hosts(alone, HOSTS) == list(HOSTS)
     assert set(undisturbed_hosts(failover, HOSTS)) == set(HOSTS) - {failover[0].host}
+
+
+def test_two_sites_have_bursts_of_the_wan_link_of_short_cuts_and_of_a_promotion():
+    turns = [site_turn(number, set(Kind)) for number in range(1, 7)]
+    assert all(each in turns for each in (WAN_KINDS, {Kind.WAN_BLIP}, {Kind.PROMOTION}))
+    assert sum(Kind.POWER_LOSS in each and Kind.WAN_CUT in each for each in turns) == 3
+    assert site_turn(3, set(Kind) - SITE_KINDS) == set(Kind) - SITE_KINDS
+    assert site_turn(3, {Kind.WAN_CUT}) == {Kind.WAN_CUT}
+
+
+def test_two_promotions_have_each_variant():
+    for seed in range(20):
+        plans = [plan_promotion(seed, number, set(Kind), LOST_S) for number in (3, 9)]
+        assert {bool(plan.cut_s) for plan in plans} == {plan.boots_cut_off for plan in plans} == {False, True}
+
+
+def test_a_long_cut_may_cost_only_the_remote_sessions_and_a_short_one_none():
+    for burst in bursts(range(1, 20), WAN_KINDS):
+        assert undisturbed_hosts(burst, HOSTS, "n2") == ["n0", "n1"]
+    for burst in bursts(range(1, 20), {Kind.WAN_BLIP}):
+        assert undisturbed_hosts(burst, HOSTS, "n2") == list(HOSTS)
+        assert all(0 < fault.duration_s <= 8 for fault in burst)
