@@ -409,6 +409,7 @@ class Components:
             self.lease.reconcile()
         self.pushes.reconcile()
         self.early_serving.reconcile()
+        self.remote_processes.reconcile()
         self.process_checks.reconcile()
         self.commits.reconcile()
         self.absence.reconcile()

@@ -41,6 +41,9 @@ class RecordEngine(Protocol):
     def set_remote_peers(self, pnns: tuple[int, ...]) -> None:
         """These nodes are at another site. Only the lmaster of a record asks them for it."""
 
+    def set_process_known(self, pnn: int, question: bytes, is_known: bool) -> None:
+        """Whether CHECK_PID_SRVID with this data is answered with "exists" in place of this remote node."""
+
     def commit_arrived(self, key: bytes) -> None:
         """Call this once for each `CommitNotice`. Until then the record with this key does not move here."""
 

@@ -10,6 +10,9 @@ it, so the replies can be told apart.
 smbd takes an error for "the process is dead". So a question without an answer is never refused here: if the
 link breaks, the core decides (`core.messaging.process_checks`), and after the timeout the process exists.
 
+The core names the processes of remote nodes that are known to exist (`core.messaging.remote_processes`). A
+question about one of them is answered here, and any other about a remote node goes to the core.
+
 Source: docs/reference 5.7.
 """
 
@@ -46,6 +49,14 @@ cdef class ControlForwarding(FastControls):
     def __cinit__(self):
         self.control_timeout_us = 60 * 1000000
 
+    def set_process_known(self, uint32_t pnn, bytes question not None, cbool is_known):
+        self.keybuf.assign(<const char *>&pnn, 4)
+        self.keybuf.append(<const char *>question, len(question))
+        if is_known:
+            self.known_processes.insert(self.keybuf)
+        else:
+            self.known_processes.erase(self.keybuf)
+
     cdef void handle_client_control(self, Conn *conn, char *p, size_t n) noexcept nogil:
         cdef uint32_t pnn = load32(p + AT_DESTNODE)
         if pnn < self.node_flags.size() and pnn != self.pnn and self.forward_control(conn, pnn, p, n):
@@ -53,7 +64,7 @@ cdef class ControlForwarding(FastControls):
         FastControls.handle_client_control(self, conn, p, n)
 
     cdef cbool forward_control(self, Conn *conn, uint32_t pnn, const char *p, size_t n) noexcept nogil:
-        """Send a client's control to another node. False if the core has to do it, or to refuse it."""
+        """Send a client's control to another node, or answer it. False if the core has to handle it."""
         cdef ForwardedControl *control
         cdef uint32_t reqid
         cdef char *q
@@ -64,8 +75,10 @@ cdef class ControlForwarding(FastControls):
                 or self.forwarded.size() >= FORWARDED_MAX:
             return False
         if pnn < self.remote.size() and self.remote[pnn]:
-            # The core may know the answer, which saves a round trip over the WAN link.
-            return False
+            if not self.is_process_known(pnn, p + CONTROL_DATA, load32(p + AT_CONTROL_DATALEN)):
+                return False
+            self.begin_control_reply(conn, load32(p + AT_REQID), 0, 0, 0)
+            return True
         reqid = self.new_reqid()
         q = self.begin_node_packet(pnn, OP_REQ_CONTROL, n, reqid, self.pnn)
         if q == NULL:
@@ -78,6 +91,11 @@ cdef class ControlForwarding(FastControls):
         control.packet.assign(p, n)
         control.due_us = self.now_us + self.control_timeout_us
         return True
+
+    cdef cbool is_process_known(self, uint32_t pnn, const char *question, size_t n) noexcept nogil:
+        self.keybuf.assign(<const char *>&pnn, 4)
+        self.keybuf.append(question, n)
+        return self.known_processes.count(self.keybuf) != 0
 
     cdef uint32_t new_reqid(self) noexcept nogil:
         """A new request id for a control whose reply the engine handles itself."""

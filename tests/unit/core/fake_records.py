@@ -59,6 +59,7 @@ class FakeRecords:
         self.packets: dict[int, int] = {}
         self.counted: dict[str, int] = {"client_packets_recv": 0}
         self.resets = 0
+        self.known_processes: set[tuple[int, bytes]] = set()
 
     def set_map(self, generation: int, lmasters: tuple[int, ...], has_ranges: bool) -> None:
         self.generation, self.lmasters = generation, lmasters
@@ -68,6 +69,12 @@ class FakeRecords:
 
     def set_remote_peers(self, pnns: tuple[int, ...]) -> None:
         pass
+
+    def set_process_known(self, pnn: int, question: bytes, is_known: bool) -> None:
+        if is_known:
+            self.known_processes.add((pnn, question))
+        else:
+            self.known_processes.remove((pnn, question))
 
     def shut_out(self, pnns: tuple[int, ...]) -> None:
         pass

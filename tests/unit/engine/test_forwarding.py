@@ -100,6 +100,19 @@ def test_the_core_handles_what_cannot_be_passed_on(engine: Engine) -> None:
     assert sent(engine) == []
 
 
+def test_of_a_remote_node_only_the_known_processes_are_answered_without_the_core(engine: Engine) -> None:
+    engine.set_remote_peers((1, 2))
+    engine.set_process_known(1, DATA, True)
+    assert decoded(engine.pop_client_output(ask(engine))) == [ReplyControl(GENERATION, 0, 0, 9, 0)]
+    assert engine.pop_upcalls() == []
+    ask(engine, data=PidSrvid(4711, 0x4321).pack())
+    ask(engine, pnn=2)
+    engine.set_process_known(1, DATA, False)
+    ask(engine)
+    assert [kind for kind, *_ in engine.pop_upcalls()] == [upcalls.CLIENT_CONTROL] * 3
+    assert sent(engine) == []
+
+
 def test_answers_to_the_core_still_reach_it(engine: Engine) -> None:
     ask(engine)
     reply(engine, 12)

@@ -52,6 +52,23 @@ def test_an_end_during_a_cut_is_not_missed(cluster):
     assert check(cluster) == (False, True)
 
 
+@pytest.mark.parametrize("end", ["the process", "the link", "a recovery", "the node is stopped"])
+def test_the_engine_knows_a_process_only_as_long_as_the_core_does(cluster, end):
+    check(cluster)
+    assert cluster.state(0).records.known_processes == {(REMOTE, I32.pack(PID))}
+    if end == "the process":
+        cluster.give(REMOTE, ClientGone(CLIENT, "closed"))
+    elif end == "the link":
+        cluster.cut_wan()
+    elif end == "a recovery":
+        cluster.recover()
+        cluster.advance(5)
+    else:
+        cluster.ask(REMOTE, Control.STOP_NODE)
+        cluster.advance(5)
+    assert not cluster.state(0).records.known_processes
+
+
 def test_the_processes_of_a_node_that_reports_no_ends_are_always_asked_for(cluster):
     profiles = cluster.state(0).profiles
     profiles[REMOTE] = profiles[REMOTE].changed(features="")
