@@ -613,6 +613,27 @@ def test_a_paused_host_uses_no_address_after_its_lease(stage: Stage, lease_s: fl
         os.close(shortened)
 
 
+@pytest.mark.parametrize("cause", ["an order", "the end of the lease"])
+def test_with_reset_first_clients_are_reset_before_their_address_is_silent(stage: Stage, cause: str) -> None:
+    holder, server = stage.hold("n0"), stage.serve("n0")
+    page_fd, shortened = os.memfd_create("lease"), os.eventfd(0)
+    os.ftruncate(page_fd, mmap.PAGESIZE)
+    with mmap.mmap(page_fd, mmap.PAGESIZE) as page:
+        socket.send_fds(holder.ours, [b"lease 10000000\nreset_first 1\n"], [page_fd, shortened])
+        os.close(page_fd)
+        holder.take(IPV4, 24)
+        client, _port = stage.connect(server, IPV4)
+        if cause == "an order":
+            assert holder.do("silence") == ""
+        else:
+            _hold_until(page, time.clock_gettime(time.CLOCK_BOOTTIME) + 0.4)
+            os.eventfd_write(shortened, 1)
+            holder.hear_until("silenced")
+        os.close(shortened)
+        assert client.hear() == "ECONNRESET"
+        assert not _answers(stage, IPV4)
+
+
 def _leased_holder(stage: Stage, owner: str) -> Holder:
     """A helper on n0 whose lease does not end."""
     holder = stage.hold("n0")

@@ -115,5 +115,29 @@ def test_orders_without_a_helper_go_to_the_next_one(
 
 
 @pytest.mark.release
+def test_a_new_helper_learns_to_reset_clients_before_it_is_told_to_be_silent(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    ours, theirs = socket.socketpair()
+    started = SimpleNamespace(pid=0, kill=pytest.fail), ours
+    monkeypatch.setattr("ctdbpy.daemon.processes.helper_process.start_helper", lambda *_a, **_k: started)
+
+    async def run() -> list[str]:
+        lease = os.memfd_create("lease")
+        addresses = AddressHelper(Children(), (lease, lease), lambda _event: None, realtime=False)
+        addresses.execute(effects.ResetBeforeSilence(is_on=True))
+        addresses.execute(effects.SilenceAddresses(1))
+        addresses.start()
+        addresses.execute(effects.ResetBeforeSilence(is_on=False))
+        addresses.stop()
+        os.close(lease)
+        with theirs, theirs.makefile() as lines:
+            return [line for line in lines.read().splitlines() if line.startswith(("reset_first", "silence"))]
+
+    first, *silences, last = asyncio.run(run())
+    assert (first, last) == ("reset_first 1", "reset_first 0")
+    assert silences
+
+
 def test_a_daemon_in_test_mode_has_no_helper(daemon: Daemon) -> None:
     assert daemon.children("ctdbpy.daemon.helpers.address_helper") == []

@@ -29,8 +29,8 @@ NODES = tuple(
 class TwoSites(DelayingCluster):
     """Nodes 0 and `LEADER` are the main site. `REMOTE` takes part. All have commit 1 of `PERSISTENT`."""
 
-    def __init__(self):
-        super().__init__(3, quorum=Quorum.MAJORITY, nodes=NODES)
+    def __init__(self, **changes):
+        super().__init__(3, quorum=Quorum.MAJORITY, nodes=NODES, **changes)
         self.advance(5)
         attach(self, 0, VOLATILE, Control.DB_ATTACH)
         attach(self, 0, PERSISTENT, Control.DB_ATTACH_PERSISTENT)
