@@ -1614,6 +1614,20 @@ NFS_LOCKS_NOT_FORWARDED: Final = _code(
     "A forward chain of the firewall has dropped a client's connection to the lock node.",
     "accept ports 595 and 599 and their replies in the firewall's forward chain, too",
 )
+NFS_LOCKS_REFUSED: Final = _code(
+    "nfs_locks_refused",
+    _OK,
+    "NFSv3 locks are refused here, because a router lies between this node and the lock node, {lock_node}",
+    "A node of a remote site cannot forward lock traffic through a router. Programs get ENOLCK. Let the "
+    "site's clients that need locks mount by NFSv4, or at an address of the main site.",
+)
+NFS_GRACE_PERIOD: Final = _code(
+    "nfs_grace_period",
+    _OK,
+    "NFS is in a grace period, so new locks and NFSv4 opens wait: {reason}",
+    "Clients reclaim their locks after a failover or a restart. It ends when they have, or when they have "
+    "stayed away for one and a half leases.",
+)
 SERVER_CRASHED: Final = _code(
     "server_crashed",
     _WARNING,
@@ -2440,4 +2454,4 @@ RISKS_NOT_CHECKED: Final = _code(
 )
 
 #: What a node reports although nothing is wrong. A script that waits for the verdict OK has to go on.
-NOTES: Final = frozenset({FAILBACK_WAITS, GRANT_RUNNING, DOMAIN_AWAITED})
+NOTES: Final = frozenset({FAILBACK_WAITS, GRANT_RUNNING, DOMAIN_AWAITED, NFS_LOCKS_REFUSED, NFS_GRACE_PERIOD})

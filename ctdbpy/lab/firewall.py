@@ -15,7 +15,7 @@ _RULES: Final = """\
 flush ruleset
 
 define nodes = 10.77.0.0/24
-define nfs3 = { 111, 595, 597, 599 }
+define nfs3 = { 111, 595, 597, 598, 599 }
 
 table inet filter {
     chain input {

@@ -218,10 +218,18 @@ def _checked(cluster: Cluster, paths: Paths, enrolment: Enrolment, lock: str, *,
     enrolment.files = list(_files(paths, wanted, enrolment.warnings, copies=copies))
     enrolment.warnings += enrolment.plan.warnings if enrolment.plan else ()
     prefix = _prefix(enrolment.node.address)
+    file = edits.read_file(cluster)
+    own = file.node(cluster.connection.pnn) or enrolment.node
+    is_near = len({each.site or file.effective_main_site for each in (own, enrolment.node)}) == 1
     if not event_scripts.is_enabled(LOCK_FORWARDING):
         wanted = [each for each in wanted if each != LOCK_FORWARDING]
     elif reason := nlm_forwarding.why_not_on_link([enrolment.node.address]):
-        raise ClientError(f"{prefix}{reason}, so {LOCK_FORWARDING} would fail; first disable it on all nodes")
+        if is_near:
+            raise ClientError(
+                f"{prefix}{reason}, so {LOCK_FORWARDING} would fail; give it another site with --site, "
+                "or first disable that script on all nodes"
+            )
+        enrolment.warnings.append(f"{reason}, so {nlm_forwarding.REFUSAL_NOTE}")
     with setup.probe_file("" if enrolment.node.site else lock, prefix) as probe:
         setup.request_all(
             [enrolment.node],
@@ -237,9 +245,6 @@ def _checked(cluster: Cluster, paths: Paths, enrolment: Enrolment, lock: str, *,
             ],
         )
     # A node at another site has the files through a cache, which may start later.
-    file = edits.read_file(cluster)
-    own = file.node(cluster.connection.pnn) or enrolment.node
-    is_near = len({each.site or file.effective_main_site for each in (own, enrolment.node)}) == 1
     with nas_needs.offered(document, enrolment.warnings, with_directories=is_near) as offer:
         setup.request_all([enrolment.node], prefix, host_steps.check_nas, offer=offer)
     return enrolment

@@ -143,7 +143,11 @@ def reported_warnings(connection: Connection) -> Iterator[Finding]:
     """Warnings that the nodes report themselves, such as an interface without a link."""
     report = connection.try_ask(Control.GET_REASONS, UNKNOWN_PNN) or ReasonReport()
     for each in report.standing.entries:
-        if each.kind == TROUBLE and older_releases.condition_of(each).code != codes.GRANT_RUNNING:
+        is_fault = older_releases.condition_of(each).code not in (
+            codes.GRANT_RUNNING,
+            codes.NFS_LOCKS_REFUSED,
+        )
+        if each.kind == TROUBLE and is_fault:
             # The fault is not the configuration's, so it is no error here.
             condition = replace(older_releases.condition_of(each), level=Level.WARNING)
             yield finding(condition, text=f"node {each.pnn}: {condition}", reporters=(each.pnn,))

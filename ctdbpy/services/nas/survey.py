@@ -14,6 +14,7 @@ from contextlib import ExitStack, suppress
 from typing import TypedDict
 
 from ctdbpy.client.connection import Connection
+from ctdbpy.client.names import node_sites
 from ctdbpy.client.nodes import Cluster, absent, active
 from ctdbpy.errors import CtdbpyError, ServiceError
 from ctdbpy.services.facts.domain_accounts import KnownAccounts
@@ -145,7 +146,11 @@ def _ask_nodes(connection: Connection, questions: Questions, sessions: Sessions)
     if starts_nfs:
         hosts = {node.pnn: node.address.host for node in nodes if not node.flags & NodeFlag.DELETED}
         reason = nlm_forwarding.why_not_between(hosts)
-        facts.why_not_forward = reason or nlm_forwarding.why_not_on_link(hosts.values())
+        sites = node_sites(connection)
+        near = [host for pnn, host in hosts.items() if sites.get(pnn) == sites.get(connection.pnn)]
+        facts.why_not_forward = reason or nlm_forwarding.why_not_on_link(near)
+        if not facts.why_not_forward and (routed := nlm_forwarding.why_not_on_link(hosts.values())):
+            facts.forwarding_limit = f"{routed}, so {nlm_forwarding.REFUSAL_NOTE}"
     return facts
 
 

@@ -166,6 +166,7 @@ class Facts:
         domain_admins: Their SID, if it is needed and known.
         accounts: Those that the changed shares name; None if they are to have no SIDs.
         why_not_forward: Why lock traffic cannot be forwarded between the nodes' addresses.
+        forwarding_limit: Which clients get no locks once lock traffic is forwarded.
         mounted: See `direct_shares.locate_mounted`.
         samba_version, ceph_version: The releases on the planning node, if a share gets vfs_ceph_new.
         acl_faults: Those of the planning node's NFS server, if an exported directory is to get ACLs.
@@ -183,6 +184,7 @@ class Facts:
     domain_admins: str = ""
     accounts: KnownAccounts | None = None
     why_not_forward: str = ""
+    forwarding_limit: str = ""
     file_systems: FileSystems = field(default_factory=FileSystems)
     mounted: dict[str, list[Location]] = field(default_factory=dict)
     samba_version: tuple[int, ...] = ()

@@ -9,7 +9,7 @@ from __future__ import annotations
 import json
 import threading
 import time
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import asdict, replace
@@ -20,6 +20,7 @@ from ctdbpy.client.connection import Connection, NoDaemon, TimeUp
 from ctdbpy.services.nfs.handover import database
 from ctdbpy.services.nfs.handover.core import inputs
 from ctdbpy.services.nfs.handover.core.model import Health, Report
+from ctdbpy.services.nfs.locking import nlm_forwarding
 from ctdbpy.wire import addresses
 from ctdbpy.wire.constants import BROADCAST_CONNECTED, NodeFlag
 from ctdbpy.wire.controls import Control
@@ -64,6 +65,8 @@ class DaemonLink:
         self._sender = Connection(socket, timeout_s=_SEND_TIMEOUT_S)
         self._outbox = ThreadPoolExecutor(1)
         self._cluster: inputs.ClusterChanged | None = None
+        #: The answer of `_routed`, and the facts for which it holds.
+        self._known_routed: tuple[object, frozenset[int]] = (None, frozenset())
         self.pnn: int = self._receiver.pnn
         #: The nodes' own addresses, and the public addresses that this node may have.
         self.members: dict[int, str] = {}
@@ -142,7 +145,17 @@ class DaemonLink:
         is_recovering = self._asker.control(Control.GET_RECMODE).status != 0
         sites = (self._asker.try_ask(Control.GET_NODE_NAMES) or Profiles()).entries
         remote, left_out = (frozenset(n.pnn for n in sites if n.get(key)) for key in ("remote", "left_out"))
-        return inputs.ClusterChanged(health, hosted, self.public, is_recovering, remote, left_out)
+        routed = self._routed({each.pnn: each.get("site") for each in sites}, frozenset(health))
+        return inputs.ClusterChanged(health, hosted, self.public, is_recovering, remote, left_out, routed)
+
+    def _routed(self, sites: Mapping[int, str], connected: frozenset[int]) -> frozenset[int]:
+        """The nodes of other sites behind a router. A node that connects may have got its route only now."""
+        own_site = sites.get(self.pnn, "")
+        far = {pnn: each for pnn, each in self.members.items() if sites.get(pnn, "") != own_site}
+        facts = (far, connected & far.keys())
+        if facts != self._known_routed[0]:
+            self._known_routed = (facts, nlm_forwarding.routed_nodes(far))
+        return self._known_routed[1]
 
     def _publish(self, cluster: inputs.ClusterChanged) -> None:
         if cluster != self._cluster:

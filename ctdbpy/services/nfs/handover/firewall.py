@@ -30,6 +30,7 @@ from ctdbpy.services.nfs.local_state import is_forwarding
 from ctdbpy.services.nfs.locking import nlm_forwarding
 from ctdbpy.services.nfs.locking.forwarding import routes
 from ctdbpy.services.nfs.locking.forwarding.routing import PROBE_CLIENTS, LockRouting
+from ctdbpy.services.nfs.locking.refusal import RefusingLockManager
 from ctdbpy.services.runtime import addresses, commands, log
 from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.waiting import readable
@@ -69,6 +70,7 @@ class Firewall:
         self._routing_stamp: Stamp | None = None
         self._routing_policies = _adopt_policies(xfrm.LOCK_ROUTING_BIT)
         self._routes_failed_s: float | None = None
+        self._refuser = RefusingLockManager()
         #: False after the event `shutdown` of 61.nlm-forward, which removes the rules.
         self.is_routing = True
         #: What is loaded.
@@ -101,10 +103,12 @@ class Firewall:
                 return
             public = tuple(sorted({*addresses.public_of_cluster(self._event), *link.public}))
             lock_node = job.lock_node if job.lock_node in link.members else None
-            routing = LockRouting(link.pnn, link.members, lock_node, public, ports)
+            routing = LockRouting(link.pnn, link.members, lock_node, public, ports, tuple(sorted(job.routed)))
             self._restore_routing_table()
             if routing == self.routing:
                 return
+            if routing.is_refusing:
+                self._refuser.listen(routing.versions)
             before, self.routing = self.routing, None
             self._routing_stamp = nlm_forwarding.apply(routing, before)
             self._routing_policies.replace(

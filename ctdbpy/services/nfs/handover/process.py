@@ -26,6 +26,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
+from ctdbpy.client.nfs_grace import GraceFile
 from ctdbpy.config.schema.script_variables import VARIABLES
 from ctdbpy.errors import CtdbpyError
 from ctdbpy.services.nfs import handover_client
@@ -127,6 +128,7 @@ class HandoverProcess:
         self._home = home
         self._on_daemon_end = on_daemon_end
         self._socket = configured.daemon_socket(event)
+        self._grace_file = GraceFile(self._socket)
         self._inputs: queue.SimpleQueue[inputs.Input | BaseException] = queue.SimpleQueue()
         self._post: Callable[[inputs.Input], None] = self._inputs.put
         self._must_read, self._must_lock = threading.Event(), threading.Event()
@@ -195,6 +197,7 @@ class HandoverProcess:
                     return False
                 case job:
                     self._spawn(partial(self._run_job, job))
+        self._grace_file.store(self._machine.grace_reason)
         return True
 
     def _spawn(self, work: Callable[[], None]) -> threading.Thread:

@@ -50,7 +50,8 @@ def run(event: ScriptEvent) -> None:
 def _check_routing(event: ScriptEvent, ports: tuple[int, int]) -> None:
     if found := handover_client.ask(event, handover_client.CHECK_ROUTING):
         nodes = {int(pnn): address for pnn, address in found["nodes"].items()}
-        routing = LockRouting(found["pnn"], nodes, found["lock_node"], tuple(found["public"]), ports)
+        public, routed = tuple(found["public"]), tuple(found.get("routed", ()))
+        routing = LockRouting(found["pnn"], nodes, found["lock_node"], public, ports, routed)
         event.conditions.extend(nlm_forwarding.check_path(routing))
 
 

@@ -33,6 +33,9 @@ from ctdbpy.services.nfs.locking.forwarding.routing import NODES_MAX
 from ctdbpy.services.nfs.locking.forwarding.routing import LockRouting as LockRouting
 from ctdbpy.services.runtime import addresses, commands, state
 
+#: What a router between two sites means for clients.
+REFUSAL_NOTE: Final = "the remote site refuses NFSv3 locks; its clients can lock by NFSv4 and SMB"
+
 _TIMEOUT_S: Final = 5.0
 _PROTOCOLS: Final = ("tcp", "udp")
 
@@ -73,6 +76,8 @@ def ensure_routes(routing: LockRouting) -> bool:
 
 def check_path(routing: LockRouting) -> list[Condition]:
     """Probe the path to the lock node, and report each IP version that does not pass."""
+    if routing.is_refusing:
+        return [codes.NFS_LOCKS_REFUSED(lock_node=routing.lock_node)]
     if table_watch.has_elements(rules.TABLE, rules.DROPPED_SET):
         return [codes.NFS_LOCKS_NOT_FORWARDED(lock_node=routing.lock_node)]
     return [
@@ -137,6 +142,18 @@ def why_not_on_link(nodes: Iterable[str]) -> str:
             if routes.is_behind_router(address):
                 return f"node address '{address}' is behind a router"
     return ""
+
+
+def routed_nodes(others: Mapping[int, str]) -> frozenset[int]:
+    """Those of these nodes, given with their addresses, that are behind a router or have no route."""
+    found = set()
+    for pnn, address in others.items():
+        try:
+            if routes.is_behind_router(address):
+                found.add(pnn)
+        except ServiceError:
+            found.add(pnn)
+    return frozenset(found)
 
 
 def flush_conntrack(ports: Sequence[int], address: str = "") -> None:

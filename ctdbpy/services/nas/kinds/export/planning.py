@@ -295,6 +295,8 @@ def _forward_locks_if_possible(plan: Plan) -> None:
         )
     else:
         _forward_locks(plan)
+        if plan.facts.forwarding_limit:
+            plan.warn(plan.facts.forwarding_limit)
 
 
 def _forward_locks(plan: Plan) -> None:

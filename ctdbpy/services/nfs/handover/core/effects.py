@@ -97,9 +97,10 @@ class CheckStorage:
 
 @dataclass(frozen=True, slots=True)
 class RouteLocks:
-    """Send lock traffic to this node, or drop it."""
+    """Send lock traffic to this node, or drop it. routed: as in `inputs.ClusterChanged`."""
 
     lock_node: int | None
+    routed: frozenset[int] = frozenset()
 
 
 @dataclass(frozen=True, slots=True)

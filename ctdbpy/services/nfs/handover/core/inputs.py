@@ -30,6 +30,7 @@ class ClusterChanged:
 
     configured: the public addresses that this node may have.
     remote: the nodes at remote sites. left_out: those of them that the main site has gone on without.
+    routed: the nodes of other sites that are behind a router, so that no lock traffic passes.
     """
 
     nodes: Mapping[int, Health]
@@ -38,6 +39,7 @@ class ClusterChanged:
     is_recovering: bool
     remote: frozenset[int] = frozenset()
     left_out: frozenset[int] = frozenset()
+    routed: frozenset[int] = frozenset()
 
 
 @dataclass(frozen=True, slots=True)

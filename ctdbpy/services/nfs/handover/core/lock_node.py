@@ -121,7 +121,9 @@ class LockManager:
         state, current = self._state, self._state.records.lock_node
         if not (current and state.traits.is_forwarding and state.is_active):
             return RouteLocks(None)
-        return RouteLocks(None if state.nodes.get(current.pnn, "inactive") == "inactive" else current.pnn)
+        if state.nodes.get(current.pnn, "inactive") == "inactive":
+            return RouteLocks(None)
+        return RouteLocks(current.pnn, state.routed)
 
     def _candidates(self) -> list[int]:
         """The nodes that may have a server: the healthy ones, or else all active ones."""
@@ -131,12 +133,19 @@ class LockManager:
         return [pnn for pnn in able if nodes[pnn] == "healthy"] or [p for p in able if nodes[p] != "inactive"]
 
     def _too_far(self) -> frozenset[int]:
-        """The remote nodes, while the main site serves NFS. Each of its locks would cross the WAN link."""
+        """The remote nodes, while the main site serves NFS. Each of its locks would cross the WAN link.
+
+        Those behind a router are always too far: the main site's clients could not reclaim their locks there.
+        """
         state = self._state
         serving = {pnn for pnn, each in self._peers.live.items() if each.server}
         serving |= {state.pnn} if self._peers.own.server else set()
         does_main_serve = any(state.nodes.get(pnn) == "healthy" for pnn in serving - state.remote)
-        return state.remote if does_main_serve else frozenset()
+        if does_main_serve:
+            return state.remote
+        if state.pnn in state.remote:
+            return frozenset({state.pnn} if state.routed - state.remote else ())
+        return state.remote & state.routed
 
     def _may_stay(self, pnn: int) -> bool:
         """A healthy lock node stays while its server restarts after a crash."""

@@ -94,6 +94,11 @@ class Handover:
         return not (self._is_busy or self.state.errors or self._peers.unheard)
 
     @property
+    def grace_reason(self) -> str:
+        """Why this node's server has to be in a grace period, or ""."""
+        return self._grace.reason
+
+    @property
     def _is_busy(self) -> bool:
         return bool(self._grace.reason or self._requests or not self.roles.are_settled)
 
@@ -124,7 +129,7 @@ class Handover:
                 )
                 state.nodes, state.is_recovering = event.nodes, event.is_recovering
                 self._hosted, state.configured = event.addresses, event.configured
-                state.remote, state.left_out = event.remote, event.left_out
+                state.remote, state.left_out, state.routed = event.remote, event.left_out, event.routed
                 self._has_addresses = True
                 if has_changed:
                     self._peers.drop_doubtful()

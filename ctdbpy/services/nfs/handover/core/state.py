@@ -51,6 +51,7 @@ class State:
         self.configured: frozenset[str] = frozenset()
         self.remote: frozenset[int] = frozenset()
         self.left_out: frozenset[int] = frozenset()
+        self.routed: frozenset[int] = frozenset()
         self.is_recovering = True
         self.has_daemon = True
         self.server = ""

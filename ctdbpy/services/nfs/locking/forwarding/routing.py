@@ -21,6 +21,8 @@ PROBE_MARK: Final = ANSWERS_MARK - 1
 CLIENTS_MARK: Final = 0x4E4D_0000
 #: A node asks with this TTL whether the lock node answers probes.
 QUERY_TTL: Final = 1
+#: A node that cannot forward lock calls refuses them at this port.
+REFUSAL_PORT: Final = 598
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,6 +33,7 @@ class LockRouting:
     lock_node: the pnn of the lock node, or None if there is none.
     public: the addresses that clients may use.
     ports: those of the lock manager and of the status monitor, the same on every node.
+    routed: the nodes of other sites that are behind a router. No lock traffic passes between them and this.
     """
 
     pnn: int
@@ -38,13 +41,21 @@ class LockRouting:
     lock_node: int | None
     public: tuple[str, ...]
     ports: tuple[int, ...]
+    routed: tuple[int, ...] = ()
 
     def __str__(self) -> str:
         if self.lock_node is None:
             return "lock traffic is dropped: there is no lock node"
         if self.lock_node == self.pnn:
             return "lock traffic is served by this node"
+        if self.is_refusing:
+            return f"NFSv3 locks are refused: the lock node, node {self.lock_node}, is behind a router"
         return f"lock traffic is forwarded to node {self.lock_node} at '{self.nodes[self.lock_node]}'"
+
+    @property
+    def is_refusing(self) -> bool:
+        """Whether this node refuses locks, because the lock node could not answer through it."""
+        return self.lock_node in self.routed
 
     @property
     def versions(self) -> tuple[int, ...]:
@@ -53,8 +64,8 @@ class LockRouting:
 
     @property
     def peers(self) -> list[int]:
-        """The other nodes."""
-        return [pnn for pnn in self.nodes if pnn != self.pnn]
+        """The other nodes that can forward to this one."""
+        return [pnn for pnn in self.nodes if pnn != self.pnn and pnn not in self.routed]
 
     def public_of(self, version: int) -> list[str]:
         """The public addresses of an IP version."""

@@ -12,6 +12,7 @@ from ctdbpy.services.nfs.locking.forwarding.routing import (
     PROBE_CLIENTS,
     PROBE_MARK,
     QUERY_TTL,
+    REFUSAL_PORT,
     LockRouting,
     dscp,
     mark,
@@ -47,7 +48,12 @@ def table(routing: LockRouting, transit: Transit) -> str:
     else:
         # If this node was the lock node before it lost power, other nodes may still forward to it.
         lines.append(_rule("early", f'iifname != "lo" {_lock_ports(routing)} drop'))
-    if routing.lock_node not in (None, routing.pnn):
+    if routing.is_refusing:
+        # XFRM policies see the port that was called, which is blocked on all nodes but the lock node.
+        bits = xfrm.LOCK_ROUTING_BIT | xfrm.BLOCKED_PORTS_BIT
+        refused = f"meta l4proto {{ tcp, udp }} th dport {REFUSAL_PORT}"
+        lines.append(_rule("admit", f"{refused} meta mark set meta mark | {bits}"))
+    elif routing.lock_node not in (None, routing.pnn):
         lines += _drop_detection(routing)
     # The hand-over's XFRM policies drop lock traffic that has not passed this table.
     lines.append(_rule("admit", f"{_lock_ports(routing)} meta mark set meta mark | {xfrm.LOCK_ROUTING_BIT}"))
@@ -76,6 +82,8 @@ def _member(routing: LockRouting, version: int) -> Iterator[str]:
         closed = [routing.address(routing.pnn, version)]
         if routing.lock_node is None:
             closed += routing.public_of(version)
+        elif routing.is_refusing:
+            yield from _refusal(routing, version)
         else:
             yield from _forwarder(routing, version, routing.address(routing.lock_node, version))
         yield _rule("early", f"{ip} daddr {_set(closed)} {_lock_ports(routing)} drop")
@@ -183,6 +191,16 @@ def _forwarder(routing: LockRouting, version: int, lock_address: str) -> Iterato
         # If clients and nodes share a link, a redirect would make the lock node bypass this node.
         # IPv6 has no `send_redirects`.
         yield _rule("own", f"ip6 daddr {NODES_NETWORK} icmpv6 type nd-redirect drop")
+
+
+def _refusal(routing: LockRouting, version: int) -> Iterator[str]:
+    """Calls to the lock manager go to `refusal.RefusingLockManager`, and never to this node's server."""
+    ip = _IP[version]
+    yield _chain("send_on", "nat", "prerouting", -100)
+    for address in routing.public_of(version):
+        call = f"{ip} daddr {address} meta l4proto {{ tcp, udp }} th dport {routing.ports[0]}"
+        target = address if version == 4 else f"[{address}]"
+        yield _rule("send_on", f"{call} dnat {ip} to {target}:{REFUSAL_PORT}")
 
 
 def _drop_detection(routing: LockRouting) -> Iterator[str]:

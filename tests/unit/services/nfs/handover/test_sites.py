@@ -68,3 +68,13 @@ def test_a_remote_node_is_the_lock_node_only_while_the_main_site_has_no_healthy_
     world.set_health(world.nodes[1], "healthy")
     world.run(20)
     assert world.lock_node.pnn == 1
+
+
+def test_a_remote_node_behind_a_router_is_never_the_lock_node():
+    world = two_sites()
+    world.routed = {0: {2}, 1: {2}, 2: {0, 1}}
+    lock_node = world.lock_node
+    for node in world.nodes[:2]:
+        world.set_health(node, "unhealthy")
+    world.run(20)
+    assert world.lock_node is lock_node

@@ -163,7 +163,7 @@ class Node:
         if self.pnn in self.world.health:
             world = self.world
             addresses = frozenset(self.addresses), frozenset(world.may_take.get(self.pnn, world.configured))
-            sites = world.remote, world.left_out
+            sites = world.remote, world.left_out, frozenset(world.routed.get(self.pnn, ()))
             self.post(inputs.ClusterChanged(dict(world.health), *addresses, world.is_recovering, *sites))
 
     def read(self):
@@ -326,6 +326,7 @@ class World:
         self.clients, self.log, self._timers = [], [], []
         self.configured, self.is_recovering = frozenset(ADDRESSES), False
         self.may_take, self.remote, self.left_out = {}, frozenset(), frozenset()
+        self.routed = {}
         self.nodes = [Node(self, pnn) for pnn in range(3)]
         self._tick()
         for node, address in zip(self.nodes, ADDRESSES, strict=True):
