@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 import ipaddress
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import replace
 from typing import Final
 
@@ -15,6 +15,7 @@ from ctdbpy.wire import srvids
 from ctdbpy.wire.addresses import AddrInfo, PublicIp, PublicIpList, SockAddr
 from ctdbpy.wire.constants import BROADCAST_CONNECTED, UNKNOWN_PNN
 from ctdbpy.wire.controls import Control
+from ctdbpy.wire.extensions import ConfigurationAction, ConfigurationRequest
 
 #: Number of tries, and the wait after each. Both as in upstream's tool.
 TRIES: Final = 5
@@ -70,6 +71,27 @@ def all_addresses(connection: Connection, nodes: Collection[int], timeout_s: flo
             else:
                 merged.setdefault(each.address, PublicIp(UNKNOWN_PNN, each.address))
     return in_order(merged.values())
+
+
+def address_hosts(connection: Connection) -> dict[str, frozenset[int]]:
+    """The nodes that may host each address, if cluster.yaml limits them. Other nodes do not know it."""
+    report = connection.try_ask(Control.CONFIGURE, ConfigurationRequest(ConfigurationAction.LIST_HOSTS))
+    facts = (line.partition(" = ") for line in (report.running.splitlines() if report else ()))
+    return {SockAddr.of(address).host: frozenset(map(int, pnns.split())) for address, _equals, pnns in facts}
+
+
+def unreported(
+    hosts: Mapping[str, frozenset[int]], reported: Collection[str], active_pnns: Collection[int]
+) -> list[PublicIp]:
+    """The addresses of `address_hosts` that no node has reported, because none of their nodes has answered.
+
+    If one of these nodes is active, it is only slow, and is taken to serve the address.
+    """
+    return [
+        PublicIp(min(pnns.intersection(active_pnns), default=UNKNOWN_PNN), SockAddr.of(address))
+        for address, pnns in hosts.items()
+        if address not in reported
+    ]
 
 
 def in_order(ips: Collection[PublicIp]) -> list[PublicIp]:

@@ -332,6 +332,8 @@ class ConfigurationAction(IntEnum):
     """Store the cluster file, if the node can use it."""
     RESTORE = 3
     """Write back from memory the damaged files that the next start needs. The report's notes name them."""
+    LIST_HOSTS = 4
+    """Name the public addresses that not all nodes may host, as facts `ADDRESS = PNN PNN` in `running`."""
 
 
 @dataclass(frozen=True, slots=True)

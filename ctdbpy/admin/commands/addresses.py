@@ -134,9 +134,13 @@ def list_(cluster: Cluster, *, node: int | None = None) -> AddressList:
     entries = cluster.nodes()
     reply = addresses.all_addresses(connection, active(entries), short_timeout_s(connection))
     local_view = {each.address: each.pnn for each in addresses.addresses_of(connection, connection.pnn)}
+    reported = {each.address.host for each in reply}
+    for each in addresses.unreported(addresses.address_hosts(connection), reported, active(entries)):
+        local_view[each.address] = each.pnn
+        reply.append(replace(each, pnn=UNKNOWN_PNN))
     flags = {each.pnn: each.flags for each in entries}
     answers = []
-    for each in reply:
+    for each in addresses.in_order(reply):
         # If no node claims the address, fall back to this node's view.
         pnn = each.pnn if each.pnn != UNKNOWN_PNN else local_view.get(each.address, UNKNOWN_PNN)
         state = flag_names(NodeFlag(flags[pnn])) if pnn in flags else None

@@ -45,9 +45,9 @@ def holders(cluster: Cluster, *, address: str = "", node: int | None = None) -> 
     pnns = active(cluster.nodes())
     if address:
         ip = addresses.parse_address(address)
-        if all(
-            each.address != ip
-            for each in addresses.all_addresses(connection, pnns, short_timeout_s(connection))
+        reported = addresses.all_addresses(connection, pnns, short_timeout_s(connection))
+        if all(each.address != ip for each in reported) and ip.host not in addresses.address_hosts(
+            connection
         ):
             raise NotFound(f"cannot find {ip}: it is not a public address")
         address = ip.host

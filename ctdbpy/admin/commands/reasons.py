@@ -16,7 +16,7 @@ from ctdbpy.admin.commands.targets import nodes_of, short_timeout_s, unknown_nod
 from ctdbpy.admin.health import verdict
 from ctdbpy.admin.health.older_releases import condition_of
 from ctdbpy.admin.health.snapshot import collect
-from ctdbpy.client.addresses import all_addresses
+from ctdbpy.client.addresses import address_hosts, all_addresses, unreported
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.names import node_sites
 from ctdbpy.client.nodes import Cluster, active, connected
@@ -415,8 +415,9 @@ def why_address(cluster: Cluster, *, address: str) -> AddressReason:
     connection = cluster.connection
     ips = {ip.address.host: ip for ip in connection.ask(Control.GET_PUBLIC_IPS).ips}
     if address not in ips:
-        elsewhere = all_addresses(connection, active(nodes_of(connection)), short_timeout_s(connection))
-        ips |= {ip.address.host: ip for ip in elsewhere}
+        pnns = active(nodes_of(connection))
+        ips |= {ip.address.host: ip for ip in all_addresses(connection, pnns, short_timeout_s(connection))}
+        ips |= {ip.address.host: ip for ip in unreported(address_hosts(connection), ips, pnns)}
     if address not in ips:
         names = ", ".join(sorted(ips)[:NAMES_MAX]) or "none"
         more = f" and {len(ips) - NAMES_MAX} more" if len(ips) > NAMES_MAX else ""

@@ -4,17 +4,19 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from contextlib import closing, suppress
 from ipaddress import ip_address
+from pathlib import Path
 from typing import Final
 
 from ctdbpy.admin.checks.findings import Finding
 from ctdbpy.admin.health.older_releases import condition_of
 from ctdbpy.admin.health.verdict import TRANSIENT_S, Snapshot, evaluate
-from ctdbpy.client.addresses import addresses_of
+from ctdbpy.client.addresses import address_hosts, addresses_of, unreported
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.maintenance import maintenance_of
+from ctdbpy.client.nfs_grace import GraceFile
 from ctdbpy.client.nodes import active, connected
 from ctdbpy.client.quorum import profiles_of
 from ctdbpy.client.risks import RiskFiles
@@ -78,13 +80,15 @@ def _collect_once(connection: Connection, peer_timeout_s: float) -> Snapshot:
     leader: int | None = connection.try_ask(Control.GET_LEADER)
     pnns = active(nodes) if peer_timeout_s else [connection.pnn]
     addresses = _address_holders(connection, nodes, pnns, peer_timeout_s or connection.timeout_s)
+    hosts = address_hosts(connection)
+    suspended = {each.pnn for each in report.standing.entries if each.kind == SUSPENDED}
+    addresses |= _limited_addresses(hosts, addresses, nodes, suspended, connection.pnn)
     unserved = [address for address, pnn in addresses.items() if pnn is None]
     if unserved and _is_failover_disabled(connection):
         addresses, unserved = {}, []
     # A cut link always puts one of its ends out of service. So a healthy cluster is not asked.
-    all_serve = not any(node.flags & (NodeFlag.DISCONNECTED | NodeFlag.BANNED) for node in nodes) and not any(
-        each.kind == SUSPENDED for each in report.standing.entries
-    )
+    is_any_out = any(node.flags & (NodeFlag.DISCONNECTED | NodeFlag.BANNED) for node in nodes)
+    all_serve = not (is_any_out or suspended)
     is_recovering, recovering_s = _recovery(connection, nodes, leader, report)
     profiles, risks = profiles_of(connection), RiskFiles(connection)
     return Snapshot(
@@ -109,6 +113,8 @@ def _collect_once(connection: Connection, peer_timeout_s: float) -> Snapshot:
         risks={pnn: risks.risks(pnn) for pnn, each in profiles.items() if PLANNED_CHANGES in each.features},
         mutes={(each["code"], each["subject"]): each["reason"] for each in risks.mutes()},
         dead_interface="" if all_serve else _dead_interface(nodes, connection.pnn),
+        hosts=hosts,
+        nfs_grace=GraceFile(Path(connection.path)).reason(),
     )
 
 
@@ -216,6 +222,27 @@ def _address_holders(
         if found[address] is None and pnn in active_pnns and pnn not in replies:
             found[address] = pnn
     return found
+
+
+def _limited_addresses(
+    hosts: Mapping[str, frozenset[int]],
+    reported: Collection[str],
+    nodes: Collection[NodeEntry],
+    suspended: set[int],
+    own_pnn: int,
+) -> dict[str, int | None]:
+    """As `_address_holders`, for addresses whose nodes have not answered, or are all suspended.
+
+    A node that is suspended itself cannot know what the nodes beyond its reach serve.
+    """
+    found: dict[str, int | None] = {}
+    for each in unreported(hosts, reported, active(nodes)):
+        if each.pnn != UNKNOWN_PNN:
+            found[each.address.host] = each.pnn
+        elif own_pnn not in suspended:
+            found[each.address.host] = None
+    silent = suspended.intersection(connected(nodes))
+    return found | {address: None for address, pnns in hosts.items() if pnns <= silent}
 
 
 def _interfaces(

@@ -75,6 +75,8 @@ class Snapshot:
     moving: Addresses without a node that the leader has just given to a healthy one.
     files: By pnn, for the nodes that say so: the digest of their cluster.yaml.
     risks: By pnn, what its last survey has found. mutes: By code and subject, the reason.
+    hosts: By public address, the nodes that may host it, if that is not all of them.
+    nfs_grace: Why the NFS server of this node is in a grace period.
     """
 
     pnn: int
@@ -94,6 +96,8 @@ class Snapshot:
     files: Mapping[int, str] = field(default_factory=dict)
     risks: Mapping[int, Collection[Condition]] = field(default_factory=dict)
     mutes: Mapping[tuple[str, str], str] = field(default_factory=dict)
+    hosts: Mapping[str, frozenset[int]] = field(default_factory=dict)
+    nfs_grace: str = ""
 
     def flags(self, pnn: int) -> NodeFlag:
         return next((NodeFlag(node.flags) for node in self.nodes if node.pnn == pnn), NodeFlag(0))
@@ -352,6 +356,7 @@ def is_starting(snapshot: Snapshot, pnn: int) -> bool:
 def _check_addresses(snapshot: Snapshot) -> Iterator[Finding]:
     """Public addresses that no node serves although nodes are in service. One finding for each cause."""
     if _is_interrupted(snapshot):
+        yield from _addresses_of_cut_off_nodes(snapshot)
         return
     is_refused = bool(_warnings(snapshot, codes.ADDRESS_REFUSED))
     by_cause: dict[Condition | None, list[str]] = {}
@@ -360,11 +365,29 @@ def _check_addresses(snapshot: Snapshot) -> Iterator[Finding]:
             is_moving = address in snapshot.moving and not is_refused
             by_cause.setdefault(None if is_moving else _why_unserved(snapshot, address), []).append(address)
     is_partial = any(pnn is not None for pnn in snapshot.addresses.values())
-    for why, (first, *more) in by_cause.items():
-        code = codes.ADDRESS_MOVING if why is None else codes.ADDRESS_UNSERVED
-        named = f"{first} and {len(more)} more" if more else first
-        condition = code(address=first, addresses=named, count=1 + len(more), because=why)
-        yield finding(condition, address=first, is_partial=is_partial)
+    for why, addresses in by_cause.items():
+        yield _unserved_finding(addresses, why, is_partial=is_partial)
+
+
+def _addresses_of_cut_off_nodes(snapshot: Snapshot) -> Iterator[Finding]:
+    """The nodes beyond reach may serve, but not the addresses that only suspended nodes may host."""
+    if not snapshot.unreached or _is_ordinary_recovery(snapshot):
+        return
+    suspended = {pnn for pnn in snapshot.active if snapshot.reported(pnn, SUSPENDED)}
+    lost = [
+        each for each in snapshot.addresses if each in snapshot.hosts and snapshot.hosts[each] <= suspended
+    ]
+    if lost:
+        yield _unserved_finding(lost, _why_unserved(snapshot, lost[0]), is_partial=True)
+
+
+def _unserved_finding(addresses: list[str], why: Condition | None, *, is_partial: bool) -> Finding:
+    """why: None for addresses that are being moved."""
+    first, *more = addresses
+    code = codes.ADDRESS_MOVING if why is None else codes.ADDRESS_UNSERVED
+    named = f"{first} and {len(more)} more" if more else first
+    condition = code(address=first, addresses=named, count=len(addresses), because=why)
+    return finding(condition, address=first, is_partial=is_partial)
 
 
 def why_unserved(sight: Snapshot, address: str) -> tuple[str, str]:
@@ -385,9 +408,10 @@ def _why_unserved(snapshot: Snapshot, address: str) -> Condition:
                 faults.setdefault(_interface_fault(snapshot, pnn, each.name), []).append(pnn)
     causes = [fault.with_facts(nodes=format_nodes(pnns)) for fault, pnns in faults.items()]
     obstacles = [each.text for each in causes]
-    obstacles += (
-        f"node {pnn} is {_why_ineligible(snapshot, pnn)}" for pnn in ineligible + snapshot.unreached
-    )
+    # Inactive nodes are not asked for their interfaces.
+    others = sorted(snapshot.hosts.get(address, snapshot.unreached))
+    absent = [pnn for pnn in others if pnn not in ineligible and _why_ineligible(snapshot, pnn)]
+    obstacles += (f"node {pnn} is {_why_ineligible(snapshot, pnn)}" for pnn in ineligible + absent)
     if not obstacles:
         return codes.ADDRESS_NOT_TAKEN()
     # A node whose drain has not ended counts as in maintenance, so no other finding says how to use it.
@@ -498,6 +522,13 @@ def _check_node_warnings(snapshot: Snapshot) -> Iterator[Finding]:
         has_clients = any(not snapshot.flags(pnn) or pnn in snapshot.addresses.values() for pnn in pnns)
         is_error = found.level is Level.ERROR and has_clients
         yield found if is_error else replace(found, level=Level.WARNING, cause=Cause.TROUBLE)
+
+
+@check(Snapshot, Scope.STATUS)
+def _check_nfs_grace(snapshot: Snapshot) -> Iterator[Finding]:
+    """A grace period of the asked node's NFS server."""
+    if snapshot.nfs_grace:
+        yield finding(codes.NFS_GRACE_PERIOD(reason=snapshot.nfs_grace))
 
 
 @check(Snapshot, Scope.STATUS)

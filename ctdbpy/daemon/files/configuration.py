@@ -160,6 +160,8 @@ class ConfigurationFiles:
 
     def inspect(self, request: effects.InspectConfiguration) -> ConfigurationReport:
         """Report how the node would run with its files or with the given text. Store the text if asked."""
+        if request.action is ConfigurationAction.LIST_HOSTS:
+            return ConfigurationReport(_wall_us(), running=_truncate(format_facts(self._address_hosts())))
         effective = replace(
             self.running,
             nodes=tuple(
@@ -240,6 +242,11 @@ class ConfigurationFiles:
         return inputs.ConfigurationInspected(
             request_id, report, self.node_names(), tuple(configuration_errors(self.running)), self.digest
         )
+
+    def _address_hosts(self) -> dict[str, str]:
+        """Return the numbers of the nodes for each address that names its nodes or a site. Reads no file."""
+        addresses = self._active_file.addresses if self._active_file else ()
+        return {each.address: " ".join(map(str, sorted(each.nodes))) for each in addresses if each.nodes}
 
     def _refusal_reasons(self, request: effects.InspectConfiguration, loaded: Configuration) -> list[str]:
         """Return the reasons why a valid file may not replace the current one."""

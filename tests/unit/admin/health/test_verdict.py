@@ -197,3 +197,26 @@ def test_only_a_proven_risk_counts_and_a_mute_covers_one_subject():
     assert verdict.level is Level.OK
     assert [(each.reporters, each.muted) for each in verdict.findings] == [((0, 1), "read-only"), ((0,), "")]
     assert evaluate(sight(risks={0: [one, two]}, mutes=mutes)).level is Level.WARNING
+
+
+def test_an_address_of_a_lost_site_is_named_with_its_own_nodes_and_is_no_outage():
+    seen = sight(
+        NodeFlag(0), GONE, GONE, addresses={ONE: 0, TWO: None}, hosts={TWO: frozenset({2})}, leader=0
+    )
+    verdict = evaluate(seen)
+    assert verdict.headline == f"{TWO} is served by no node: node 2 is not reachable"
+    assert verdict.outage is None
+
+
+def test_a_node_that_is_cut_off_names_only_the_addresses_that_no_other_node_may_host():
+    hosts = {ONE: frozenset({0}), TWO: frozenset({0, 1})}
+    verdict = evaluate(replace(OUTNUMBERED, addresses={ONE: None, TWO: None}, hosts=hosts))
+    assert verdict.outage.condition.code == codes.NODE_CUT_OFF
+    unserved = [each.text for each in verdict.findings if each.condition.code == codes.ADDRESS_UNSERVED]
+    assert unserved == [f"{ONE} is served by no node: node 0 is suspended"]
+
+
+def test_a_grace_period_is_named_and_is_no_fault():
+    verdict = evaluate(sight(nfs_grace=f"clients of {ONE} have to reclaim"))
+    assert verdict.level is Level.OK
+    assert [each.condition.code for each in verdict.findings] == [codes.NFS_GRACE_PERIOD]
