@@ -7,6 +7,8 @@ opens      opens at the remote site, of files that only this site uses
 locks      a lock through one site keeps the other out; how long the other then needs to get it
 commits    transactions of the remote node; passwords from one site to the other
 cuts       the line is cut and mended during transactions; then a node of the main site dies
+office     SMB and NFS clients of the shipped NAS at the main site, beside the same without a remote node;
+           again after a promotion and the way back; then a cut beside a failover (ctdbpy only, no loss)
 endure     light load for --minutes; no node may be taken for dead (only if it is named)
 """
 
@@ -21,6 +23,7 @@ from statistics import mean, median, quantiles
 from benchmarks.questions import RECORD_BYTES, Figures, percentile, waits_of
 from benchmarks.report import Bound, Table, Target, machine
 from benchmarks.side import Node
+from benchmarks.site_clients import ask_office
 from benchmarks.site_stage import (
     JITTER_MS,
     LOGIN,
@@ -258,7 +261,7 @@ def ask_endure(stage: SiteStage, options: argparse.Namespace) -> Figures:
     return figures
 
 
-#: Each question but `speed`, with the most that its figures may be.
+#: Each question but `speed` and `office`, with the most that its figures may be.
 QUESTIONS = {
     "listing": (ask_listing, {"listed / alone": 1.5}),
     "opens": (ask_opens, {}),
@@ -275,7 +278,7 @@ def main() -> int:
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     parser.add_argument(
-        "questions", nargs="*", default=["speed", "listing", "opens", "locks", "commits", "cuts"]
+        "questions", nargs="*", default=["speed", "listing", "opens", "locks", "commits", "cuts", "office"]
     )
     parser.add_argument("--only", choices=("debian", "ctdbpy"), help="ask one daemon alone")
     parser.add_argument("--rounds", type=int, default=9)
@@ -284,9 +287,18 @@ def main() -> int:
     parser.add_argument("--minutes", type=float, default=60.0)
     parser.add_argument("--no-priority", action="store_true", help="daemons get no real-time priority")
     options = parser.parse_args()
-    if unknown := set(options.questions) - {"speed", *QUESTIONS}:
+    if unknown := set(options.questions) - {"speed", "office", *QUESTIONS}:
         parser.error(f"there is no question {', '.join(sorted(unknown))}")
     print(machine(), flush=True)
+    if set(options.questions) - {"office"}:
+        _ask_stages(options)
+    if "office" in options.questions and options.only != "debian":
+        for table in ask_office(options):
+            print(table.render(), flush=True)
+    return 0
+
+
+def _ask_stages(options: argparse.Namespace) -> None:
     with ExitStack() as stack:
 
         def start(flavour: str, *, has_remote: bool = True) -> SiteStage:
@@ -306,4 +318,3 @@ def main() -> int:
                 table = Table(name, [Bound("ctdbpy", *each) for each in bounds.items()])
                 table.add({flavour: ask(stage, options) for flavour, stage in stages.items()})
                 print(table.render(), flush=True)
-    return 0
