@@ -7,6 +7,7 @@ import argparse
 import itertools
 import time
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager
 from functools import partial
 from statistics import mean
@@ -21,12 +22,13 @@ from ctdbpy.lab.clients.nfs import MOUNTS, NfsHost, NfsMount
 OURS, ALONE = "ctdbpy", "one site"
 RATIO_MAX = 1.2
 #: The two clusters take turns this often, so that the machine's noise hits both.
-TURN_S = 0.05
+TURN_S = 0.01
 #: Records are spread over their lmasters by the file, so one file would be a draw.
 FILES = 8
 SMALL_FILE = bytes(4096)
 #: A fault has shown its effect on the clients after this time.
 FAULT_S = 25.0
+WAITS = ("known s", "new s")
 _PAUSE_S = 0.05
 _serial = itertools.count()
 
@@ -106,43 +108,53 @@ def ask_office(options: argparse.Namespace) -> Iterator[Table]:
         stretched.promote_and_return()
         yield _compare("office: the same after a promotion and the way back", sites, hosts, options.rounds)
         title = "office: longest wait of the head office's NFS clients at a cut; one site: at a failover"
-        table = Table(title, [Target(OURS, "wait s", 1.0, False, ALONE)])
-        waits_s = {OURS: wait_at_cut_s(stretched, hosts), ALONE: _wait_at_failover_s(alone, hosts)}
-        table.add({column: {"wait s": wait_s} for column, wait_s in waits_s.items()})
+        table = Table(title, [Target(OURS, figure, 1.0, False, ALONE) for figure in WAITS])
+        table.add({OURS: waits_at_cut(stretched, hosts), ALONE: _waits_at_failover(alone, hosts)})
         yield table
 
 
-def wait_at_cut_s(site: Office, hosts: ExitStack) -> float:
-    """The longest open or lock at the head office, when the link to a branch with locks is cut."""
-    return _longest_wait_s(site, hosts, BRANCH_CLIENT, BRANCH, site.cut)
+def waits_at_cut(site: Office, hosts: ExitStack) -> dict[str, float]:
+    """The longest open and lock at the head office, when the link to a branch with locks is cut.
+
+    known s: of clients that the nodes have recorded. new s: of those that begin at the fault.
+    """
+    return _longest_waits(site, hosts, BRANCH_CLIENT, BRANCH, site.cut)
 
 
-def _wait_at_failover_s(site: Office, hosts: ExitStack) -> float:
+def _waits_at_failover(site: Office, hosts: ExitStack) -> dict[str, float]:
     """The same, when the node of the other address loses its power."""
     victim = site.bed.host_of(HEAD[1])
     assert victim is not None, "the cluster has settled"
-    return _longest_wait_s(site, hosts, HEAD_CLIENT, HEAD[1], partial(site.lab.power_off, victim))
+    return _longest_waits(site, hosts, HEAD_CLIENT, HEAD[1], partial(site.lab.power_off, victim))
 
 
-def _longest_wait_s(
+def _longest_waits(
     site: Office, hosts: ExitStack, far_client: str, far_address: str, fault: Callable[[], None]
-) -> float:
-    near = []
-    for kind in MOUNTS.values():
-        far = kind(hosts.enter_context(NfsHost(site.lab, far_client)), far_address, EXPORT)
-        far.lock(far.open(_new_name()))
-        near.append(kind(hosts.enter_context(NfsHost(site.lab, HEAD_CLIENT)), HEAD[0], EXPORT))
+) -> dict[str, float]:
+    def mounts(client: str, address: str) -> list[NfsMount]:
+        return [
+            kind(hosts.enter_context(NfsHost(site.lab, client)), address, EXPORT) for kind in MOUNTS.values()
+        ]
+
+    near = {figure: mounts(HEAD_CLIENT, HEAD[0]) for figure in WAITS}
+    for mount in (*mounts(far_client, far_address), *near["known s"]):
+        mount.lock(mount.open(_new_name()))
     time.sleep(3.0)  # The nodes record their clients.
     fault()
+    with ThreadPoolExecutor() as pool:
+        return dict(zip(near, pool.map(_longest_wait_s, near.values()), strict=True))
+
+
+def _longest_wait_s(mounts: list[NfsMount]) -> float:
     name, longest_s, until_s = _new_name(), 0.0, time.monotonic() + FAULT_S
     while (began_s := time.monotonic()) < until_s:
-        for mount in near:
+        for mount in mounts:
             file = mount.open(name)
             mount.lock(file)
             mount.close(file)
         longest_s = max(longest_s, time.monotonic() - began_s)
         time.sleep(_PAUSE_S)
-    for mount in near:
+    for mount in mounts:
         mount.unmount()
     return longest_s
 
@@ -152,7 +164,7 @@ def _compare(title: str, sites: dict[str, Office], hosts: ExitStack, rounds: int
         clients = [(name, Clients(site, hosts, stack)) for name, site in sites.items()]
         names = list(clients[0][1].operations)
         table = Table(title, [Target(OURS, name, RATIO_MAX, False, ALONE) for name in names])
-        for _ in range(3 * rounds):
+        for _ in range(10 * rounds):
             figures: dict[str, dict[str, float]] = {column: {} for column in sites}
             for name in names:
                 for column, each in clients:

@@ -11,7 +11,7 @@ from statistics import median
 
 import pytest
 
-from benchmarks.site_clients import wait_at_cut_s
+from benchmarks.site_clients import waits_at_cut
 from benchmarks.site_office import BRANCH, BRANCH_NODE, HEAD, HEAD_CLIENT, ROUND_TRIP_MS, office
 from ctdbpy.errors import LabError
 from ctdbpy.lab.bed import EXPORT
@@ -143,7 +143,9 @@ def test_commands_name_the_address_of_the_branch_also_during_a_cut(site):
 
 def test_nfs_at_the_head_office_waits_for_the_branch_neither_at_a_cut_nor_after_a_promotion():
     with office(["nfs"]) as site, ExitStack() as hosts:
-        assert wait_at_cut_s(site, hosts) < 15
+        waits_s = waits_at_cut(site, hosts)
+        # A new client has to be recorded, and the branch may have that database's lock until it is lost.
+        assert waits_s["known s"] < 15 and waits_s["new s"] < 30, waits_s
         site.mend()
         site.settle()
         site.promote_and_return()
