@@ -312,7 +312,8 @@ def test_a_call_whose_reply_is_lost_spares_the_main_sites_next_file(stage: Stage
     stage.main("echo first >job")
     rules = "table inet deaf { chain input { type filter hook input priority 0; tcp sport 2049 drop; }; }"
     with stage.mounted("--max-age", "600"):
-        stage.sh(f"ls -l; cat job; nft '{rules}'")
+        # If the file had been read here, the cache would first ask whether it has changed, and wait for that.
+        stage.sh(f"ls -l; nft '{rules}'")
         try:
             caller = stage.start(f"import os; os.{call}")
             stage.main("timeout 60 sh -c 'while test -s job; do sleep 0.1; done'; echo second >job")
