@@ -31,6 +31,9 @@ _RANGES_MAX: Final = 5
 _READS_MAX: Final = 3
 #: How long smbd may take to close a file. It does not answer, so smbstatus is polled.
 _CLOSE_TIMEOUT_S: Final = 5.0
+#: The daemon ignores a later answer. And smbstatus locks brlock.tdb before locking.tdb, and smbd after it, so
+#: the two can deadlock. All users of that file then wait until smbstatus is killed.
+_FAILBACK_TIMEOUT_S: Final = 5.0
 
 
 class ClientRow(TypedDict):
@@ -204,7 +207,7 @@ def list_files(
 @action("clients.holding_processes", script="50.samba", needs_trust=False)
 def list_holding_processes(event: ScriptEvent) -> list[int]:
     """The pids of this node's smbds whose clients would lose something. The daemon asks before a failback."""
-    handles, doubtful = _holding_handles(event, SmbStatus())
+    handles, doubtful = _holding_handles(event, SmbStatus(_FAILBACK_TIMEOUT_S))
     return sorted({_pid_of(each) for each in handles} | doubtful)
 
 

@@ -93,8 +93,8 @@ class SmbOpen:
 class SmbStatus:
     """Runs Samba's tools as they are needed. All members raise ServiceError."""
 
-    def __init__(self) -> None:
-        self._deadline_s = time.monotonic() + _TIMEOUT_S
+    def __init__(self, timeout_s: float = _TIMEOUT_S) -> None:
+        self._deadline_s = time.monotonic() + timeout_s
 
     @cached_property
     def sessions(self) -> dict[str, list[SmbSession]]:

@@ -4,14 +4,18 @@
 from __future__ import annotations
 
 import os
-from contextlib import ExitStack
+from contextlib import ExitStack, nullcontext
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
-from ctdbpy.services.clients import descriptors
+from ctdbpy.core.failover.failback import HOLD_TIMEOUT_S
+from ctdbpy.errors import ServiceError
+from ctdbpy.services.clients import actions, descriptors
 from ctdbpy.services.clients.holders import held_by
 from ctdbpy.services.clients.smbstatus import SmbOpen
+from ctdbpy.services.runtime import commands
 
 READ, WRITE, DELETE, ATTRIBUTES = 0x120089, 0x12019F, 0x10080, 0x80
 
@@ -54,3 +58,18 @@ def test_the_kernel_names_the_files_of_shares_that_are_open_for_their_data(tmp_p
     assert found == {
         descriptors.Descriptor(os.getpid(), *each) for each in (("read", False), ("written", True))
     }
+
+
+def test_the_check_before_a_failback_ends_smbstatus_when_its_answer_is_of_no_use(monkeypatch):
+    timeouts_s = []
+
+    def hang(_argv, *, timeout_s, **_options):
+        timeouts_s.append(timeout_s)
+        raise ServiceError("timed out")
+
+    monkeypatch.setattr(commands, "run", hang)
+    monkeypatch.setattr(actions, "_connect", lambda _event: nullcontext(SimpleNamespace(pnn=0)))
+    monkeypatch.setattr(actions.configuration_cache, "load", lambda _event: None)
+    with pytest.raises(ServiceError):
+        actions.list_holding_processes.function(None)
+    assert max(timeouts_s) <= HOLD_TIMEOUT_S
