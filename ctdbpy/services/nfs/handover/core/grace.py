@@ -19,6 +19,8 @@ MARGIN_S: Final = 1.5
 _BEGIN_S: Final = 2.0
 #: The ports stay blocked at most this long: that also stops clients without locks, perhaps on all nodes.
 _BLOCK_S: Final = 60.0
+#: NFS-Ganesha looks at its timer only every 10 s, and accepts reclaims until then.
+_LIFT_S: Final = 11.0
 
 
 class Grace:
@@ -28,6 +30,8 @@ class Grace:
         self._state = state
         self.reason = ""
         self._needed_since_s = self._renewed_s = self._server_since_s = NEVER
+        #: The end of the last call that may have restarted the server's timer.
+        self._called_s = NEVER
 
     @property
     def is_running(self) -> bool:
@@ -38,6 +42,13 @@ class Grace:
     def has_expired(self) -> bool:
         """Whether the server's timer has run out, so that it may have granted locks."""
         return self._state.now_s >= self._certain_until_s + MARGIN_S
+
+    @property
+    def may_be_running(self) -> bool:
+        """Whether the server may still accept the reclaims of all clients that it was told of."""
+        state = self._state
+        is_recent = state.now_s < self._called_s + state.traits.grace_s + _LIFT_S
+        return state.traits.has_online_grace and is_recent
 
     @property
     def _certain_until_s(self) -> float:
@@ -60,7 +71,12 @@ class Grace:
         )
 
     def on_server_changed(self) -> None:
-        self._renewed_s, self._server_since_s = NEVER, self._state.now_s
+        self._renewed_s = self._called_s = NEVER
+        self._server_since_s = self._state.now_s
+
+    def on_called(self) -> None:
+        """A call has ended that restarts the server's timer. One that has failed may have done so, too."""
+        self._called_s = self._state.now_s
 
     def on_renewed(self, began_s: float) -> None:
         """A call that began at this time has succeeded."""

@@ -24,7 +24,15 @@ from ctdbpy.services.nfs.handover.core.effects import BlockPorts, Effect
 from ctdbpy.services.nfs.handover.core.grace import Grace
 from ctdbpy.services.nfs.handover.core.local_roles import LocalRoles
 from ctdbpy.services.nfs.handover.core.lock_node import LockManager
-from ctdbpy.services.nfs.handover.core.model import LOCK_NODE, Record, Report, home_role, is_address, is_home
+from ctdbpy.services.nfs.handover.core.model import (
+    LOCK_NODE,
+    Record,
+    Records,
+    Report,
+    home_role,
+    is_address,
+    is_home,
+)
 from ctdbpy.services.nfs.handover.core.orphans import Orphans
 from ctdbpy.services.nfs.handover.core.roles import ARRIVING, DEPARTING, OPEN, Phase
 from ctdbpy.services.nfs.handover.core.stalls import Stalls
@@ -70,6 +78,9 @@ class Handover:
         #: The servers that have ended, and are not evicted yet.
         self._ended: frozenset[str] = frozenset()
         self._in_use_s = now_s
+        #: The addresses whose clients were given up during the server's grace period. It cannot forget them
+        #: before that ends, and would let them reclaim locks that others have had meanwhile.
+        self._barred: set[str] = set()
 
     def step(self, now_s: float, event: inputs.Input) -> list[Effect]:
         """Handle one input. The effects have to be started in their order."""
@@ -152,6 +163,7 @@ class Handover:
             case inputs.HoldReceived():
                 self._orphans.on_hold()
             case inputs.RecordsRead():
+                self._bar_given_up(event.records)
                 state.records = event.records
                 if not state.has_records:
                     self.roles.resume()
@@ -171,6 +183,13 @@ class Handover:
                 self._on_request(event)
             case inputs.Finished():
                 self._on_finished(event.job, event.error)
+
+    def _bar_given_up(self, new: Records) -> None:
+        for name, old in self.state.records.roles.items():
+            if is_address(name) and old.v4 and not new.of(name).server:
+                self._barred.add(name)
+        # Clients that another node has recorded since have to reclaim.
+        self._barred = {name for name in self._barred if not new.of(name).v4}
 
     def _on_new_server(self, server: str) -> None:
         if self.state.server:
@@ -205,6 +224,8 @@ class Handover:
 
     def _on_finished(self, job: effects.Job, error: str) -> None:
         began_s = self.state.finish(job, error)
+        if isinstance(job, effects.BeginGrace | effects.RenewGrace | effects.Admit | effects.Release):
+            self._grace.on_called()
         match job:
             case effects.BeginGrace() | effects.RenewGrace():
                 if not error:
@@ -238,6 +259,8 @@ class Handover:
         }
         if state.is_in_service or self._hosted:
             self._in_use_s = state.now_s
+        if not self._grace.may_be_running:
+            self._barred.clear()
         self._peers.reconcile()
         has_changed = True
         while has_changed:
@@ -330,7 +353,7 @@ class Handover:
         """The ports at which the server must not answer now."""
         state, roles = self.state, self.roles.by_name
         is_forwarding, blocks_all = state.traits.is_forwarding, self._grace.must_block
-        nfs, locks = set(), set()
+        nfs, locks = self._barred & {*self._hosted, *self._announced, *roles}, set()
         for address in filter(is_address, {*self._hosted, *self._announced, *roles}):
             role, record = roles.get(address), state.records.of(address)
             if role and role.phase in OPEN and not blocks_all:

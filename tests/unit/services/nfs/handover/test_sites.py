@@ -37,6 +37,27 @@ def test_the_main_site_does_not_wait_for_the_clients_of_a_site_that_it_has_left_
     assert not world.records.of(C).has_clients and world.records.of(A).has_clients
 
 
+def test_a_site_that_returns_in_its_grace_period_lets_no_deleted_client_reclaim():
+    world = two_sites()
+    far, (client,) = world.nodes[2], [each for each in world.clients if each.address == C]
+    world.move(C, None)
+    world.run(5)
+    world.clients.remove(client)
+    world.left_out = frozenset({2})
+    world.set_health(far, None)
+    world.run(5)
+    assert not world.records.of(C).has_clients
+    world.left_out = frozenset()
+    world.set_health(far, "healthy")
+    far.read()
+    world.move(C, far)
+    for _ in range(100):
+        may_reclaim = client.name in far.server.may_reclaim and world.now_s < far.server.grace_until_s
+        assert not (may_reclaim and world.reach(C, 4))
+        world.run(0.25)
+    assert world.reach(C, 4) is far
+
+
 @pytest.mark.parametrize("reason", ["its lease may still run", "a node may take the address"])
 def test_otherwise_the_clients_keep_their_grace_period(reason):
     world = two_sites()
