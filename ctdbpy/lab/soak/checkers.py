@@ -301,15 +301,14 @@ def longest_wait_s(progress: Sequence[float], since_s: float, until_s: float) ->
 def was_site_lost(history: History, address: str, since_s: float, until_s: float) -> bool:
     """Return whether the cluster may have gone on without the site of an address, between two moments.
 
-    The remote site was lost if no host answered for its address. The main site was only by a promotion.
+    No host has answered for the address then. The main site is lost only in the burst of a promotion.
     """
-    if address == history.remote_address:
-        rounds = (each for each in history.arp_rounds if each.address == address)
-        return any(since_s <= each.at_s <= until_s and not each.hosts for each in rounds)
-    return any(
-        each.loses_main_site and each.began_s <= until_s and since_s <= (each.whole_s or math.inf)
-        for each in history.bursts
-    )
+    if address != history.remote_address:
+        burst = _burst_at(history, until_s)
+        if not (burst and burst.loses_main_site):
+            return False
+    rounds = (each for each in history.arp_rounds if each.address == address)
+    return any(since_s <= each.at_s <= until_s and not each.hosts for each in rounds)
 
 
 def _unexcused_losses(history: History) -> Iterator[LockLoss]:

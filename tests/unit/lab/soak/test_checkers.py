@@ -93,6 +93,10 @@ def stolen(at_s, address, **fields):
     return cut_off(lock_losses=[LockLoss(at_s, "granted", True, address, **fields)])
 
 
+def promoted(arp_round):
+    return replace(stolen(35, A), bursts=[Burst(1, 10, loses_main_site=True)], arp_rounds=[arp_round])
+
+
 def waited(wait_s, **fields):
     progress = {"opener": [each for each in range(100) if not 20 < each < 20 + wait_s]}
     return cut_off(main_clients=["opener"], progress=progress, **fields)
@@ -150,6 +154,7 @@ WRONG = {
     "a cut-off holder that is not reset": ("untold holders", taken_over(60)),
     "a theft before the site is lost": ("two holders", stolen(25, B)),
     "a theft at the main site during a cut": ("two holders", stolen(35, A)),
+    "a theft before the main site is lost": ("two holders", promoted(ArpRound(30, A, ("n0",)))),
     "a write under a lost lock": ("two holders", stolen(35, B, is_unnoticed=True)),
     "a theft in a later burst": (
         "two holders",
@@ -163,7 +168,7 @@ RIGHT = {
     "a cut-off holder that is reset": taken_over(30),
     "a holder whose node is dead": taken_over(60, hits_only_wan=False),
     "a lock of the lost remote site": stolen(35, B),
-    "a lock of the lost main site": replace(stolen(35, A), bursts=[Burst(1, 10, loses_main_site=True)]),
+    "a lock of the lost main site": promoted(ArpRound(30, A, ())),
     "a short wait for the lost site": waited(13),
     "a long wait among other faults": waited(60, hits_only_wan=False),
     "a write while the command runs": used(9, 11),
