@@ -10,12 +10,14 @@ from typing import Final
 
 from ctdbpy.client.connection import Connection, Refused
 from ctdbpy.client.nodes import Cluster, active, connected
+from ctdbpy.client.quorum import profiles_of
 from ctdbpy.errors import ClientError, InvalidArgument, ProtocolError
 from ctdbpy.wire import srvids
 from ctdbpy.wire.addresses import AddrInfo, PublicIp, PublicIpList, SockAddr
 from ctdbpy.wire.constants import BROADCAST_CONNECTED, UNKNOWN_PNN
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.extensions import ConfigurationAction, ConfigurationRequest
+from ctdbpy.wire.profiles import FORWARDED_CLIENTS
 
 #: Number of tries, and the wait after each. Both as in upstream's tool.
 TRIES: Final = 5
@@ -101,8 +103,11 @@ def in_order(ips: Collection[PublicIp]) -> list[PublicIp]:
     )
 
 
-def move(cluster: Cluster, address: SockAddr, pnn: int) -> None:
-    """Move an address to a node. Raises ClientError, for example if the node cannot host the address."""
+def move(cluster: Cluster, address: SockAddr, pnn: int, *, keeps_clients: bool = False) -> str:
+    """Move an address to a node. Raises ClientError, for example if the node cannot host the address.
+
+    keeps_clients: let its SMB clients stay on their node. Returns why they were cut off all the same, or "".
+    """
     connection = cluster.connection
     duration = (2 * int(connection.timeout_s)).to_bytes(4, "little")
     connection.message(BROADCAST_CONNECTED, srvids.SRVID_DISABLE_IP_CHECK, duration)
@@ -112,10 +117,24 @@ def move(cluster: Cluster, address: SockAddr, pnn: int) -> None:
             f"cannot move {address} to node {pnn}: it is not in this node's list of public addresses"
         )
     request = PublicIp(pnn, address)
-    cluster.everywhere(Control.RELEASE_IP, request, active(cluster.nodes(), without=pnn))
-    connection.ask(Control.TAKEOVER_IP, request, destnode=pnn)
+    others = active(cluster.nodes(), without=pnn)
+    able = forwarding_nodes(connection) if keeps_clients else set()
+    problem = ""
+    if older := [each for each in others if each not in able]:
+        if keeps_clients and any(PublicIp(each, address) in addresses_of(connection, each) for each in older):
+            problem = "the node that had the address runs an older release"
+        cluster.everywhere(Control.RELEASE_IP, request, older)
+    for each in able.intersection(others):
+        problem = connection.ask(Control.MOVE_IP, request, destnode=each) or problem
+    connection.ask(Control.MOVE_IP if pnn in able else Control.TAKEOVER_IP, request, destnode=pnn)
     # As after a takeover run, so that clients of the witness service are told. A failing script is logged.
     connection.controls(Control.IPREALLOCATED, nodes=active(cluster.nodes()))
+    return problem
+
+
+def forwarding_nodes(connection: Connection) -> set[int]:
+    """The nodes whose release can keep and forward SMB clients."""
+    return {pnn for pnn, each in profiles_of(connection).items() if FORWARDED_CLIENTS in each.features}
 
 
 def add(connection: Connection, pnn: int, address: SockAddr, bits: int, iface: str) -> bool:

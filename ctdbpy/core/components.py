@@ -21,6 +21,9 @@ from ctdbpy.core.failover.address_repair import AddressRepair
 from ctdbpy.core.failover.addresses import LocalAddresses
 from ctdbpy.core.failover.connections import TickleLists
 from ctdbpy.core.failover.failback import FailbackGuard
+from ctdbpy.core.failover.forwarding.backend import Backend
+from ctdbpy.core.failover.forwarding.forwarder import Forwarder
+from ctdbpy.core.failover.forwarding.idle_clients import IdleClients
 from ctdbpy.core.failover.home_nodes import HomeNodes
 from ctdbpy.core.failover.placements import PlacementReasons
 from ctdbpy.core.failover.takeovers import Takeovers
@@ -188,13 +191,25 @@ class Components:
             lambda request: self.events.run_action(request, is_trusted=True),
             self.addresses.request_run,
         )
-        self.takeovers = Takeovers(
+        self.forwarder = Forwarder(
+            state, self.runner, self.routing, self.addresses, lambda: self.takeovers.schedule()
+        )
+        self.backend = Backend(state, self.runner, self.routing, self.addresses, self.forwarder)
+        self.idle_clients = IdleClients(
+            state,
+            self.runner,
+            self.addresses,
+            lambda request: self.events.run_action(request, is_trusted=True),
+            lambda: self.backend.is_draining,
+        )
+        self.takeovers: Takeovers = Takeovers(
             state,
             self.runner,
             self.routing,
             lambda pnn, why: self.bans.add_credits(pnn, self.bans.severe_credits, why),
             self.placement_reasons,
             self.home_nodes.read,
+            self.forwarder.lists,
         )
         self.cluster_pause = ClusterPause(state, self.routing, self._on_cluster_resumed)
         self.notifications = MembershipNotifier(state)
@@ -310,6 +325,7 @@ class Components:
         self.links.link_up(pnn)
         self.election.link_up(pnn)
         self.connections.link_up(pnn)
+        self.forwarder.link_up(pnn)
 
     def link_down(self, pnn: int, reason: Condition) -> None:
         """The link to a node has ended."""
@@ -333,6 +349,7 @@ class Components:
         """Interfaces or addresses have changed. A carrier that returns outdates the last health check."""
         without_link = [each for each in self.addresses.table.interfaces.values() if not each.has_link]
         self.address_repair.on_host_changed(report)
+        self.forwarder.on_host_changed()
         if any(each.has_link for each in without_link):
             self.health.check_now()
 
@@ -415,6 +432,9 @@ class Components:
         self.absence.reconcile()
         self.health.reconcile()
         self.address_repair.reconcile()
+        self.backend.reconcile()
+        self.forwarder.reconcile()
+        self.idle_clients.reconcile()
         self.takeovers.reconcile()
         self.placement_reasons.reconcile()
         self.connections.reconcile()
@@ -473,10 +493,12 @@ class Components:
         self.runner.spawn("shut down", self._shut_down(reason))
 
     async def _shut_down(self, reason: str) -> None:
-        if self.addresses.table.local and self.state.config.moves_addresses:
-            await self.takeovers.hand_over()
-            await self.addresses.wait_for_releases()
+        if self.addresses.table.is_in_use and self.state.config.moves_addresses:
+            self.backend.cut("", "this node is shutting down")
             if self.addresses.table.local:
+                await self.takeovers.hand_over()
+            await self.addresses.wait_for_releases()
+            if self.addresses.table.is_in_use:
                 self.addresses.drop_all("this node is shutting down")
         result = await self.events.run("shutdown")
         if not result.is_good:

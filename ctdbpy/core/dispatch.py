@@ -233,6 +233,14 @@ def execute_effect(effect: effects.Effect, engine: EnginePort, host: HostPort) -
             | effects.DrainConnections()
         ):
             host.change_addresses(effect)
+        case (
+            effects.KeepClients()
+            | effects.ResetClients()
+            | effects.ForwardClients()
+            | effects.ProbePath()
+            | effects.NotifyBackend()
+        ):
+            host.change_addresses(effect)
         case effects.AnnounceAddress() | effects.StopAnnouncing() | effects.SendTickles():
             host.change_addresses(effect)
         case (

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 from enum import Enum, IntEnum
+from typing import Final
 
 from ctdbpy.core.inputs import NodesFileEntry, PublicAddressEntry
 from ctdbpy.core.quorum import Quorum
@@ -717,6 +718,75 @@ class DrainConnections:
     address: str
 
 
+#: The interface that carries an address while this host only serves its kept clients.
+LOOPBACK: Final = "lo"
+#: Pairs of an address of this host and a client's address. Their SMB connections end together, or not at all.
+ClientGroup = tuple[tuple[str, str], ...]
+
+
+@dataclass(frozen=True, slots=True)
+class KeepClients:
+    """Move an address to the loopback interface, where only its present SMB clients reach it.
+
+    Its other connections end as with `RemoveAddress`. `inputs.ClientsKept` names the clients, and then
+    `inputs.AddressDone` answers. If the clients are kept already, only the address is put back. `AddAddress`
+    and `RemoveAddress` end this state. `via` is this host's fixed address in that network.
+    """
+
+    operation_id: int
+    address: str
+    via: str
+
+
+@dataclass(frozen=True, slots=True)
+class ResetClients:
+    """Reset each of these groups, and keep its clients no longer. `inputs.AddressDone` answers.
+
+    A group stays if a request is unanswered, or if data has passed since `idle_since_s`. None: none stays.
+    """
+
+    operation_id: int
+    groups: tuple[ClientGroup, ...]
+    idle_since_s: float | None
+
+
+@dataclass(frozen=True, slots=True)
+class ForwardingRule:
+    """SMB packets of these clients to `address` arrive on these interfaces. The first one leads to `via`."""
+
+    address: str
+    via: str
+    interfaces: tuple[str, ...]
+    clients: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class ForwardClients:
+    """Replace the forwarding rules. They work only under the lease. `inputs.AddressDone` answers."""
+
+    operation_id: int
+    rules: tuple[ForwardingRule, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class ProbePath:
+    """Send the host `via` a packet as if from `client` to `address`. `AddressDone` says if it came back."""
+
+    operation_id: int
+    address: str
+    via: str
+    client: str
+
+
+@dataclass(frozen=True, slots=True)
+class NotifyBackend:
+    """Tell the host `via`, by the public network, that its clients of `address` are no longer forwarded."""
+
+    address: str
+    source: str
+    via: str
+
+
 @dataclass(frozen=True, slots=True)
 class AnnounceAddress:
     """Announce on the interface's network that the address is here: now, and twice again, 1.1 s apart.
@@ -794,6 +864,11 @@ AddressEffect = (
     | WaitForIdleClients
     | HoldReplies
     | DrainConnections
+    | KeepClients
+    | ResetClients
+    | ForwardClients
+    | ProbePath
+    | NotifyBackend
     | AnnounceAddress
     | StopAnnouncing
     | SilenceAddresses

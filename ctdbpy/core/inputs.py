@@ -853,6 +853,21 @@ class AddressesSilenced:
 
 
 @dataclass(frozen=True, slots=True)
+class ClientsKept:
+    """Only these clients reach this host at an address now (`effects.KeepClients`)."""
+
+    address: str
+    clients: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class StraysSeen:
+    """In the last second, the network has sent this host other clients of an address than the kept ones."""
+
+    address: str
+
+
+@dataclass(frozen=True, slots=True)
 class ConnectionsEnded:
     """These connections ended when their address left this host. Their clients do not know it yet.
 
@@ -975,6 +990,8 @@ Input = (
     | MonitorWaiting
     | AddressDone
     | AddressesSilenced
+    | ClientsKept
+    | StraysSeen
     | ConnectionsEnded
     | InterfacesChanged
     | RoutesDisturbed

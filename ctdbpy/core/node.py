@@ -271,6 +271,10 @@ class Node:
             case inputs.AddressesSilenced(dropped):
                 components.lease.on_addresses_silenced(dropped)
                 components.addresses.silence.begin(self.state.lease.presumed_dead)
+            case inputs.ClientsKept():
+                components.backend.on_clients_kept(event)
+            case inputs.StraysSeen(address):
+                components.backend.on_strays(address)
             case inputs.ConnectionsEnded(connections):
                 components.connections.add_orphans(connections)
             case inputs.InterfacesChanged():

@@ -196,8 +196,8 @@ class Client:
     connections: list[Connection] = field(default_factory=list)
     #: It has had a connection at a public address.
     has_served: bool = False
-    #: It has had a connection at another address, which does not end when this node leaves the cluster.
-    has_fixed_address: bool = False
+    #: Server and client of its connections at other addresses. These do not end when this node leaves.
+    fixed_peers: set[tuple[str, str]] = field(default_factory=set)
     #: By database: how many persistent updates of the old kind this client has open.
     updates: dict[int, int] = field(default_factory=dict)
     #: The databases whose transaction lock this client held when the node last checked.

@@ -37,6 +37,10 @@ _Operation = (
     | effects.HoldReplies
     | effects.DrainConnections
     | effects.SilenceAddresses
+    | effects.KeepClients
+    | effects.ResetClients
+    | effects.ForwardClients
+    | effects.ProbePath
 )
 Effect = effects.AddressEffect
 
@@ -90,6 +94,10 @@ class AddressHelper:
         self._lease = "lease -"
         #: Addresses that the helper has added and not removed, with their interfaces.
         self._held: dict[str, str] = {}
+        #: By address: this host's fixed address in its network, and the clients that the helper keeps.
+        self._vias: dict[str, str] = {}
+        self._kept: dict[str, list[str]] = {}
+        self._forwarding = effects.ForwardClients(0, ())
         self._is_silent = False
         #: Processes that are to be paused, and those that the last helper had paused when it ended.
         self._paused = self._left_paused = effects.PauseProcesses(())
@@ -120,6 +128,9 @@ class AddressHelper:
             self._send("priority")
         for address, interface in self._held.items():
             self._send(f"hold {address} {interface}")
+        for address, clients in self._kept.items():
+            self._send(" ".join(("hold_kept", address, self._vias[address], *clients)))
+        self._send(_format_request(self._forwarding))
         if self._resets.is_on:
             self._send(_format_request(self._resets))
         if self._is_silent:
@@ -153,6 +164,10 @@ class AddressHelper:
             self._paused = effect
         elif isinstance(effect, effects.ResetBeforeSilence):
             self._resets = effect
+        elif isinstance(effect, effects.ForwardClients):
+            self._forwarding = effects.ForwardClients(0, effect.rules)
+        elif isinstance(effect, effects.KeepClients):
+            self._vias[effect.address] = effect.via
         if isinstance(effect, _Operation):
             self._pending[effect.operation_id] = (effect, self._loop.time() + OPERATION_TIMEOUT_S)
             self._arm_timeout()
@@ -184,9 +199,11 @@ class AddressHelper:
         match pending[0]:
             case effects.AddAddress(_, address, _, interface) if not error:
                 self._held[address] = interface
+                self._kept.pop(address, None)
             case effects.RemoveAddress(_, address, _, interface) if not error:
                 if interface in ("", self._held.get(address)):
                     self._held.pop(address, None)
+                    self._kept.pop(address, None)
             case _:
                 pass
         self._on_input(inputs.AddressDone(operation_id, error))
@@ -199,6 +216,12 @@ class AddressHelper:
                 self._complete(int(number), error)
             case "ended":
                 self._on_input(inputs.ConnectionsEnded(parse_connections(rest)))
+            case "kept":
+                address, *clients = rest.split()
+                self._kept[address] = clients
+                self._on_input(inputs.ClientsKept(address, tuple(clients)))
+            case "strays":
+                self._on_input(inputs.StraysSeen(rest))
             case "silenced":
                 self._on_input(inputs.AddressesSilenced(rest))
             case "seen":
@@ -276,6 +299,15 @@ class FakeAddresses:
                 operation_id = effect.operation_id
             case effects.SilenceAddresses(operation_id) | effects.ProbeInterface(operation_id):
                 pass
+            case (
+                effects.KeepClients()
+                | effects.ResetClients()
+                | effects.ForwardClients()
+                | effects.ProbePath()
+            ):
+                failure = inputs.AddressDone(effect.operation_id, "no packets are forwarded in test mode")
+                self._loop.call_soon(self._on_input, failure)
+                return
             case _:
                 return
         self._loop.call_soon(self._on_input, inputs.AddressDone(operation_id))
@@ -326,6 +358,21 @@ def _format_request(effect: Effect) -> str:
             return " ".join(("hold_answers", str(operation_id), address, *map(str, ports)))
         case effects.DrainConnections(operation_id, address):
             return f"release_answers {operation_id} {address}"
+        case effects.KeepClients(operation_id, address, via):
+            return f"keep {operation_id} {address} {via}"
+        case effects.ResetClients(operation_id, groups, idle_since_s):
+            since = "-" if idle_since_s is None else str(idle_since_s)
+            words = (",".join(map("/".join, each)) for each in groups)
+            return " ".join(("reset_clients", str(operation_id), since, *words))
+        case effects.ForwardClients(operation_id, rules):
+            routes = (
+                "/".join((each.address, each.via, ",".join(each.clients), *each.interfaces)) for each in rules
+            )
+            return " ".join(("forward", str(operation_id), *routes))
+        case effects.ProbePath(operation_id, address, via, client):
+            return f"probe_path {operation_id} {address} {via} {client}"
+        case effects.NotifyBackend(address, source, via):
+            return f"notify_backend {address} {source} {via}"
         case effects.AnnounceAddress(address, interface, connections):
             return " ".join(("announce", address, interface, *_format_connections(connections)))
         case effects.StopAnnouncing(address):

@@ -36,6 +36,8 @@ HEALTH_CHECKS: Final = "health-checks"
 NAMED_FAULTS: Final = "named-faults"
 #: Feature: the node answers PLAN_FAILBACK and FAIL_BACK_IP, and as leader SRVID_FAILBACK_NOW.
 GUARDED_FAILBACK: Final = "guarded-failback"
+#: Feature: the node keeps and forwards SMB clients. As leader, it decides when kept clients have to leave.
+FORWARDED_CLIENTS: Final = "forwarded-clients"
 #: Feature: the node answers PAUSE_CLUSTER.
 CLUSTER_PAUSE: Final = "cluster-pause"
 #: Feature: the node reconciles itself with the desired state.

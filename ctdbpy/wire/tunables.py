@@ -400,6 +400,13 @@ class Tunables(Structure):
         "flag",
         "1: each recovery copies all records to all nodes, as under ctdbd; the leader's value applies",
     )
+    connection_draining: int = _tunable(
+        "ConnectionDraining",
+        1,
+        "flag",
+        "1: in a planned move SMB clients stay on their node, and the address's next node forwards their "
+        "packets; 0: each move resets them",
+    )
 
     def get(self, name: str) -> int:
         """The value of a tunable by its case-insensitive name.

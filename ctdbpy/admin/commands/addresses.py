@@ -214,7 +214,7 @@ def move(cluster: Cluster, *, address: str, node: int) -> Done:
     try:
         addresses.keep_trying(
             cluster.connection,
-            lambda: addresses.move(cluster, ip, pnn),
+            lambda: addresses.move(cluster, ip, pnn, keeps_clients=True),
             lambda error: cluster.progress(f"it can be moved: {error}"),
         )
     except ClientError:

@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 from collections.abc import Coroutine
+from functools import partial
 from typing import Any
 
 from ctdbpy.core.components import Components
@@ -14,7 +15,7 @@ from ctdbpy.core.failover.failback import ADDRESS_HELD, HELD
 from ctdbpy.core.failover.table import AddressEntry
 from ctdbpy.core.inputs import PublicAddressEntry
 from ctdbpy.core.messaging.requests import OK, ControlReply, ControlRequest, HandlerResult, refuse
-from ctdbpy.wire.codecs import U32
+from ctdbpy.wire.codecs import U32, Text
 from ctdbpy.wire.constants import ControlFlag, RunState
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.names import why_not_interface
@@ -127,16 +128,17 @@ def _takeover(components: Components, request: ControlRequest, args: PublicIp) -
         return refuse(f"cannot take {entry.address}: node {request.pnn} does not lead node {state.pnn}")
     if by_daemon:
         return _reply_when_done(components.addresses.take_over(entry))
-    return _reply_when_done(
-        _take_for_client(components, entry, args, components.flag_reasons.pop_attribution(request))
-    )
+    requester = components.flag_reasons.pop_attribution(request)
+    is_planned = request.control.opcode == Control.MOVE_IP
+    return _reply_when_done(_take_for_client(components, entry, args, requester, is_planned=is_planned))
 
 
 async def _take_for_client(
-    components: Components, entry: AddressEntry, args: PublicIp, requester: str
+    components: Components, entry: AddressEntry, args: PublicIp, requester: str, *, is_planned: bool
 ) -> str:
     """Take an address because a tool asked for it, and record the reason, which the leader does not know."""
-    error = await components.addresses.take_over(entry, lambda: components.takeovers.release_elsewhere(args))
+    exclude = partial(components.takeovers.release_elsewhere, args, is_planned=is_planned)
+    error = await components.addresses.take_over(entry, exclude)
     if not error:
         state = components.state
         state.log(LogLevel.NOTICE, f"{entry.address} goes to node {state.pnn}: {requester}")
@@ -151,11 +153,31 @@ async def _release(components: Components, request: ControlRequest, args: Public
     if entry is None:
         # This node does not know the address, so it does not have it.
         return OK
-    return _to_reply(await components.addresses.release(entry, args.pnn))
+    is_planned = request.control.opcode == Control.MOVE_IP
+    keeper = components.backend if is_planned or components.backend.is_draining else None
+    was_local = entry.is_local
+    if error := await components.addresses.release(entry, args.pnn, keeper=keeper):
+        return refuse(error)
+    return ControlReply(data=Text.pack(entry.why_cut)) if is_planned and was_local else OK
+
+
+def _move(components: Components, request: ControlRequest, args: PublicIp) -> HandlerResult:
+    """A planned move. The node that is named takes the address, and any other releases it."""
+    if args.pnn == components.state.pnn:
+        return _takeover(components, request, args)
+    components.flag_reasons.pop_attribution(request)
+    return _release(components, request, args)
 
 
 def _plan_failback(components: Components, _request: ControlRequest, wanted: PublicIpList) -> ControlReply:
-    free = components.failback.plan(each.address.canonical().host for each in wanted.ips)
+    targets = {each.address.canonical().host: each.pnn for each in wanted.ips}
+    local = components.addresses.table.local
+    free = {
+        address
+        for address, pnn in targets.items()
+        if address in local and components.backend.seems_possible(local[address], pnn)
+    }
+    free |= components.failback.plan(targets.keys() - free)
     ips = tuple(each for each in wanted.ips if each.address.canonical().host in free)
     return ControlReply(data=PublicIpList(ips).pack())
 
@@ -164,7 +186,9 @@ async def _fail_back(components: Components, _request: ControlRequest, args: Pub
     entry = _find(components, args.address)
     if entry is None:
         return OK
-    error = await components.addresses.release(entry, args.pnn, components.failback.is_held)
+    error = await components.addresses.release(
+        entry, args.pnn, components.failback.is_held, components.backend
+    )
     return refuse(error, ADDRESS_HELD) if error == HELD else _to_reply(error)
 
 
@@ -273,8 +297,11 @@ def _tcp_add_delayed(
     return _to_reply(components.connections.add(connection, delayed_update=True))
 
 
-def _tcp_remove(components: Components, _request: ControlRequest, connection: Connection) -> ControlReply:
-    components.connections.remove(connection)
+def _tcp_remove(components: Components, request: ControlRequest, connection: Connection) -> ControlReply:
+    if request.client is None and not request.control.client_id:
+        components.connections.remove(connection)
+    else:
+        components.connections.remove_for_script(connection)
     return OK
 
 
@@ -298,6 +325,7 @@ HANDLERS: dict[Control, Handler] = {
     Control.ADD_PUBLIC_IP: _add_ip,
     Control.DEL_PUBLIC_IP: _del_ip,
     Control.RELEASE_IP: _release,
+    Control.MOVE_IP: _move,
     Control.PLAN_FAILBACK: _plan_failback,
     Control.FAIL_BACK_IP: _fail_back,
     Control.TAKEOVER_IP: _takeover,

@@ -133,7 +133,7 @@ async def _set_vnnmap(components: Components, request: ControlRequest, vnnmap: V
         components.mounts.on_left_out()
     was_inactive = any(each.is_invalid for each in state.databases.values())
     # A node whose addresses still answer has kept its lease, so it has missed nothing.
-    is_answering = components.addresses.table.local and not components.addresses.table.is_silent
+    is_answering = components.addresses.table.is_in_use and not components.addresses.table.is_silent
     if (was_left_out or generation == INVALID_GENERATION) and not is_answering:
         components.absence.on_left_out()
     # A remote node has done this at STAND_BY.

@@ -38,6 +38,8 @@ def _change_flags(verb: str, *, add: NodeFlag = _NO_FLAGS, remove: NodeFlag = _N
     def handle(components: Components, request: ControlRequest, _value: None) -> ControlReply:
         requester = components.flag_reasons.pop_attribution(request)
         reason = codes.REQUESTED(requester=requester) if add else codes.NOTE(text=f"{verb}: {requester}")
+        if (add | remove) & NodeFlag.PERMANENTLY_DISABLED:
+            components.backend.set_draining(request.control.opcode == Control.DRAIN_NODE)
         components.flags.change_own(add, remove, reason)
         return OK
 
@@ -89,6 +91,7 @@ HANDLERS: dict[Control, Handler] = {
     Control.STOP_NODE: _change_flags("stopped", add=NodeFlag.STOPPED),
     Control.CONTINUE_NODE: _change_flags("continued", remove=NodeFlag.STOPPED),
     Control.DISABLE_NODE: _change_flags("disabled", add=NodeFlag.PERMANENTLY_DISABLED),
+    Control.DRAIN_NODE: _change_flags("disabled", add=NodeFlag.PERMANENTLY_DISABLED),
     Control.ENABLE_NODE: _change_flags("enabled", remove=NodeFlag.PERMANENTLY_DISABLED),
     Control.SET_BAN_STATE: _set_ban,
     Control.GET_BAN_STATE: _get_ban,

@@ -4,12 +4,13 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Container, Mapping
+from ipaddress import ip_address, ip_network
 from typing import Final
 
 from ctdbpy.core import effects
 from ctdbpy.core.failover.table import AddressEntry
-from ctdbpy.core.inputs import AddressDone, InterfacesChanged
+from ctdbpy.core.inputs import AddressDone, HostAddress, InterfacesChanged
 from ctdbpy.core.procedures import Promise, Runner
 from ctdbpy.core.state import State
 from ctdbpy.wire.structures import Connection, SockAddr
@@ -35,6 +36,7 @@ class AddressOperations:
         self._busy: Counter[str] = Counter()
         #: By address: the interfaces of this host that carry it.
         self._interfaces: Mapping[str, frozenset[str]] = {}
+        self._host_addresses: tuple[HostAddress, ...] = ()
 
     # -- changing the host -------------------------------------------------------------------------
 
@@ -77,6 +79,26 @@ class AddressOperations:
     def drain(self, entry: AddressEntry) -> Promise[str]:
         """Wait until the servers have closed their connections, then deliver the held replies."""
         return self._start(entry.address, lambda op_id: effects.DrainConnections(op_id, entry.address))
+
+    def keep(self, entry: AddressEntry) -> Promise[str]:
+        """Take the address off its interface, and end all its connections but those of SMB clients."""
+        assert entry.kept is not None
+        via = entry.kept.via
+        return self._start(entry.address, lambda op_id: effects.KeepClients(op_id, entry.address, via))
+
+    def reset_clients(
+        self, groups: tuple[effects.ClientGroup, ...], idle_since_s: float | None
+    ) -> Promise[str]:
+        """Reset those of these kept clients that have been idle since then; with None, all of them."""
+        return self._start(_ALL_ADDRESSES, lambda op_id: effects.ResetClients(op_id, groups, idle_since_s))
+
+    def forward(self, rules: tuple[effects.ForwardingRule, ...]) -> Promise[str]:
+        """Replace the rules that forward the clients which other nodes keep."""
+        return self._start(_ALL_ADDRESSES, lambda op_id: effects.ForwardClients(op_id, rules))
+
+    def probe_path(self, address: str, via: str, client: str) -> Promise[str]:
+        """Find out whether the host `via` forwards this client's packets to this host."""
+        return self._start(_ALL_ADDRESSES, lambda op_id: effects.ProbePath(op_id, address, via, client))
 
     def silence(self) -> Promise[str]:
         """Keep all addresses and their sockets, but let no packet in or out."""
@@ -133,6 +155,7 @@ class AddressOperations:
 
     def update_from_host(self, snapshot: InterfacesChanged) -> None:
         """Record which interface of this host carries which address."""
+        self._host_addresses = snapshot.addresses
         interfaces: dict[str, set[str]] = {}
         for each in snapshot.addresses:
             interfaces.setdefault(SockAddr.of(each.address).host, set()).add(each.interface)
@@ -141,6 +164,17 @@ class AddressOperations:
     def interfaces_with(self, address: str) -> frozenset[str]:
         """The interfaces that carried the address when the host last reported its addresses."""
         return self._interfaces.get(address, _NO_INTERFACES) if self._manages_host else _NO_INTERFACES
+
+    def fixed_addresses_near(self, address: str, public: Container[str]) -> list[HostAddress]:
+        """This host's addresses whose network contains `address`, except for the public ones."""
+        wanted = ip_address(address)
+        return [
+            each
+            for each in self._host_addresses
+            if each.address not in public
+            and each.interface != effects.LOOPBACK
+            and wanted in ip_network((each.address, each.prefix), strict=False)
+        ]
 
     @property
     def has_pending(self) -> bool:

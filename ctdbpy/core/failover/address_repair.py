@@ -11,7 +11,7 @@ from __future__ import annotations
 from typing import Final
 
 from ctdbpy.conditions import codes
-from ctdbpy.core.effects import LogLevel
+from ctdbpy.core.effects import LOOPBACK, LogLevel
 from ctdbpy.core.failover.addresses import SUPERSEDED, LocalAddresses, cidr
 from ctdbpy.core.failover.table import AddressEntry, name_addresses
 from ctdbpy.core.inputs import DuplicateIpDetected, InterfacesChanged
@@ -92,7 +92,7 @@ class AddressRepair:
         if self._operations.is_busy(entry.address) or not self._needs_repair(entry):
             return
         if (
-            entry.is_local
+            (entry.is_local or entry.kept is not None)
             and self._state.lease.suspended
             and not self._operations.interfaces_with(entry.address)
         ):
@@ -104,6 +104,8 @@ class AddressRepair:
 
     def _needs_repair(self, entry: AddressEntry) -> bool:
         interfaces = self._operations.interfaces_with(entry.address)
+        if not entry.is_local and entry.kept is not None:
+            return not entry.is_releasing and interfaces != {LOOPBACK}
         if not entry.is_local:
             return bool(interfaces)
         if not entry.is_assigned or entry.is_releasing:
@@ -156,6 +158,11 @@ class AddressRepair:
     async def _repair(self, entry: AddressEntry) -> str:
         interfaces = self._operations.interfaces_with(entry.address)
         where = " and ".join(sorted(interfaces)) or "no interface"
+        if not entry.is_local and entry.kept is not None:
+            self._state.log(
+                LogLevel.WARNING, f"{entry.address} is on {where}: restoring it for its kept clients"
+            )
+            return await self._operations.keep(entry)
         if not entry.is_local:
             self._state.log(
                 LogLevel.WARNING, f"removes {cidr(entry)} from {where}: this node does not serve it"
@@ -170,7 +177,7 @@ class AddressRepair:
         request_serial = entry.request_serial
         error = await self._operations.assign(entry)
         if not error and entry.request_serial == request_serial:
-            self._operations.announce(entry, tuple(entry.connections))
+            self._operations.announce(entry, entry.own_connections())
             if entry.interface not in interfaces:
                 # The kernel removed the routes with the address. Scripts add them at `takeip` and
                 # `ipreallocated`, and a takeover run triggers both events.

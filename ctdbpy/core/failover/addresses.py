@@ -5,7 +5,8 @@ To take an address, this node assigns it to an interface, announces it, notifies
 event scripts. To release one, it waits for its clients, removes the address, ends its connections, notifies
 local clients, and then runs event scripts. With `scripts_first` the scripts run before the address moves. A
 node that is stopped or banned drops all addresses in the same step, without waiting for scripts. A node
-without a lease first only blocks their traffic (see `silence`).
+without a lease first only blocks their traffic (see `silence`). In a planned move, SMB clients stay on this
+node (see `forwarding`).
 
 The last request for an address wins. Earlier requests that are still in progress fail with `SUPERSEDED`.
 
@@ -16,7 +17,7 @@ from __future__ import annotations
 
 import errno
 from collections.abc import Awaitable, Callable
-from typing import Any, Final
+from typing import Any, Final, Protocol
 
 from ctdbpy.core.deadlines import earliest
 from ctdbpy.core.effects import LogLevel, ReadPublicAddresses
@@ -32,6 +33,7 @@ from ctdbpy.core.procedures import PendingRequests, Procedure, Promise, Runner
 from ctdbpy.core.state import NOBODY, State
 from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import BROADCAST_CONNECTED, NodeFlag, RunState
+from ctdbpy.wire.forwarding import SMB_PORT
 from ctdbpy.wire.srvids import SRVID_NFS_REQUESTS_HELD, SRVID_REBALANCE_NODE, SRVID_RELEASE_IP, SRVID_TAKE_IP
 from ctdbpy.wire.structures import Connection
 
@@ -53,7 +55,6 @@ _DOUBLINGS_MAX: Final = 10
 #: Maximum number of addresses that one log line names.
 LOGGED_MAX: Final = 20
 _NFS_PORT: Final = 2049
-_SMB_PORT: Final = 445
 
 #: Flags of a node that may serve no address. An int for speed: it is tested after every input.
 _BLOCKING_FLAGS: Final = int(NodeFlag.INACTIVE | NodeFlag.DISABLED)
@@ -61,6 +62,14 @@ _BLOCKING_FLAGS: Final = int(NodeFlag.INACTIVE | NodeFlag.DISABLED)
 _Exclude = Callable[[], Awaitable[str]]
 _IsHeld = Callable[[str], Awaitable[bool]]
 _RunEvent = Callable[..., Promise[Any]]
+
+
+class ClientKeeper(Protocol):
+    """Lets the SMB clients of an address stay on this node in a release: `forwarding.backend.Backend`."""
+
+    async def prepare(self, entry: AddressEntry, pnn: int) -> bool: ...
+
+    async def keep(self, entry: AddressEntry, pnn: int) -> str: ...
 
 
 class LocalAddresses:
@@ -150,7 +159,7 @@ class LocalAddresses:
                 self.table.clear_local(entry)
                 return problem
         # Only these connections were the previous node's. Those added during `assign` are this node's own.
-        inherited = tuple(entry.connections)
+        inherited = entry.own_connections()
         error = await self.operations.assign(entry)
         if entry.request_serial != request_serial:
             return SUPERSEDED
@@ -159,7 +168,7 @@ class LocalAddresses:
             return f"cannot put {cidr(entry)} on {interface}: {error}"
         entry.is_assigned = True
         entry.error, entry.failures = "", 0
-        self.table.changes += 1
+        self.table.set_kept(entry, None)
         self._announce(entry, (*inherited, *entry.orphans))
         if not scripts_first:
             self._start_takeip(entry)
@@ -204,7 +213,7 @@ class LocalAddresses:
             if old in self.table.interfaces:
                 self.table.set_local(entry, old)
             return f"cannot move {cidr(entry)} to {interface}: {error}"
-        self.operations.announce(entry, tuple(entry.connections))
+        self.operations.announce(entry, entry.own_connections())
         result = await self._run_event("updateip", old, interface, entry.address, str(entry.prefix))
         return "" if result.is_good else str(result.text)
 
@@ -242,27 +251,66 @@ class LocalAddresses:
 
     # -- releasing -----------------------------------------------------------------------------------
 
-    async def release(self, entry: AddressEntry, pnn: int, is_held: _IsHeld | None = None) -> str:
+    async def release(
+        self,
+        entry: AddressEntry,
+        pnn: int,
+        is_held: _IsHeld | None = None,
+        keeper: ClientKeeper | None = None,
+    ) -> str:
         """Release an address that node `pnn` takes next.
 
         Returns "" when it has left this host, or an error.
         is_held: is asked while the clients' requests are held back. If it says yes, the error is `HELD`.
+        keeper: is given for a planned move. If it keeps the clients, `is_held` is not asked.
         """
-        if not entry.is_local and not self.operations.interfaces_with(entry.address):
+        if not entry.is_local and not self._is_on_an_interface(entry):
             self._set_holder(entry, pnn)
             return ""
         pending = self._releases.get(entry.address)
         if pending is None or not entry.is_releasing:
             entry.is_releasing = True
-            pending = self._runner.spawn(f"release {entry.address}", self._release(entry, pnn, is_held))
+            work = self._release(entry, pnn, is_held, keeper)
+            pending = self._runner.spawn(f"release {entry.address}", work)
             self._releases[entry.address] = pending
         problem = await pending
         if problem == HELD and is_held is None:
             # This request has joined a failback, but is no failback itself.
-            return await self.release(entry, pnn)
+            return await self.release(entry, pnn, keeper=keeper)
         if not problem:
             self._set_holder(entry, pnn)
         return problem
+
+    def _is_on_an_interface(self, entry: AddressEntry) -> bool:
+        """The loopback interface does not count while clients are kept, or may just have been."""
+        return entry.kept is None and bool(self.operations.interfaces_with(entry.address))
+
+    def cut_kept(self, entry: AddressEntry, reason: str) -> None:
+        """End the connections that this node keeps at an address, in the same way as in a release."""
+        if entry.kept is None or entry.is_local or entry.is_releasing:
+            return
+        if count := len(entry.kept.clients):
+            text = f"cuts off {count} kept SMB clients of {entry.address}: {reason}"
+            self._state.log(LogLevel.WARNING, text)
+            self._state.record_event("address", self._state.pnn, text)
+        else:
+            self._state.log(LogLevel.NOTICE, f"the last kept client of {entry.address} has left")
+        entry.is_releasing = True
+        work = self._cut_kept(entry, self._next_serial(entry))
+        self._releases[entry.address] = self._runner.spawn(f"cut clients of {entry.address}", work)
+
+    async def _cut_kept(self, entry: AddressEntry, request_serial: int) -> str:
+        problem = await self._end_connections(entry, entry.pnn, request_serial)
+        if entry.request_serial == request_serial:
+            # If the host has failed to remove the address, `address_repair` tries again.
+            self._forget_kept(entry)
+        return problem
+
+    def _forget_kept(self, entry: AddressEntry) -> None:
+        self.table.set_kept(entry, None)
+        self._set_holder(entry, entry.pnn)
+        # Scripts have left their routes for the clients.
+        self.route_repair.request()
 
     @property
     def is_releasing(self) -> bool:
@@ -279,8 +327,11 @@ class LocalAddresses:
         timeout_s = self._state.tunables.takeover_timeout
         await self._runner.with_timeout(self._runner.spawn("finish releases", wait()), timeout_s, None)
 
-    async def _release(self, entry: AddressEntry, pnn: int, is_held: _IsHeld | None) -> str:
+    async def _release(
+        self, entry: AddressEntry, pnn: int, is_held: _IsHeld | None, keeper: ClientKeeper | None
+    ) -> str:
         request_serial = self._next_serial(entry)
+        entry.why_cut = ""
         if pnn != NOBODY:
             self._state.log(LogLevel.NOTICE, f"releases {cidr(entry)}: node {pnn} takes it over")
         elif entry.is_deleted:
@@ -288,12 +339,61 @@ class LocalAddresses:
         else:
             self._state.log(LogLevel.ERROR, f"releases {cidr(entry)}: no node will serve it")
         interface = entry.interface
+        if keeper is not None and not await keeper.prepare(entry, pnn):
+            keeper = None
+        if entry.request_serial != request_serial:
+            return SUPERSEDED
         # NFS comes first, so that SMB clients do not have to wait for it.
         if self._state.has_nfs:
             self._notify_clients(SRVID_NFS_REQUESTS_HELD, entry)
             await self.operations.hold_requests(entry, (_NFS_PORT,))
             if entry.request_serial != request_serial:
                 return SUPERSEDED
+        if keeper is None:
+            problem = await self._end_connections(entry, pnn, request_serial, is_held)
+        else:
+            problem = await self._keep_connections(entry, pnn, request_serial, keeper)
+        if problem:
+            return problem
+        if keeper is None:
+            # A takeover that this release has superseded may have found kept clients.
+            self.table.set_kept(entry, None)
+        self.table.clear_local(entry)
+        # Before the next step, in which a kept address without a holder would lose its clients.
+        self._set_holder(entry, pnn)
+        entry.is_assigned = False
+        if interface and not self._state.scripts_first:
+            self._runner.spawn(f"releaseip {entry.address}", self._run_releaseip(entry, interface))
+        return ""
+
+    async def _keep_connections(
+        self, entry: AddressEntry, pnn: int, request_serial: int, keeper: ClientKeeper
+    ) -> str:
+        """Take the address off its interface, and keep its SMB clients. Returns "", or why it stays."""
+        if ports := tuple(each for each in self._served_ports(entry) if each != SMB_PORT):
+            await self.operations.wait_for_idle(entry, ports)
+        if self._state.scripts_first and entry.request_serial == request_serial:
+            await self._run_releaseip(entry, entry.interface)
+        if entry.request_serial != request_serial:
+            return SUPERSEDED
+        has_failed = await keeper.keep(entry, pnn)
+        error = ""
+        if has_failed and entry.request_serial == request_serial:
+            error = await self.operations.remove(entry)
+        if entry.request_serial != request_serial:
+            return SUPERSEDED
+        if has_failed:
+            self.table.set_kept(entry, None)
+            self._announce_release(entry)
+        self.operations.stop_announcing(entry)
+        return self._finish_release(entry, error)
+
+    async def _end_connections(
+        self, entry: AddressEntry, pnn: int, request_serial: int, is_held: _IsHeld | None = None
+    ) -> str:
+        """Remove the address, and end its connections. Returns "", or why it stays."""
+        if entry.request_serial != request_serial:
+            return SUPERSEDED
         # A client that learns of the move from the next node reconnects at once. One whose server closes the
         # connection here retries after a second. That is better only if it is never idle.
         closes_first = is_held is not None or not await self._wait_for_idle_clients(entry, pnn)
@@ -301,23 +401,19 @@ class LocalAddresses:
             return SUPERSEDED
         if closes_first and (problem := await self._close_connections(entry, is_held)):
             return problem
-        scripts_first = self._state.scripts_first
-        if scripts_first and interface and entry.request_serial == request_serial:
-            await self._run_releaseip(entry, interface)
+        if self._state.scripts_first and entry.interface and entry.request_serial == request_serial:
+            await self._run_releaseip(entry, entry.interface)
         error = "" if entry.request_serial != request_serial else await self.operations.remove(entry)
         if entry.request_serial != request_serial:
             return SUPERSEDED
         if not closes_first:
             self._announce_release(entry)
+        return self._finish_release(entry, error)
+
+    def _finish_release(self, entry: AddressEntry, error: str) -> str:
         self._releases.pop(entry.address, None)
         entry.is_releasing = False
-        if error:
-            return f"cannot release {cidr(entry)}: {error}"
-        self.table.clear_local(entry)
-        entry.is_assigned = False
-        if interface and not scripts_first:
-            self._runner.spawn(f"releaseip {entry.address}", self._run_releaseip(entry, interface))
-        return ""
+        return f"cannot release {cidr(entry)}: {error}" if error else ""
 
     async def _wait_for_idle_clients(self, entry: AddressEntry, pnn: int) -> bool:
         """Wait for a good moment to remove the address without telling its clients.
@@ -336,7 +432,7 @@ class LocalAddresses:
         """
         request_serial = entry.request_serial
         # Also keep new clients out. One could take a lock while the event scripts run.
-        await self.operations.hold_replies(entry, tuple(sorted({*self._served_ports(entry), _SMB_PORT})))
+        await self.operations.hold_replies(entry, tuple(sorted({*self._served_ports(entry), SMB_PORT})))
         must_stay = is_held is not None and await is_held(entry.address)
         if entry.request_serial != request_serial:
             return SUPERSEDED
@@ -374,7 +470,7 @@ class LocalAddresses:
         """If this node does not have the address, record that node `pnn` has it. Forget a deleted address."""
         if entry.is_local:
             return
-        if entry.is_deleted and self.table.find(entry.address) is entry:
+        if entry.is_deleted and entry.kept is None and self.table.find(entry.address) is entry:
             self.table.remove(entry)
         self.table.set_holder(entry, NOBODY if pnn == self._state.pnn else pnn)
 
@@ -383,7 +479,7 @@ class LocalAddresses:
 
         Event scripts run afterwards, whatever `scripts_first` says.
         """
-        here = list(self.table.local.values())
+        here = list((self.table.local | self.table.kept).values())
         names = ", ".join(entry.address for entry in here[:LOGGED_MAX])
         more = f" and {len(here) - LOGGED_MAX} more" if len(here) > LOGGED_MAX else ""
         self._state.log(LogLevel.WARNING, f"drops public addresses {names}{more}: {reason}")
@@ -400,7 +496,10 @@ class LocalAddresses:
         entry.is_assigned = False
         self.table.clear_local(entry)
         self._runner.spawn(f"drop {entry.address}", self._finish_drop(entry, interface, removal))
-        self._set_holder(entry, NOBODY)
+        if entry.kept is not None:
+            self._forget_kept(entry)
+        else:
+            self._set_holder(entry, NOBODY)
 
     async def _finish_drop(self, entry: AddressEntry, interface: str, removal: Promise[str]) -> None:
         request_serial = entry.request_serial
@@ -409,7 +508,8 @@ class LocalAddresses:
             await self._runner.sleep(DROP_RETRY_S)
             if entry.request_serial == request_serial:
                 removal = self.operations.remove(entry)
-        await self._run_releaseip(entry, interface)
+        if interface:
+            await self._run_releaseip(entry, interface)
 
     # -- configured addresses ------------------------------------------------------------------------
 
@@ -425,6 +525,8 @@ class LocalAddresses:
         if entry.is_local:
             entry.is_deleted = True
             self.takeover_run_reason = f"public address {entry.address} was deleted on this node"
+        elif entry.kept is not None:
+            entry.is_deleted = True
         else:
             self.table.remove(entry)
         self._state.log(LogLevel.NOTICE, f"public address {entry.address} is deleted")
@@ -523,9 +625,9 @@ class LocalAddresses:
             self._unstable_since_s = None
         elif self._unstable_since_s is None:
             self._unstable_since_s = state.now_s
-        if self.table.local and (reason := self.silence.reason_to_begin()):
+        if self.table.is_in_use and (reason := self.silence.reason_to_begin()):
             self.silence.begin(reason)
-        if self.table.local and (reason := self._reason_to_drop()):
+        if self.table.is_in_use and (reason := self._reason_to_drop()):
             self.drop_all(reason)
         smbd_sessions.kill_if_inactive(state)
         if state.own.is_remote and self.table.is_silent:
@@ -535,7 +637,7 @@ class LocalAddresses:
         if self._takeip_retry_s and not state.is_recovering:
             self._retry_takeip()
         state.holds_addresses = (
-            bool(self.table.local) and not self.table.is_silent
+            self.table.is_in_use and not self.table.is_silent
         ) or self.operations.has_pending
 
     def _retry_takeip(self) -> None:
@@ -578,7 +680,7 @@ class LocalAddresses:
     @property
     def deadline_s(self) -> float | None:
         """When `reconcile` is due: to drop addresses because no recovery succeeds, or to retry `takeip`."""
-        drop_s = self._drop_deadline_s if self.table.local else None
+        drop_s = self._drop_deadline_s if self.table.is_in_use else None
         retries_s = () if self._state.is_recovering else self._takeip_retry_s.values()
         return earliest(drop_s, self.silence.deadline_s, *retries_s)
 
@@ -593,10 +695,11 @@ class LocalAddresses:
             assert (entry.pnn == state.pnn) is entry.is_local, entry
             assert not entry.is_assigned or entry.is_local, entry
             assert entry.is_local is (entry.address in table.local), entry
+            assert (entry.kept is not None) is (entry.address in table.kept), entry
         for interface in table.interfaces.values():
             carried = sum(entry.interface == interface.name for entry in table.local.values())
             assert interface.references == carried, interface
-        if state.config.moves_addresses and table.local:
+        if state.config.moves_addresses and table.is_in_use:
             assert not state.is_inactive, table.local
             assert table.is_silent or not state.lease.presumed_dead, table.local
 

@@ -45,7 +45,8 @@ class TickleLists:
         """A local server serves this connection from now on. Returns why it must not, or ""."""
         connection = canonical(connection)
         entry = self._table.find(connection.dst.host)
-        client.has_fixed_address |= entry is None
+        if entry is None:
+            client.fixed_peers.add((connection.dst.host, connection.src.host))
         if not self._table.entries:
             # Without public addresses there is no node that could send a tickle for it.
             return ""
@@ -54,15 +55,16 @@ class TickleLists:
                 LogLevel.INFO, f"{connection.dst.host} is not a public address: its clients get no tickles"
             )
             return ""
-        if not self._is_local(entry):
-            # smbd closes the connection when it gets this error.
+        if not self._is_local(entry) and entry.kept is None:
+            # smbd only logs this error. The host has ended the connection with the address.
             return f"{entry.address} is not on this node"
         if len(client.connections) >= PER_CLIENT_MAX:
             return f"this client has {PER_CLIENT_MAX} connections, and cannot have more"
         client.connections.append(connection)
         client.has_served = True
         self._change.resolve(None)
-        self._routing.send_noreply(BROADCAST_CONNECTED, Control.TCP_ADD, connection.pack())
+        if self._is_local(entry) or entry.is_kept(connection):
+            self._routing.send_noreply(BROADCAST_CONNECTED, Control.TCP_ADD, connection.pack())
         return ""
 
     def on_closed(self, client: Client, connection: Connection) -> str:
@@ -109,8 +111,12 @@ class TickleLists:
 
     def _on_ended(self, connection: Connection) -> None:
         entry = self._table.find(connection.dst.host)
-        if entry is not None and self._is_local(entry) and not entry.is_releasing:
+        if entry is None or entry.is_releasing:
+            return
+        if self._is_local(entry):
             self.remove(connection)
+        elif entry.kept is not None and entry.is_kept(connection) and not self._table.is_silent:
+            self._routing.send_noreply(BROADCAST_CONNECTED, Control.TCP_REMOVE, connection.pack())
 
     def _is_local(self, entry: AddressEntry) -> bool:
         return entry.pnn == self._state.pnn
@@ -143,6 +149,8 @@ class TickleLists:
         entry = self._table.find(connection.dst.host)
         if entry is None or not self._is_local(entry) or self._table.is_silent:
             return self.add(connection, delayed_update=False)
+        if entry.is_kept(connection):
+            return self.add(connection, delayed_update=True)
         # This node has taken the address since, so only this node can still send a tickle to the client.
         if entry.is_assigned:
             self._state.emit(SendTickles((connection,)))
@@ -176,6 +184,13 @@ class TickleLists:
             del entry.connections[connection]
             if self._is_local(entry):
                 self._table.unsent_connections.add(entry.address)
+
+    def remove_for_script(self, connection: Connection) -> None:
+        """A script has not found the connection on this host. That says nothing of a forwarded one."""
+        connection = canonical(connection)
+        entry = self._table.find(connection.dst.host)
+        if entry is not None and not entry.is_kept(connection):
+            self.remove(connection)
 
     def tickles(self, address: SockAddr) -> TickleList | None:
         """The connections to an address, or only to its port if one is given.

@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """Where the addresses of a node in trouble may go, and what they wait for if they stay.
 
-An address that could stay leaves only for a better node. That node need not be faultless.
+An address that could stay leaves only for a better node. That node need not be faultless. The clients that
+a node keeps at an address (`forwarding`) leave it exactly if that address would.
 
 Source: docs/internals/allocation.md, "An address moves only to a better node".
 """
@@ -20,6 +21,7 @@ from ctdbpy.core.quorum import format_ranges
 from ctdbpy.core.state import State
 from ctdbpy.policy import actions
 from ctdbpy.wire.constants import NodeFlag
+from ctdbpy.wire.forwarding import KeptAddress
 
 
 @dataclass(slots=True)
@@ -49,18 +51,22 @@ class Destinations:
     def __post_init__(self) -> None:
         #: By address: what it waits for, if it stays on a node in trouble.
         self.waits: dict[str, str] = {}
+        #: The nodes whose kept clients have to leave, each with the address.
+        self.cuts: list[tuple[int, KeptAddress]] = []
         self._chosen: dict[str, frozenset[int]] = {}
         # Most addresses have the same nodes, and there may be thousands.
         self._best = cache(self._select_best)
         self._seems_better = cache(self._comparison.seems_better)
 
-    def restrict(self, survey: Survey) -> Survey:
+    def restrict(self, survey: Survey, kept: Mapping[int, tuple[KeptAddress, ...]]) -> Survey:
         """The same survey, in which each address is available only on the nodes that it may go to."""
         self._chosen = {each.ip: self._best(each.available_on) for each in survey.addresses}
         troubled = [each for each in survey.addresses if each.may_stay and each.pnn not in each.available_on]
         leaving = [
             self._with_candidates(each, survey.fallback.get(each.ip, frozenset())) for each in troubled
         ]
+        backends = self._troubled_backends(survey, kept)
+        leaving += [each for each, _kept in backends]
         for each in leaving:
             self._chosen[each.ip] = self._best(each.available_on)
 
@@ -68,8 +74,38 @@ class Destinations:
         self._comparison.distrust_last_checks(self._troubles.without_carrier)
         self._compare([each for each in leaving if self._needs_comparison(each)])
 
+        self.cuts = [
+            (each.pnn, at) for each, at in backends if each.pnn is not None and self._chosen[each.ip]
+        ]
         survey = survey.with_available(self._chosen)
         return survey.pinned() if self._is_paused else survey
+
+    def _troubled_backends(
+        self, survey: Survey, kept: Mapping[int, tuple[KeptAddress, ...]]
+    ) -> list[tuple[AddressState, KeptAddress]]:
+        """For the kept clients of each node in trouble: a copy of their address, as if that node had it."""
+        found = []
+        addresses = {each.ip: each for each in survey.addresses} if kept else {}
+        for pnn, entries in sorted(kept.items()):
+            flags = self._flags.get(pnn, NodeFlag.DISCONNECTED)
+            for each in entries if not flags & NodeFlag.INACTIVE else ():
+                address = addresses.get(each.address.host)
+                if (
+                    address is None
+                    or address.pnn == pnn
+                    or (each.has_link and not flags & NodeFlag.UNHEALTHY)
+                ):
+                    continue
+                name = f"{address.ip} on node {pnn}"
+                if not each.has_link:
+                    self._troubles.without_carrier.add(pnn)
+                    self._troubles.unreachable.add(name)
+                healthy = frozenset(other for other in address.available_on if not self._flags[other])
+                copy = replace(address, ip=name, pnn=pnn, available_on=healthy - {pnn}, may_stay=True)
+                found.append(
+                    (self._with_candidates(copy, survey.fallback.get(address.ip, frozenset())), each)
+                )
+        return found
 
     @property
     def _is_paused(self) -> bool:
@@ -77,7 +113,7 @@ class Destinations:
 
     def _needs_comparison(self, address: AddressState) -> bool:
         """No check is needed to show that clients cannot reach an address."""
-        is_unhealthy = address.pnn is not None and self._flags[address.pnn] == NodeFlag.UNHEALTHY
+        is_unhealthy = address.pnn is not None and bool(self._flags[address.pnn] & NodeFlag.UNHEALTHY)
         return is_unhealthy and address.ip not in self._troubles.unreachable
 
     def _with_candidates(self, address: AddressState, fallback: frozenset[int]) -> AddressState:

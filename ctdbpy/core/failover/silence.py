@@ -43,7 +43,7 @@ class AddressSilence:
         if self._result is None:
             self._since_s, self._result = state.now_s, self._operations.silence()
             self._table.is_silent = True
-            if self._table.local:
+            if self._table.is_in_use:
                 state.log(LogLevel.WARNING, f"public addresses are silent, sessions are kept: {reason}")
 
     def reason_to_begin(self) -> str:
@@ -88,14 +88,14 @@ class AddressSilence:
             not self._state.lease.suspended
             and not self._state.is_inactive
             and not self._operations.has_pending
-            and (not self._table.local or self._state.now_s >= self._state.storage.unverified_until_s)
+            and (not self._table.is_in_use or self._state.now_s >= self._state.storage.unverified_until_s)
         ):
             self._end()
 
     @property
     def deadline_s(self) -> float | None:
         """When the addresses are dropped at the latest, or no longer wait for a probe of the storage."""
-        if self._result is None or not self._table.local:
+        if self._result is None or not self._table.is_in_use:
             return None
         drop_s, probe_s = self._since_s + SILENT_MAX_S, self._state.storage.unverified_until_s
         return min(drop_s, probe_s) if probe_s > self._state.now_s else drop_s
@@ -109,7 +109,7 @@ class AddressSilence:
             # ARP requests may have gone unanswered, and other nodes have missed connections.
             self._operations.announce(entry, ())
             table.unsent_connections.add(entry.address)
-        if table.local:
+        if table.is_in_use:
             text = f"public addresses answer again after {state.now_s - self._since_s:.1f} s"
             state.log(LogLevel.NOTICE, f"{text}: no recovery went on without this node")
 
@@ -120,7 +120,7 @@ class AddressSilence:
         """
         state = self._state
         is_admitted = state.membership.map_is_new and not state.recovery_reason
-        if not self._table.local or not state.lease.suspended or is_admitted:
+        if not self._table.is_in_use or not state.lease.suspended or is_admitted:
             return ()
         if not all(each.is_closed for each in state.databases.values()):
             return ()

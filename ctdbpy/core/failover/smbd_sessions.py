@@ -12,6 +12,7 @@ from ctdbpy.core.state import Client, State
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.samba_messages import MSG_SHUTDOWN, message_header
 from ctdbpy.wire.srvids import SRVID_RELEASE_IP
+from ctdbpy.wire.structures import Connection
 
 
 def shut_down(state: State, address: str) -> None:
@@ -20,14 +21,22 @@ def shut_down(state: State, address: str) -> None:
     smbd must not get RELEASE_IP: that message makes its current or next call to the daemon fail. smbd takes
     the failure for "the lock's holder is dead" or "the file has no locks", and acts on that.
     """
-    records = state.records
     for client in _smbds(state):
-        is_at_address = any(each.dst.host == address for each in client.connections)
-        if is_at_address and records.has_srvid(client.client_id, client.pid):
-            # smbd may have registered once for each of its connections.
-            while records.deregister_srvid(client.client_id, SRVID_RELEASE_IP):
-                pass
-            state.send_message(state.pnn, client.pid, message_header(state.pnn, client.pid, MSG_SHUTDOWN))
+        if any(each.dst.host == address for each in client.connections):
+            _ask_to_exit(state, client)
+
+
+def shut_down_at_fixed_addresses(state: State) -> None:
+    """Ask each smbd with a client at an address of the host itself to exit."""
+    for client in state.clients.values():
+        if client.fixed_peers and _is_smbd(client):
+            _ask_to_exit(state, client)
+
+
+def include_fixed_addresses(state: State) -> None:
+    """From now on, treat the clients at the host's own addresses like those at public ones."""
+    for client in state.clients.values():
+        client.has_served |= bool(client.fixed_peers) and _is_smbd(client)
 
 
 def kill_if_inactive(state: State) -> None:
@@ -74,13 +83,36 @@ def pids_by_address(state: State) -> dict[str, set[int]]:
     return found
 
 
+def connections_at(state: State, address: str) -> list[Connection]:
+    """The connections of smbd processes at a public address."""
+    return [each for client in _smbds(state) for each in client.connections if each.dst.host == address]
+
+
+def peers_by_pid(state: State) -> dict[int, set[tuple[str, str]]]:
+    """For each smbd at a public address: the server's and the client's address of all its connections."""
+    return {
+        client.pid: {(each.dst.host, each.src.host) for each in client.connections} | client.fixed_peers
+        for client in _smbds(state)
+        if client.connections
+    }
+
+
 def _smbds(state: State) -> list[Client]:
     """The smbd processes that have had a client at a public address."""
-    return [
-        each
-        for each in state.clients.values()
-        if each.has_served and each.program.startswith("smbd") and each.pid and not each.is_killed
-    ]
+    return [each for each in state.clients.values() if each.has_served and _is_smbd(each)]
+
+
+def _is_smbd(client: Client) -> bool:
+    return client.program.startswith("smbd") and bool(client.pid) and not client.is_killed
+
+
+def _ask_to_exit(state: State, client: Client) -> None:
+    records = state.records
+    if records.has_srvid(client.client_id, client.pid):
+        # smbd may have registered once for each of its connections.
+        while records.deregister_srvid(client.client_id, SRVID_RELEASE_IP):
+            pass
+        state.send_message(state.pnn, client.pid, message_header(state.pnn, client.pid, MSG_SHUTDOWN))
 
 
 def _kill(state: State, reason: str) -> None:

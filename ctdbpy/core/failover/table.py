@@ -17,6 +17,7 @@ from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition
 from ctdbpy.core.inputs import InterfacesChanged, PublicAddressEntry
 from ctdbpy.core.state import NOBODY
+from ctdbpy.wire.forwarding import SMB_PORT
 from ctdbpy.wire.names import why_not_interface
 from ctdbpy.wire.structures import (
     Connection,
@@ -58,6 +59,35 @@ class InterfaceState:
 
 
 @dataclass(slots=True)
+class Kept:
+    """The SMB clients that this node serves at an address which has left it (`failover.forwarding`).
+
+    Attributes:
+        interface: The interface that has carried the address.
+        via: This node's fixed address there.
+        request_serial: That of the release.
+        probed: The nodes through which a probe was sent.
+        confirmed_by: The last node that had the address and forwarded the clients, at `confirmed_s`.
+    """
+
+    interface: str
+    via: str
+    request_serial: int
+    probed: set[int]
+    clients: tuple[SockAddr, ...] = ()
+    hosts: frozenset[str] = frozenset()
+    confirmed_by: int | None = None
+    confirmed_s: float = 0.0
+    #: The current series of packets from other clients.
+    first_stray_s: float = 0.0
+    last_stray_s: float | None = None
+
+    def set_clients(self, hosts: Iterable[str]) -> None:
+        self.hosts = frozenset(hosts)
+        self.clients = tuple(map(SockAddr, sorted(self.hosts)))
+
+
+@dataclass(slots=True)
 class AddressEntry:
     """A public address. `pnn` is the node that has it, as far as this node knows.
 
@@ -91,11 +121,26 @@ class AddressEntry:
     connections: dict[Connection, None] = field(default_factory=dict)
     #: Connections to the previous node that are reported while this node takes the address.
     orphans: list[Connection] = field(default_factory=list)
+    kept: Kept | None = None
+    #: The clients that other nodes keep.
+    forwarded: frozenset[str] = frozenset()
+    #: Why its last planned release could not keep the SMB clients, or "".
+    why_cut: str = ""
 
     @property
     def is_local(self) -> bool:
         """True if this node serves the address or is taking it."""
         return bool(self.interface)
+
+    def is_kept(self, connection: Connection) -> bool:
+        """True for a connection that outlasts a move, on this node or on another."""
+        client = connection.src.host
+        is_here = self.kept is not None and client in self.kept.hosts
+        return connection.dst.port == SMB_PORT and (is_here or client in self.forwarded)
+
+    def own_connections(self) -> tuple[Connection, ...]:
+        """The listed connections without the forwarded ones. Repeated tickles could end in their reset."""
+        return tuple(each for each in self.connections if not self.is_kept(each))
 
 
 class AddressTable:
@@ -110,6 +155,8 @@ class AddressTable:
         self.interfaces: dict[str, InterfaceState] = {}
         #: The addresses that this node serves or is taking.
         self.local: dict[str, AddressEntry] = {}
+        #: The addresses at which this node keeps SMB clients.
+        self.kept: dict[str, AddressEntry] = {}
         #: Traffic to the local addresses is blocked: another node may serve them by now.
         self.is_silent = False
         #: Addresses of this node whose lists of connections have changed since they were sent to other nodes.
@@ -213,6 +260,24 @@ class AddressTable:
         self.local.pop(entry.address, None)
         self.unsent_connections.discard(entry.address)
         self.changes += 1
+
+    def set_kept(self, entry: AddressEntry, kept: Kept | None) -> None:
+        """Record that this node keeps clients at the address, or no longer does."""
+        entry.kept = kept
+        if kept is None:
+            self.kept.pop(entry.address, None)
+        else:
+            self.kept[entry.address] = entry
+        self.changes += 1
+
+    @property
+    def is_in_use(self) -> bool:
+        """True if clients reach this node at a public address. It needs a lease for that."""
+        return bool(self.local or self.kept)
+
+    def is_up(self, interface: str) -> bool:
+        """False also for an interface that no address may use any more."""
+        return interface in self.interfaces and self.interfaces[interface].is_up
 
     def set_holder(self, entry: AddressEntry, pnn: int) -> None:
         """Record that another node has the address, or no node (`NOBODY`)."""

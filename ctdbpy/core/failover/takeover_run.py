@@ -40,7 +40,8 @@ from ctdbpy.core.state import State
 from ctdbpy.errors import ProtocolError
 from ctdbpy.wire.constants import ControlFlag, NodeFlag
 from ctdbpy.wire.controls import Control
-from ctdbpy.wire.profiles import HEALTH_CHECKS
+from ctdbpy.wire.forwarding import CutRequest, KeptAddress
+from ctdbpy.wire.profiles import FORWARDED_CLIENTS, HEALTH_CHECKS
 from ctdbpy.wire.structures import IfaceList, PublicIp, PublicIpInfo, PublicIpList
 from ctdbpy.wire.tunables import FAILBACK_WAITS
 
@@ -52,13 +53,17 @@ SURVEYS_MAX: Final = 3
 
 @dataclass(frozen=True, slots=True)
 class _Decision:
-    """The nodes that were asked, their answers, the plan made from these, and what addresses wait for."""
+    """The nodes that were asked, their answers, the plan made from these, and what addresses wait for.
+
+    cuts: The nodes whose kept clients have to leave, each with the address.
+    """
 
     nodes: list[int]
     answers: list[NodeAddresses]
     survey: Survey
     plan: AllocationPlan
     waits: Mapping[str, str]
+    cuts: list[tuple[int, KeptAddress]]
 
 
 @dataclass(eq=False, repr=False)
@@ -77,6 +82,7 @@ class TakeoverRun:
         failback: Says which moves for balance wait for locks or writers.
         is_forced: Returns True if a request that this run serves lets no such move wait.
         homes: Reads the home nodes of addresses.
+        kept: By pnn, the clients that the node keeps at addresses which it no longer has.
         verify_only: Move addresses only if one is unserved, or is on several nodes.
     """
 
@@ -92,6 +98,7 @@ class TakeoverRun:
     _failback: FailbackWaits
     _is_forced: Callable[[], bool]
     _homes: Callable[[], Awaitable[Mapping[str, int]]]
+    _kept: Mapping[int, tuple[KeptAddress, ...]]
     _verify_only: bool
 
     def __post_init__(self) -> None:
@@ -111,6 +118,8 @@ class TakeoverRun:
         #: The plan moves at least one address.
         self.has_moves = False
         self.troubles = Troubles()
+        #: Addresses that move although their node could serve them, and whose SMB clients may stay there.
+        self._planned: set[str] = set()
         #: Addresses that move only if their node finds no lock and no writer when it releases them.
         self._guarded: set[str] = set()
         #: A node has kept such an address. Another run has to tell the other nodes.
@@ -129,6 +138,10 @@ class TakeoverRun:
         self._reasons.record_plan(decision.plan)
         self._reasons.record_waits(decision.waits)
         self._failback.report(decision.plan.waiting())
+        for pnn, kept in decision.cuts:
+            reason = "this node is unhealthy" if kept.has_link else "this node has lost its link"
+            request = CutRequest(kept.address, f"{reason}, and another node is better")
+            self._routing.send_noreply(pnn, Control.CUT_CLIENTS, request.pack())
         if decision.survey.is_idle:
             return
         transfers = await self._slicer.run(transfers_of(decision.survey, decision.plan))
@@ -178,13 +191,13 @@ class TakeoverRun:
                 self.was_unnecessary = True
                 return None
             destinations = Destinations(state, self._comparison, self._carrier_wait, self.troubles, flags)
-            survey = destinations.restrict(survey).avoiding(self._avoided())
+            survey = destinations.restrict(survey, self._kept).avoiding(self._avoided())
             plan = await self._slicer.run(allocate(survey.addresses, self._rules(rebalance, homes, flags)))
             plan = await self._postpone_failback(survey, plan, nodes)
             if not self._check_continue():
                 return None
             if is_last or not self._has_new_requests():
-                return _Decision(nodes, answers, survey, plan, destinations.waits)
+                return _Decision(nodes, answers, survey, plan, destinations.waits, destinations.cuts)
         raise AssertionError("the last survey always ends the loop")
 
     def _avoided(self) -> frozenset[int]:
@@ -195,12 +208,12 @@ class TakeoverRun:
         self, survey: Survey, plan: AllocationPlan, nodes: list[int]
     ) -> AllocationPlan:
         """Take the moves for balance out of a plan if they could break locks or writers."""
-        self._guarded = set()
+        moves = [] if self._is_forced() else balancing_moves(survey, plan)
+        self._planned, self._guarded = {each.address.ip for each in moves}, set()
         if self._state.tunables.no_ip_failback != FAILBACK_WAITS:
             return plan
-        moves = [] if self._is_forced() else balancing_moves(survey, plan)
         waiting = await self._failback.select_waiting(moves, nodes)
-        self._guarded = {each.address.ip for each in moves} - waiting
+        self._guarded = self._planned - waiting
         return plan.postponed(waiting)
 
     async def _run_transfers(self, transfers: Iterable[Transfer], views: dict[int, dict[str, int]]) -> None:
@@ -362,8 +375,7 @@ class TakeoverRun:
             if not self._check_continue():
                 return
         request = transfer.request.pack()
-        is_guarded = transfer.request.address.host in self._guarded
-        opcode = Control.FAIL_BACK_IP if is_guarded else Control.RELEASE_IP
+        opcode = self._release_opcode(transfer)
         releases = [(pnn, self._call(pnn, opcode, request)) for pnn in transfer.holders]
         for pnn in unaware:
             self._notifications.append(
@@ -372,7 +384,7 @@ class TakeoverRun:
         released = []
         for pnn, promise in releases:
             reply = await promise
-            if is_guarded and reply.status == ADDRESS_HELD:
+            if opcode is Control.FAIL_BACK_IP and reply.status == ADDRESS_HELD:
                 self.was_refused = True
             elif self._check_reply(pnn, opcode, reply):
                 released.append(pnn)
@@ -381,6 +393,13 @@ class TakeoverRun:
         assert transfer.target is not None
         reply = await self._call(transfer.target, Control.TAKEOVER_IP, request)
         self._check_reply(transfer.target, Control.TAKEOVER_IP, reply)
+
+    def _release_opcode(self, transfer: Transfer) -> Control:
+        address = transfer.request.address.host
+        if address in self._guarded:
+            return Control.FAIL_BACK_IP
+        may_keep = all(self._state.has_feature(pnn, FORWARDED_CLIENTS) for pnn in transfer.holders)
+        return Control.MOVE_IP if address in self._planned and may_keep else Control.RELEASE_IP
 
     # -- helpers ------------------------------------------------------------------------------------------
 

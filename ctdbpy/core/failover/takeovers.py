@@ -29,6 +29,8 @@ from ctdbpy.core.state import State
 from ctdbpy.wire.codecs import I32
 from ctdbpy.wire.constants import BROADCAST_CONNECTED, NodeFlag, RunState
 from ctdbpy.wire.controls import Control
+from ctdbpy.wire.forwarding import KeptAddress
+from ctdbpy.wire.profiles import FORWARDED_CLIENTS
 from ctdbpy.wire.srvids import SRVID_SERVER_RANGE, SRVID_TAKEOVER_RUN, in_range, srvid_of_server
 from ctdbpy.wire.structures import PublicIp, SrvidMessage
 
@@ -70,6 +72,7 @@ class Takeovers:
         blame: Gives ban credits to a node that makes a run fail.
         reasons: Knows the owners of addresses, and records the plan of each run of this node.
         homes: Reads the home nodes of addresses.
+        kept: By pnn, the clients that the node keeps at addresses which it no longer has.
     """
 
     _state: State
@@ -78,6 +81,7 @@ class Takeovers:
     _blame: Callable[[int, str], None]
     _reasons: PlacementReasons
     _homes: Callable[[], Awaitable[Mapping[str, int]]]
+    _kept: Mapping[int, tuple[KeptAddress, ...]]
 
     def __post_init__(self) -> None:
         self._comparison = HealthComparison(self._state, self._runner, self._routing, self.schedule)
@@ -155,7 +159,7 @@ class Takeovers:
         if self._moving is not None:
             await self._moving
 
-    async def release_elsewhere(self, address: PublicIp) -> str:
+    async def release_elsewhere(self, address: PublicIp, *, is_planned: bool = False) -> str:
         """Have all other nodes release an address that this node claims for a tool. Returns an error, or "".
 
         A run may have given it to another node since the tool had it released. So the leader is asked first,
@@ -165,9 +169,11 @@ class Takeovers:
         await self.wait_for_run()
         others = [pnn for pnn in state.active() if pnn != state.pnn]
         for nodes in ([p for p in others if p == state.leader], [p for p in others if p != state.leader]):
-            calls = [
-                self._routing.call(p, Control.RELEASE_IP, address.pack(), timeout_s=timeout_s) for p in nodes
-            ]
+            calls = []
+            for pnn in nodes:
+                may_keep = is_planned and state.has_feature(pnn, FORWARDED_CLIENTS)
+                opcode = Control.MOVE_IP if may_keep else Control.RELEASE_IP
+                calls.append(self._routing.call(pnn, opcode, address.pack(), timeout_s=timeout_s))
             for pnn, call in zip(nodes, calls, strict=True):
                 if not (reply := await call).is_good:
                     return f"node {pnn} has not released {address.address.host}: {reply.error}"
@@ -350,6 +356,7 @@ class Takeovers:
             self._failback,
             lambda: any(each.is_forced for each in requests),
             self._homes,
+            self._kept,
             verify_only,
         )
         try:

@@ -41,7 +41,9 @@ ATTRIBUTED_CONTROLS: Final = frozenset(
         Control.CONTINUE_NODE,
         Control.DISABLE_NODE,
         Control.ENABLE_NODE,
+        Control.DRAIN_NODE,
         Control.TAKEOVER_IP,
+        Control.MOVE_IP,
     }
 )
 

@@ -66,7 +66,7 @@ class Directories:
         return RebuildState(
             tuple(each for each in reasons if each.text),
             tuple(each.prepared for each in databases if each.prepared is not None),
-            any(client.has_fixed_address for client in self._state.clients.values()),
+            any(client.fixed_peers for client in self._state.clients.values()),
         )
 
     def on_survey(self) -> None:

@@ -25,6 +25,12 @@ hold_requests ID ADDRESS PORT…                          `done ID` when all ear
 wait_for_idle ID ADDRESS PORT…                          `done ID` when clients are idle; with TEXT if never
 hold_answers ID ADDRESS PORT…                           `done ID` when clients only wait for held answers
 release_answers ID ADDRESS                              `done ID` when the clients have got these answers
+keep ID ADDRESS VIA                                     `done ID`, perhaps with TEXT (`effects.KeepClients`)
+hold_kept ADDRESS VIA [CLIENT]…                         none: an earlier helper has kept these clients
+reset_clients ID SINCE|- [ADDRESS/CLIENT[,…]]…          `done ID`, perhaps with TEXT; a word is one group
+forward ID [ADDRESS/VIA/CLIENT[,…]/INTERFACE[/…]]…      the same; it ends the first lines to a new helper
+probe_path ID ADDRESS VIA CLIENT                        the same
+notify_backend ADDRESS SOURCE VIA                       none
 announce ADDRESS INTERFACE [SERVER PORT CLIENT PORT]…   none
 stop_announcing ADDRESS                                 none
 tickle [SERVER PORT CLIENT PORT]…                       none
@@ -43,6 +49,8 @@ Lines that this process sends by itself:
 seen NAME=UP… ADDRESS/PREFIX/NAME…       interfaces and addresses, at the start and soon after each change
 disturbed                                the routes, rules or addresses of event scripts may be missing
 ended [SERVER PORT CLIENT PORT]…         connections that were killed with their address, before its `done`
+kept ADDRESS [CLIENT]…                   the clients that reach this host at that address, after each change
+strays ADDRESS                           other clients' packets arrive there, too
 duplicate ADDRESS MAC                    another host answers ARP for an address that is held here
 duplicate ADDRESS                        that conflict is resolved
 silenced                                 the lease has expired, and all addresses are silent
@@ -65,6 +73,7 @@ from itertools import chain
 from pathlib import Path
 from typing import Final
 
+from ctdbpy.daemon.helpers.forwarding import ClientForwarding
 from ctdbpy.errors import HostError
 from ctdbpy.host.atomics import load_acquire
 from ctdbpy.host.ip.addresses import HostAddresses, HostSnapshot
@@ -74,11 +83,13 @@ from ctdbpy.host.ip.connections import TcpSocket
 from ctdbpy.host.ip.dead_man_switch import DeadManSwitch
 from ctdbpy.host.ip.duplicate_ip import DuplicateIpDetector
 from ctdbpy.host.ip.foreign_changes import ForeignChangeWatch
+from ctdbpy.host.ip.forwarding.rules import Route
 from ctdbpy.host.ip.resets import SUCCESSOR_FIRST_S, UNSERVED_MAX_S, ConnectionResets, Endpoints
 from ctdbpy.host.ip.silence import PausedProcesses, SilencePolicies, TakeoverListener
 from ctdbpy.host.ip.table_watch import RulesetEvents
 from ctdbpy.host.process.realtime import lock_memory, raise_priority
 from ctdbpy.host.process.succession import take_over
+from ctdbpy.wire.forwarding import SMB_PORT
 
 READ_BYTES: Final = 1 << 18
 #: Changes come in bursts, so they are reported this long after the first one.
@@ -101,6 +112,7 @@ RESET_LEAD_S: Final = 0.03
 _HOLD_UNTIL_OFFSET: Final = 24
 _US_PER_S: Final = 1_000_000
 _UNNAMED: Final = "node"
+_LOOPBACK: Final = "lo"
 
 
 class AddressLease:
@@ -163,6 +175,7 @@ class AddressServer:
         with suppress(OSError):  # If raw sockets are not allowed, the announcer reports that.
             self._duplicates = DuplicateIpDetector()
         self._drainer = ConnectionDrainer(_UNNAMED)
+        self._forwarding = self._new_forwarding(_UNNAMED)
         self._paused = PausedProcesses()
         #: Set exactly while the addresses are silent.
         self._listener: TakeoverListener | None = None
@@ -173,6 +186,9 @@ class AddressServer:
         self._held: dict[bytes, str] = {}
         self._last_report = ""
         self._report_due_s: float | None = 0.0
+
+    def _new_forwarding(self, owner: str) -> ClientForwarding:
+        return ClientForwarding(self._host, self._announcer.sender, self._send, self._log, owner)
 
     def serve(self) -> None:
         """Work until the socket closes, then remove all addresses."""
@@ -212,18 +228,20 @@ class AddressServer:
                 self._check_duplicates(now_s)
                 if self._report_due_s is not None and self._report_due_s <= now_s:
                     self._report_snapshot()
+                self._poll_forwarding()
                 self._update_packet_filter()
                 self._note_silenced_connections()
         finally:
             self._remove_all()
             self._paused.set(())
+            self._forwarding.close()
             self._dead_man.close()
             self._finish_resets()
 
     def _wait(self, poll: select.poll, timeout_ms: float | None) -> list[tuple[int, int]]:
         """Poll, also for the sockets that are open only while clients have to be reset."""
         listening = self._successors.sockets if self._successors is not None else ()
-        temporary = [*self._resets.sockets, *listening]
+        temporary = [*self._resets.sockets, *listening, *self._forwarding.sockets]
         for each in temporary:
             poll.register(each, select.POLLIN)
         ready = poll.poll(timeout_ms)
@@ -241,6 +259,7 @@ class AddressServer:
             self._dead_man.deadline_s,
             self._policies.deadline_s,
             self._drainer.deadline_s,
+            self._forwarding.deadline_s,
             probe_due_s,
         )
         waits = [due - now_s for due in deadlines if due is not None]
@@ -286,10 +305,22 @@ class AddressServer:
     def _restore_tables(self) -> None:
         self._dead_man.check_rules()
         self._update_packet_filter()
+        self._forwarding.check_rules()
+        self._poll_forwarding()
         try:
             self._drainer.restore_rules()
         except HostError as error:
             self._log(str(error))
+
+    def _poll_forwarding(self) -> None:
+        self._forwarding.poll(self._lease.remaining_s, is_silent=self._listener is not None)
+
+    @property
+    def _announced(self) -> dict[bytes, str]:
+        """The held addresses that no other host may have: not those with kept clients."""
+        if not self._forwarding.kept:
+            return self._held
+        return {address: name for address, name in self._held.items() if address not in self._forwarding.kept}
 
     def _update_packet_filter(self) -> None:
         """Renew the packet filter. Remove silent addresses if it fails, or if another host has one."""
@@ -298,7 +329,9 @@ class AddressServer:
             self._dead_man.update(self._held, self._lease.remaining_s)
             return
         self._dead_man.update(self._held, 0.0)
-        if taken := self._listener.find_takeovers(self._held, self._own_macs()):
+        taken = self._listener.find_takeovers(self._announced, self._own_macs())
+        taken += self._forwarding.probes.noticed & self._forwarding.kept.keys()
+        if taken:
             reason = f"another host has taken over {format_address(taken[0])}"
         elif self._held and not self._dead_man.is_silent:
             reason = "they cannot be kept silent without nftables"
@@ -341,7 +374,7 @@ class AddressServer:
         if self._duplicates is None:
             return
         # Another machine may well have an address that is silent here.
-        held = self._held if self._listener is None else {}
+        held = self._announced if self._listener is None else {}
         for address, hardware_address in self._duplicates.read(now_s, held):
             self._send(f"duplicate {format_address(address)} {hardware_address}")
         for address in self._duplicates.due_probes(now_s, held):
@@ -365,6 +398,7 @@ class AddressServer:
         self._policies.update((), is_silent=False)
         # The daemon is dead or paused, so perhaps no other node knows of these clients: tickle them soon.
         self._end_connections(held, TAKEOVER_DELAY_S)
+        self._forwarding.forget(held)
 
     # -- requests of the daemon -----------------------------------------------------------------
 
@@ -399,6 +433,7 @@ class AddressServer:
         match verb, words:
             case "owner", [name]:
                 self._dead_man, self._drainer = DeadManSwitch(self._log, name), ConnectionDrainer(name)
+                self._forwarding = self._new_forwarding(name)
             case "put", [request_id, address, prefix, interface]:
                 self._add(request_id, pack_address(address), int(prefix), interface)
             case "remove", [request_id, address, *interface]:
@@ -412,6 +447,13 @@ class AddressServer:
                     self._send(f"done {request_id}")
             case "hold", [address, interface]:
                 self._held[pack_address(address)] = interface
+            case "keep" | "reset_clients" | "forward" | "probe_path", [request_id, *arguments]:
+                self._change_forwarding(verb, request_id, arguments)
+            case "hold_kept", [address, via, *clients]:
+                self._held[pack_address(address)] = _LOOPBACK
+                self._forwarding.adopt(pack_address(address), pack_address(via), map(pack_address, clients))
+            case "notify_backend", [_address, _source, _via]:
+                self._forwarding.probes.notify(time.monotonic(), *map(pack_address, words))
             case "announce", [address, interface, *endpoints]:
                 self._announce(pack_address(address), interface, tuple(_parse_endpoints(endpoints)))
             case "stop_announcing", [address]:
@@ -436,6 +478,44 @@ class AddressServer:
                     self._log("" if outcome.succeeded else outcome.text)
             case _:
                 raise ValueError(f"unknown command, or wrong number of words ({len(words)})")
+
+    def _change_forwarding(self, verb: str, request_id: str, arguments: list[str]) -> None:
+        try:
+            match verb, arguments:
+                case "keep", [address, via]:
+                    self._keep(pack_address(address), pack_address(via))
+                case "reset_clients", [since, *groups]:
+                    self._forwarding.reset(map(_parse_group, groups), None if since == "-" else float(since))
+                case "forward", routes:
+                    self._forwarding.forward(map(_parse_route, routes))
+                    # A takeover may follow at once, and the rules need their lease by then.
+                    self._poll_forwarding()
+                case "probe_path", [_address, _via, _client]:
+                    self._forwarding.probes.probe(time.monotonic(), request_id, *map(pack_address, arguments))
+                    return
+                case _:
+                    raise ValueError(f"wrong number of words ({len(arguments)})")
+        except HostError as error:
+            self._send(f"done {request_id} {error}")
+        else:
+            self._send(f"done {request_id}")
+
+    def _keep(self, address: bytes, via: bytes) -> None:
+        """Raises HostError."""
+        if address not in self._held:
+            raise HostError(f"cannot keep the clients of '{format_address(address)}': it has left this host")
+        self._last_report = ""
+        self._announcer.stop(address)
+        was_kept = address in self._forwarding.kept
+        self._forwarding.keep(address, via)
+        self._held[address] = _LOOPBACK
+        self._stop_drain(address)
+        if not was_kept:
+            clients = self._forwarding.kept[address].clients
+            killed = self._host.kill_connections(
+                [address], None, lambda each: each.port == SMB_PORT and each.client in clients
+            )
+            self._report_ended([address], _with_waiting_clients(killed), SUCCESSOR_FIRST_S)
 
     def _start_drain(self, verb: str, request_id: str, address: bytes, ports: list[int]) -> None:
         if verb == "wait_for_idle" and not self._host.can_destroy:
@@ -488,6 +568,7 @@ class AddressServer:
             if not self._host.has_address(address):
                 return
         else:
+            self._forwarding.forget([address])
             self._send(f"done {request_id}")
         # Track a partly added address too, so that it is removed with the others.
         self._held[address] = interface
@@ -521,7 +602,9 @@ class AddressServer:
 
     def _finish_removals(self, removed: list[tuple[str, bytes]]) -> None:
         """Kill the connections of all removed addresses together, because that scans all sockets."""
-        self._end_connections([address for _request_id, address in removed], SUCCESSOR_FIRST_S)
+        addresses = [address for _request_id, address in removed]
+        self._end_connections(addresses, SUCCESSOR_FIRST_S)
+        self._forwarding.forget(addresses)
         for request_id, _address in removed:
             self._send(f"done {request_id}")
         removed.clear()
@@ -560,6 +643,9 @@ class AddressServer:
         if self._silenced_connections:
             ended |= {each for each in self._silenced_connections if each.server in removed}
             self._silenced_connections -= ended
+        self._report_ended(removed, ended, tickle_delay_s)
+
+    def _report_ended(self, removed: Collection[bytes], ended: set[Endpoints], tickle_delay_s: float) -> None:
         self._resets.on_released(time.monotonic(), removed, ended, tickle_delay_s)
         if self._resets.unserved and self._successors is None:
             self._successors = TakeoverListener()
@@ -672,6 +758,7 @@ class AddressServer:
             self._is_disturbed = False
             self._send("disturbed")
         self._announce_on_returned_links(snapshot)
+        self._forwarding.check_rules()
 
     def _log(self, text: str) -> None:
         if text and len(self._unsent) < UNSENT_BYTES_MAX:
@@ -696,6 +783,17 @@ def _parse_endpoints(words: list[str]) -> Iterator[Endpoints]:
     for number in range(0, len(words) - 3, 4):
         server, server_port, client, client_port = words[number : number + 4]
         yield Endpoints(pack_address(server), int(server_port), pack_address(client), int(client_port))
+
+
+def _parse_group(word: str) -> list[tuple[bytes, bytes]]:
+    pairs = (each.split("/") for each in word.split(","))
+    return [(pack_address(address), pack_address(client)) for address, client in pairs]
+
+
+def _parse_route(word: str) -> Route:
+    address, via, clients, *interfaces = word.split("/")
+    packed = frozenset(map(pack_address, clients.split(",")))
+    return Route(pack_address(address), pack_address(via), tuple(interfaces), packed)
 
 
 def _detach() -> bool:

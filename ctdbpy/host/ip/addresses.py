@@ -126,6 +126,16 @@ class HostAddresses:
             if len(address) == 16 and link.is_up:
                 self._wait_for_local_route(address, routes)
 
+    def move_to_loopback(self, address: bytes) -> None:
+        """Keep an address usable for its connections, but on no network. Raises HostError."""
+        self.managed.add(address)
+        self._is_stale = True
+        self.snapshot()
+        target = InterfaceAddress(
+            address, 8 * len(address), netlink.LOOPBACK_INDEX, metric=netlink.KEPT_METRIC
+        )
+        self._add(target, "lo", is_deprecated=len(address) == 16)
+
     def probe(self, address: bytes, interface: str) -> None:
         """Add a dummy address of the same family to an interface, and remove it. Raises HostError."""
         dummy = InterfaceAddress(_DUMMIES[len(address)], 8 * len(address), self.link(interface).index)
@@ -197,7 +207,8 @@ class HostAddresses:
                 self._delete(each)
                 assigned.remove(each)
         try:
-            netlink.add_address(self._route, target, is_deprecated=is_deprecated)
+            is_kept = target.metric == netlink.KEPT_METRIC
+            netlink.add_address(self._route, target, is_deprecated=is_deprecated, has_host_scope=is_kept)
         except OSError as error:
             if error.errno != errno.EEXIST:
                 cidr = f"{format_address(address)}/{target.prefix}"
@@ -249,13 +260,20 @@ class HostAddresses:
         except OSError as error:
             raise HostError(f"cannot list the host's connections: {error.strerror}") from error
 
-    def kill_connections(self, addresses: Collection[bytes], sender: RawSender | None) -> list[TcpSocket]:
+    def kill_connections(
+        self,
+        addresses: Collection[bytes],
+        sender: RawSender | None,
+        is_spared: Callable[[TcpSocket], bool] = lambda _socket: False,
+    ) -> list[TcpSocket]:
         """Kill the TCP connections at these addresses, and return them. Raises HostError.
 
         Clients get a RST only if the address is still on this host. Without `can_destroy`, it must be.
         """
         try:
-            sockets = connections.list_sockets(self._diag, addresses)
+            sockets = [
+                each for each in connections.list_sockets(self._diag, addresses) if not is_spared(each)
+            ]
             if not self.can_destroy:
                 if sender is None:
                     raise PermissionError(

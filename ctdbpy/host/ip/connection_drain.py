@@ -21,27 +21,21 @@ The client gets both together and has no request in flight. But it reconnects on
 
 Each client reconnects and reaches the next node, because new connections are dropped here. nftables rules do
 all this. They expire if this process dies.
-
-Source: tcp(7) and Linux' uapi headers inet_diag.h, tcp.h. The kernel tells how many bytes a program has not
-read, how many the client has not acknowledged, and how long ago data went each way.
 """
 
 from __future__ import annotations
 
-import socket
-import struct
 import time
 from abc import ABC, abstractmethod
-from collections.abc import Collection, Iterator
+from collections.abc import Collection
 from contextlib import closing
-from dataclasses import dataclass
 from typing import Final
 
-from ctdbpy.errors import HostError
 from ctdbpy.host.ip.announcements import format_address
-from ctdbpy.host.ip.connections import FAMILY, normalize_address
-from ctdbpy.host.ip.netlink import Netlink, parse_attributes
+from ctdbpy.host.ip.connections import FAMILY
+from ctdbpy.host.ip.netlink import Netlink
 from ctdbpy.host.ip.nftables import Nftables, delete_elements, delete_table, renew_elements
+from ctdbpy.host.ip.socket_states import CLOSED, ESTABLISHED, IDLE_MS, SocketState, list_states
 from ctdbpy.host.ip.table_watch import Stamp, exists
 
 #: Timeouts for servers to reply, for servers to close, and for replies to arrive. The kernel retransmits lost
@@ -69,8 +63,6 @@ _POLL_INTERVAL_S: Final = 0.005
 _POLL_BACKOFF_FACTOR: Final = 4
 #: A client that waits for an answer, and has sent nothing for this long, sends no more.
 _QUIET_MS: Final = 250
-#: The same for a client that has all its answers. Its program may only pause before the next request.
-_IDLE_MS: Final = 1000
 #: Packets without data are at most this long, with all header options. SMB's shortest messages are longer.
 _EMPTY_BYTES_MAX: Final = 100
 #: Held requests have to outlast the steps for SMB, and the event scripts.
@@ -99,64 +91,23 @@ _RULES: Final = f"""{{
 }}
 """
 
-_BY_FAMILY: Final = 20
-_REQUEST: Final = struct.Struct("=BBBxI")
-_TCP_INFO: Final = 2
-_ESTABLISHED: Final = 1
-#: FIN_WAIT1: the server has closed the connection, but its last data and FIN are not acknowledged yet.
-_CLOSED: Final = 4
-_HEAD: Final = struct.Struct("!BBxxHH16s16s")
-_QUEUES: Final = struct.Struct("=II")
-_QUEUES_OFFSET: Final = 56
-_ATTRIBUTES_OFFSET: Final = 72
-#: In tcp_info: milliseconds since data was last sent, since it was last received, and since the last ACK.
-_IDLE_TIMES: Final = struct.Struct("=44xI4xII")
+
+def _is_quiescent(sock: SocketState) -> bool:
+    """True if every request has its answer and the client sends no more: it waits for one, or is idle."""
+    quiet_ms = _QUIET_MS if sock.unsent else IDLE_MS
+    return not sock.unread and sock.has_sent_last and sock.received_ms > quiet_ms
 
 
-@dataclass(frozen=True, slots=True)
-class _SocketState:
-    """A connection and its queued data. is_closed: the server has closed it. The times are ages."""
+def _has_answered(sock: SocketState) -> bool:
+    """True if the client has all answers that will come, although its further requests are dropped.
 
-    address: bytes
-    port: int
-    client: tuple[bytes, int]
-    is_closed: bool
-    unread: int
-    unsent: int
-    sent_ms: int
-    received_ms: int
-    acked_ms: int
-
-    @property
-    def has_sent_last(self) -> bool:
-        """True if the client has sent no data since the server has."""
-        return self.sent_ms <= self.received_ms
-
-    def is_idle_for(self, time_ms: float) -> bool:
-        """True if the client has received an answer last, at least this long ago."""
-        if self.unread or self.unsent or not self.has_sent_last:
-            return False
-        # If request and answer came in one tick of the kernel's clock, only a later ACK tells their order.
-        is_answered = min(self.sent_ms, self.acked_ms) < self.received_ms
-        return self.sent_ms >= (time_ms if is_answered else _IDLE_MS)
-
-    @property
-    def is_quiescent(self) -> bool:
-        """True if every request has its answer and the client sends no more: it waits for one, or is idle."""
-        quiet_ms = _QUIET_MS if self.unsent else _IDLE_MS
-        return not self.unread and self.has_sent_last and self.received_ms > quiet_ms
-
-    @property
-    def has_answered(self) -> bool:
-        """True if the client has all answers that will come, although its further requests are dropped.
-
-        Data that came after the last answer is a request that still runs, or only a part of one.
-        """
-        if self.unread or self.unsent:
-            return False
-        if self.has_sent_last:
-            return self.sent_ms > _LAST_ANSWER_MS
-        return self.received_ms > _ANSWER_TIMEOUT_S * 1000
+    Data that came after the last answer is a request that still runs, or only a part of one.
+    """
+    if sock.unread or sock.unsent:
+        return False
+    if sock.has_sent_last:
+        return sock.sent_ms > _LAST_ANSWER_MS
+    return sock.received_ms > _ANSWER_TIMEOUT_S * 1000
 
 
 class _Drain(ABC):
@@ -176,7 +127,7 @@ class _Drain(ABC):
         self.problem = ""
 
     @abstractmethod
-    def advance(self, sockets: list[_SocketState], now_s: float) -> bool:
+    def advance(self, sockets: list[SocketState], now_s: float) -> bool:
         """Update `sets`, and return whether the current step is finished."""
 
 
@@ -184,8 +135,8 @@ class _HeldRequests(_Drain):
     def __init__(self, request_id: str, ports: Collection[int]) -> None:
         super().__init__(request_id, ports, ("no_syn", "blocked"), _ANSWER_TIMEOUT_S)
 
-    def advance(self, sockets: list[_SocketState], now_s: float) -> bool:
-        return now_s >= self.deadline_s or all(sock.has_answered for sock in sockets if not sock.is_closed)
+    def advance(self, sockets: list[SocketState], now_s: float) -> bool:
+        return now_s >= self.deadline_s or all(_has_answered(sock) for sock in sockets if not sock.is_closed)
 
 
 class _IdleWait(_Drain):
@@ -193,7 +144,7 @@ class _IdleWait(_Drain):
         super().__init__(request_id, ports, (), _IDLE_TIMEOUT_S)
         self._seen_idle: set[tuple[bytes, int]] = set()
 
-    def advance(self, sockets: list[_SocketState], now_s: float) -> bool:
+    def advance(self, sockets: list[SocketState], now_s: float) -> bool:
         connected = [sock for sock in sockets if not sock.is_closed]
         if all(sock.is_idle_for(_IDLE_GAP_MS) for sock in connected):
             return True
@@ -215,10 +166,10 @@ class _HeldAnswers(_Drain):
         self.request_id, self._is_closing = request_id, True
         self.deadline_s = time.monotonic() + _CLOSE_TIMEOUT_S
 
-    def advance(self, sockets: list[_SocketState], now_s: float) -> bool:
+    def advance(self, sockets: list[SocketState], now_s: float) -> bool:
         timed_out = now_s >= self.deadline_s
         if not self._is_closing:
-            is_quiescent = all(sock.is_quiescent for sock in sockets if not sock.is_closed)
+            is_quiescent = all(_is_quiescent(sock) for sock in sockets if not sock.is_closed)
             if "blocked" in self.sets or not (is_quiescent or timed_out):
                 return is_quiescent or timed_out
             # Poll again after blocking requests: one may have arrived just now.
@@ -309,7 +260,7 @@ class ConnectionDrainer:
         if self.deadline_s is None or began_s < self._next_poll_s:
             return {}
         done = {}
-        sockets = list(self._list_sockets())
+        sockets = self._list_sockets()
         for (address, _kind), drain in self._drains.items():
             own = [sock for sock in sockets if sock.address == address and sock.port in drain.ports]
             if drain.request_id is not None and self._advance(address, drain, own, began_s):
@@ -335,7 +286,7 @@ class ConnectionDrainer:
             commands += _elements(self._table, "add", drain.sets, address, drain.ports)
         nft.run(commands)
 
-    def _advance(self, address: bytes, drain: _Drain, sockets: list[_SocketState], now_s: float) -> bool:
+    def _advance(self, address: bytes, drain: _Drain, sockets: list[SocketState], now_s: float) -> bool:
         """Advance one drain, and its rules. Returns whether its current step is finished."""
         before = drain.sets
         is_finished = drain.advance(sockets, now_s)
@@ -346,26 +297,10 @@ class ConnectionDrainer:
             self._nft.run(additions + deletions)
         return is_finished
 
-    def _list_sockets(self) -> Iterator[_SocketState]:
+    def _list_sockets(self) -> list[SocketState]:
         if self._netlink is None:
             self._netlink = Netlink(FAMILY)
-        states = 1 << _ESTABLISHED | 1 << _CLOSED
-        for family in (socket.AF_INET, socket.AF_INET6):
-            request = _REQUEST.pack(family, socket.IPPROTO_TCP, 1 << (_TCP_INFO - 1), states) + bytes(48)
-            try:
-                answers = self._netlink.dump(_BY_FAMILY, request)
-            except OSError as error:
-                raise HostError(f"cannot list connections: {error.strerror}") from error
-            yield from map(_parse_socket, (answer for _kind, answer in answers))
-
-
-def _parse_socket(answer: bytes) -> _SocketState:
-    family, state, port, client_port, address, client = _HEAD.unpack_from(answer)
-    unread, unsent = _QUEUES.unpack_from(answer, _QUEUES_OFFSET)
-    info = dict(parse_attributes(answer, _ATTRIBUTES_OFFSET)).get(_TCP_INFO)
-    times_ms = _IDLE_TIMES.unpack_from(info) if info else (0, 0, 0)
-    address = normalize_address(family, address)
-    return _SocketState(address, port, (client, client_port), state == _CLOSED, unread, unsent, *times_ms)
+        return list_states(self._netlink, (ESTABLISHED, CLOSED))
 
 
 def _elements(table: str, verb: str, sets: Collection[str], address: bytes, ports: Collection[int]) -> str:

@@ -19,7 +19,7 @@ import struct
 import time
 from collections.abc import Collection, Iterable, Iterator
 from dataclasses import dataclass
-from typing import Final
+from typing import Final, Protocol
 
 from ctdbpy.host.ip import raw_packets
 from ctdbpy.host.ip.netlink import Netlink, parse_attributes
@@ -83,6 +83,16 @@ class TcpSocket:
     retransmits: int = 0
     sent_bytes: int = 0
     received_bytes: int = 0
+
+
+class Identified(Protocol):
+    """A socket, by the kernel's name for it."""
+
+    @property
+    def family(self) -> int: ...
+
+    @property
+    def identity(self) -> bytes: ...
 
 
 def list_sockets(netlink: Netlink, addresses: Collection[bytes], *, port: int = 0) -> list[TcpSocket]:
@@ -219,7 +229,7 @@ def can_destroy(netlink: Netlink) -> bool:
     return True
 
 
-def destroy(netlink: Netlink, sockets: Iterable[TcpSocket]) -> OSError | None:
+def destroy(netlink: Netlink, sockets: Iterable[Identified]) -> OSError | None:
     """Destroy all these sockets. Returns the last error, or None."""
     last_error = None
     for each in sockets:

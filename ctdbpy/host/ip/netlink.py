@@ -29,6 +29,8 @@ DUMP_ATTEMPTS: Final = 5
 EVENTS_PER_READ: Final = 256
 
 LOOPBACK_INDEX: Final = 1
+#: Marks a public address that is on the loopback interface only for its kept SMB clients.
+KEPT_METRIC: Final = 43790001
 
 REQUEST: Final = 0x1
 ACK: Final = 0x4

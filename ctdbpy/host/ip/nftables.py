@@ -31,7 +31,7 @@ _BATCH_BEGIN: Final = 16
 _BATCH_END: Final = 17
 _NEW_ELEMENTS: Final = _NFTABLES << 8 | 12
 _DELETE_ELEMENTS: Final = _NFTABLES << 8 | 14
-_FAMILIES: Final = {"inet": 1, "arp": 3}
+_FAMILIES: Final = {"inet": 1, "arp": 3, "netdev": 5}
 #: What a request begins with: family, version, and in a batch's first and last one the subsystem.
 _NFGENMSG: Final = struct.Struct(">BxH")
 _NESTED: Final = 0x8000

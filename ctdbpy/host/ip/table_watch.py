@@ -30,7 +30,7 @@ _NEW_ELEMENTS: Final = _NFTABLES | 12
 _GET_ELEMENTS: Final = _NFTABLES | 13
 _DELETE_ELEMENTS: Final = _NFTABLES | 14
 _NEW_GENERATION: Final = _NFTABLES | 15
-_FAMILIES: Final = {"inet": 1, "ip": 2, "arp": 3}
+_FAMILIES: Final = {"inet": 1, "ip": 2, "arp": 3, "netdev": 5}
 _NFGENMSG: Final = struct.Struct("B3x")
 #: Attributes of a table, of a rule, and of a list of elements.
 _TABLE_HANDLE: Final = 4

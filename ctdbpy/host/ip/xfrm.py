@@ -26,6 +26,7 @@ from ctdbpy.host.ip.netlink import Netlink, attribute, parse_attributes
 SILENCE_BIT: Final = 0x8000_0000
 BLOCKED_PORTS_BIT: Final = 0x2000_0000
 LOCK_ROUTING_BIT: Final = 0x1000_0000
+FORWARDING_BIT: Final = 0x0800_0000
 
 IN: Final = 0
 OUT: Final = 1

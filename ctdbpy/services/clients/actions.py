@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import os
 import time
 from collections import Counter
 from contextlib import closing, suppress
@@ -209,6 +210,18 @@ def list_holding_processes(event: ScriptEvent) -> list[int]:
     """The pids of this node's smbds whose clients would lose something. The daemon asks before a failback."""
     handles, doubtful = _holding_handles(event, SmbStatus(_FAILBACK_TIMEOUT_S))
     return sorted({_pid_of(each) for each in handles} | doubtful)
+
+
+@action("clients.busy_processes", script="50.samba", needs_trust=False)
+def list_busy_processes(event: ScriptEvent) -> list[int]:
+    """The pids of this node's smbds that have open files. The daemon asks before it resets kept clients."""
+    with _connect(event) as daemon:
+        pnn = daemon.pnn
+    configuration = configuration_cache.load(event)
+    directories = [each.directory for each in configuration.shares()] if configuration else []
+    opens = [each for each in SmbStatus().read_opens() if _node_of(each.process) == pnn]
+    listed = {_pid_of(each) for each in opens if not os.path.isdir(each.path)}
+    return sorted(listed | {each.pid for each in descriptors.read(directories)})
 
 
 @action("clients.holders", script="50.samba", needs_trust=False)

@@ -142,7 +142,8 @@ class Supervisor:
 
     def _reconcile(self) -> None:
         """Read which addresses are on this node, and have their portals serve them."""
-        found = (format_address(each.address) for each in netlink.addresses(self._route))
+        assigned = netlink.addresses(self._route)
+        found = (format_address(each.address) for each in assigned if each.metric != netlink.KEPT_METRIC)
         self._local_addresses = frozenset((*found, *WILDCARDS))
         self._released &= self._local_addresses
         for address, portal in self._portals.items():

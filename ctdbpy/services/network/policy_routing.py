@@ -16,13 +16,16 @@ from ipaddress import ip_interface
 from pathlib import Path
 from typing import Final
 
+from ctdbpy.client.connection import Connection
 from ctdbpy.config.services.lists import AUTO, Route, read_routes
-from ctdbpy.errors import ServiceError
+from ctdbpy.errors import ClientError, ServiceError
 from ctdbpy.host.files.atomic import replace_file
 from ctdbpy.services.network import iproute
 from ctdbpy.services.network.iproute import ip, query_ip, try_ip
 from ctdbpy.services.runtime import configured, ctdb_tool
 from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.wire.controls import Control
+from ctdbpy.wire.forwarding import KeptClients
 
 PREFIX: Final = "ctdb."
 #: Numbers of the tables default, main and local.
@@ -31,6 +34,7 @@ _PREFERENCE_MAX: Final = 32765
 _TABLE_MAX: Final = 0xFFFFFFFF
 #: How many copies of a rule are deleted: the kernel accepts the same rule more than once.
 _RULES_MAX: Final = 8
+_DAEMON_TIMEOUT_S: Final = 5.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,7 +63,8 @@ def run(event: ScriptEvent) -> None:
             _add(event, options, address, interface)
         case "releaseip":
             _, address, _ = event.arguments
-            _remove(options, address)
+            if address not in _kept_addresses(event):
+                _remove(options, address)
         case "ipreallocated":
             _reconcile(event, options)
         case "reconfigure":
@@ -146,9 +151,13 @@ def _reconcile(event: ScriptEvent, options: RoutingOptions, *, force: bool = Fal
     """Set up rules and tables for the addresses on this node, and remove all others. Raises ServiceError."""
     hosted = ctdb_tool.hosted_addresses(event)
     with_rules = _addresses_with_rules(options)
-    for address in with_rules - hosted.keys():
+    kept = _kept_addresses(event)
+    for address in with_rules - hosted.keys() - kept.keys():
         event.warnings.append(f"address {address} is not on this node: its rule and routes are removed")
         _remove(options, address)
+    for address, via in kept.items():
+        for link in query_ip("address", "show", "to", via):
+            hosted.setdefault(address, link["ifname"])
     for address, interface in hosted.items():
         if force or address not in with_rules:
             _add(event, options, address, interface)
@@ -157,6 +166,16 @@ def _reconcile(event: ScriptEvent, options: RoutingOptions, *, force: bool = Fal
         if len(present) < len(options.routes.get(address, ())):
             _ensure_table(event, options, address)
             _add_routes(options, address, interface)
+
+
+def _kept_addresses(event: ScriptEvent) -> dict[str, str]:
+    """The addresses whose SMB clients stay on this node, each with its fixed address in that network."""
+    try:
+        with Connection(configured.daemon_socket(event), timeout_s=_DAEMON_TIMEOUT_S) as connection:
+            kept: KeptClients | None = connection.try_ask(Control.GET_KEPT_CLIENTS)
+    except ClientError:
+        return {}  # A daemon that is gone keeps no clients.
+    return {each.address.host: each.via.host for each in kept.addresses} if kept else {}
 
 
 def _remove_all(options: RoutingOptions) -> None:

@@ -142,7 +142,7 @@ def _interfaces_by_address() -> dict[str, str]:
         each["local"]: link["ifname"]
         for link in _query("address", "show")
         for each in link["addr_info"]
-        if each.get("metric") != stand_in.METRIC
+        if each.get("metric") not in (stand_in.METRIC, netlink.KEPT_METRIC)
     }
 
 
