@@ -371,6 +371,14 @@ class Bed:
             found[host] = [address for address in self.addresses if f"{address}/24" in words]
         return found
 
+    def backends(self) -> dict[str, list[str]]:
+        """Return those of `addresses` at which each node keeps forwarded clients."""
+        found: dict[str, list[str]] = {host: [] for host in self.nodes}
+        for host in self._running():
+            words = self.lab.shell(host, "ip -brief -4 address show dev lo").split()
+            found[host] = [address for address in self.addresses if f"{address}/32" in words]
+        return found
+
     def host_of(self, address: str) -> str | None:
         """Return the node that has a public address."""
         return next((host for host, own in self.holders().items() if address in own), None)

@@ -25,7 +25,9 @@ PORT = 445
 RESPONSE_TIMEOUT_S = 60.0
 _SMB_2_1, _SMB_3_1_1 = 0x0210, 0x0311
 _SIGNING_REQUIRED, _SIGNED = 0x2, 0x8
-_LEASES_AND_PERSISTENT_HANDLES = 0x12
+#: Leases, multichannel and persistent handles.
+_CAPABILITIES = 0x1A
+_BINDING = 0x1
 _REPLAY = 0x20000000
 _CONTEXT = struct.Struct("<IHHHHI4s4x")
 _HEADER = struct.Struct("<4sHHIHHIIQIIQ16s")
@@ -135,6 +137,7 @@ class SmbConnection:
     A client that reconnects names its `previous` session, and the server ends that one. With a `guid`
     it is that Windows machine: it speaks SMB 3.1.1, and signs. With `kerberos` it logs in by a ticket.
     `source` is the client's own address. Without a `share` it only logs in; see `connect_tree`.
+    With `channel_of` and that connection's `guid`, it is a further channel of the same session.
     """
 
     def __init__(
@@ -150,6 +153,7 @@ class SmbConnection:
         guid: bytes = b"",
         kerberos: Kerberos | None = None,
         source: str = "",
+        channel_of: SmbConnection | None = None,
     ) -> None:
         self._address = address
         self._signing = Signing() if guid else None
@@ -165,6 +169,9 @@ class SmbConnection:
         self.tree = 0
         try:
             self._negotiate(guid)
+            if channel_of is not None and self._signing and channel_of._signing:
+                self._signing.bind_to(channel_of._signing)
+                self.session = channel_of.session
             key = (
                 self._log_in_by_ticket(kerberos, previous)
                 if kerberos
@@ -172,7 +179,9 @@ class SmbConnection:
             )
             if self._signing:
                 self._signing.start(key)
-            if share:
+            if channel_of is not None:
+                self.tree = channel_of.tree
+            elif share:
                 self.connect_tree(share)
         except BaseException:
             self.close()
@@ -287,7 +296,7 @@ class SmbConnection:
     def _negotiate(self, guid: bytes) -> None:
         if guid:
             # One context: SHA-512 for the hash of the login, with a salt.
-            head = (36, 1, _SIGNING_REQUIRED, 0, _LEASES_AND_PERSISTENT_HANDLES, guid, _HEADER.size + 40, 1)
+            head = (36, 1, _SIGNING_REQUIRED, 0, _CAPABILITIES, guid, _HEADER.size + 40, 1)
             body = struct.pack("<HHHHI16sIH2xH2x", *head, _SMB_3_1_1)
             body += struct.pack("<HH4xHHH32s", 1, 38, 1, 32, 1, os.urandom(32))
         else:
@@ -311,7 +320,8 @@ class SmbConnection:
 
     def _session_setup(self, token: bytes, previous: int) -> Request:
         offset, mode = _HEADER.size + 24, _SIGNING_REQUIRED if self._signing else 1
-        head = struct.pack("<HBBIIHHQ", 25, 0, mode, 0, 0, offset, len(token), previous)
+        flags = _BINDING if self._signing and self._signing.is_started else 0
+        head = struct.pack("<HBBIIHHQ", 25, flags, mode, 0, 0, offset, len(token), previous)
         return SmbCommand.SESSION_SETUP, head + token
 
 

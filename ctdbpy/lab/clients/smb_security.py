@@ -35,26 +35,33 @@ class Signing:
     def __init__(self) -> None:
         self._hash = bytes(64)
         self._key = b""
+        self._is_logged_in = False
 
     @property
     def is_started(self) -> bool:
         return bool(self._key)
 
+    def bind_to(self, session: Signing) -> None:
+        """The login that follows adds a channel to a session, whose key signs it."""
+        self._key = session._key
+
     def start(self, session_key: bytes) -> None:
         """The login has succeeded."""
         message = struct.pack(">I", 1) + b"SMBSigningKey\0\0" + self._hash + struct.pack(">I", 128)
         self._key = hmac.digest(session_key[:16], message, "sha256")[:16]
+        self._is_logged_in = True
 
     def outgoing(self, message: bytes) -> bytes:
         """A request as it is sent."""
         if self._key:
-            return message[: _SIGNATURE.start] + self._signature(message) + message[_SIGNATURE.stop :]
-        self._hash = hashlib.sha512(self._hash + message).digest()
+            message = message[: _SIGNATURE.start] + self._signature(message) + message[_SIGNATURE.stop :]
+        if not self._is_logged_in:
+            self._hash = hashlib.sha512(self._hash + message).digest()
         return message
 
     def incoming(self, message: bytes, *, is_last_of_login: bool) -> None:
         """Raise LabError if a response has a wrong signature."""
-        if not self._key:
+        if not self._is_logged_in:
             self._hash = self._hash if is_last_of_login else hashlib.sha512(self._hash + message).digest()
         elif message[24:32] != _UNSOLICITED and message[_SIGNATURE] != self._signature(message):
             raise LabError("cannot go on: a response of the SMB server has a wrong signature")

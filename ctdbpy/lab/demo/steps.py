@@ -19,6 +19,7 @@ from ctdbpy.lab.demo.client import SHARE
 from ctdbpy.lab.demo.cluster import ADDRESSES, DemoCluster
 from ctdbpy.lab.demo.nfs_and_iscsi import NfsAndIscsiClients
 from ctdbpy.lab.demo.programs import ClientProcess, acknowledged_messages
+from ctdbpy.lab.services import PASSWORD
 from ctdbpy.lab.waiting import wait_until
 
 MAILBOXES: Final = 60
@@ -48,6 +49,10 @@ def run(demo: DemoCluster, screen: Screen, mailboxes: int) -> DemoResult:
 
     screen.step("The same file from two nodes: one client has it, the other is refused until it lets go")
     _show_locking(demo, screen, result)
+
+    screen.step("An address moves as planned, and its client keeps its lock")
+    with demo.lab.network("c0"):
+        _show_planned_move(demo, screen, result)
 
     with ExitStack() as clients:
         others = None
@@ -111,6 +116,32 @@ def _show_locking(demo: DemoCluster, screen: Screen, result: DemoResult) -> None
     result.add(
         "a file held through one node, asked for at another", "refused, then granted", refused and granted
     )
+
+
+def _show_planned_move(demo: DemoCluster, screen: Screen, result: DemoResult) -> None:
+    address, holders = ADDRESSES[0], demo.holders("n0")
+    old, new = holders[address], holders[ADDRESSES[2]]
+
+    def connect(to: str) -> tuple[smb.SmbConnection, bytes]:
+        connection = stack.enter_context(closing(smb.SmbConnection(to, SHARE, demo.user, PASSWORD)))
+        return connection, connection.call(smb.create("plan.ods", smb.READ_AND_WRITE, smb.OPEN_IF)).handle
+
+    with ExitStack() as stack:
+        (holder, held), (rival, wanted) = connect(address), connect(ADDRESSES[1])
+        holder.call(smb.lock(held, 0, 1, smb.LOCK_NOW))
+        screen.log(f"through {address} on {old}: 'plan.ods' is locked")
+        demo.bed.ctl(f"ip move {address} {new}")
+        screen.log(f"{new} has {address}, and forwards the client's packets to {old}")
+        try:
+            rival.call(smb.lock(wanted, 0, 1, smb.LOCK_NOW), expected=smb.LOCK_NOT_GRANTED)
+            holder.call(smb.write(held, 0, b"still mine"))
+            holder.call(smb.lock(held, 0, 1, smb.UNLOCK))
+            problem = ""
+        except (OSError, smb.SmbError) as error:
+            problem = str(error)
+        screen.log(problem or "another client is refused, and the first writes on the same connection")
+        demo.bed.ctl(f"ip move {address} {old}")
+    result.add("a lock in a planned move", "lost" if problem else "kept", not problem)
 
 
 def _copy_through_a_power_cut(
