@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import os
 import time
 from collections import Counter
 from contextlib import closing, suppress
@@ -15,7 +14,7 @@ from ctdbpy.errors import ServiceError
 from ctdbpy.host.ip import connections
 from ctdbpy.host.ip.announcements import format_address
 from ctdbpy.host.ip.netlink import Netlink
-from ctdbpy.services.clients import descriptors, holders, hot_files, locking, traffic
+from ctdbpy.services.clients import descriptors, holders, hot_files, locking, open_files, traffic
 from ctdbpy.services.clients.names import is_guess, matches_name, matches_path
 from ctdbpy.services.clients.smbstatus import SmbOpen, SmbStatus, join_path
 from ctdbpy.services.runtime import addresses, configured
@@ -35,6 +34,8 @@ _CLOSE_TIMEOUT_S: Final = 5.0
 #: The daemon ignores a later answer. And smbstatus locks brlock.tdb before locking.tdb, and smbd after it, so
 #: the two can deadlock. All users of that file then wait until smbstatus is killed.
 _FAILBACK_TIMEOUT_S: Final = 5.0
+#: A drain asks for the open files several times a second. testparm runs that often only if its input changes.
+_CONFIGURATION_AGE_MAX_S: Final = 3600.0
 
 
 class ClientRow(TypedDict):
@@ -209,52 +210,32 @@ def list_files(
 def list_holding_processes(event: ScriptEvent) -> list[int]:
     """The pids of this node's smbds whose clients would lose something. The daemon asks before a failback."""
     handles, doubtful = _holding_handles(event, SmbStatus(_FAILBACK_TIMEOUT_S))
-    return sorted({_pid_of(each) for each in handles} | doubtful)
+    return sorted({each.pid for each in handles} | doubtful)
 
 
 @action("clients.busy_processes", script="50.samba", needs_trust=False)
 def list_busy_processes(event: ScriptEvent) -> list[int]:
     """The pids of this node's smbds that have open files. The daemon asks before it resets kept clients."""
-    with _connect(event) as daemon:
-        pnn = daemon.pnn
-    configuration = configuration_cache.load(event)
-    directories = [each.directory for each in configuration.shares()] if configuration else []
-    opens = [each for each in SmbStatus().read_opens() if _node_of(each.process) == pnn]
-    listed = {_pid_of(each) for each in opens if not os.path.isdir(each.path)}
-    return sorted(listed | {each.pid for each in descriptors.read(directories)})
+    pids = open_files.smbd_pids()
+    return sorted(_open_files(event, pids, SmbStatus()).busy_pids()) if pids else []
+
+
+@action("clients.open_files", script="50.samba", needs_trust=False)
+def list_open_files(event: ScriptEvent, *, limit: int) -> HolderRows:
+    """The handles on this node that a drain waits for. Some may hold nothing."""
+    pids, status = open_files.smbd_pids(), SmbStatus()
+    handles = _open_files(event, pids, status).handles() if pids else []
+    return _to_holder_rows(status, handles, _read_targets(), "", limit)
 
 
 @action("clients.holders", script="50.samba", needs_trust=False)
 def list_holders(event: ScriptEvent, *, address: str, limit: int) -> HolderRows:
     """The handles on this node that would lose something; with an address, those of its clients."""
-    targets: dict[tuple[str, int], set[str]] = {}
-    for socket in traffic.read_sockets():
-        endpoint = format_address(socket.client), socket.client_port
-        targets.setdefault(endpoint, set()).add(format_address(socket.address))
+    targets = _read_targets()
     if address and not any(address in each for each in targets.values()):
         return HolderRows(rows=[], total=0)
     status = SmbStatus()
-    found = []
-    for handle in _holding_handles(event, status)[0]:
-        endpoints = [
-            each for session in status.sessions.get(handle.process, []) for each in session.endpoints
-        ]
-        used = sorted({target for each in endpoints for target in targets.get(each, ())})
-        if not address or address in used:
-            found.append((holders.held_by(handle), handle, address or next(iter(used), None)))
-    found.sort(key=lambda each: (holders.KINDS.index(each[0][0]), each[1].path))
-    rows = [
-        HolderRow(
-            path=handle.path,
-            shares=status.shares_of(handle),
-            users=status.users_of(handle) or [f"uid {handle.uid}"],
-            client=next(iter(status.clients_of(handle)), None),
-            address=target,
-            holds=kinds,
-        )
-        for kinds, handle, target in found[:limit]
-    ]
-    return HolderRows(rows=rows, total=len(found))
+    return _to_holder_rows(status, _holding_handles(event, status)[0], targets, address, limit)
 
 
 @action("clients.close", script="50.samba")
@@ -320,7 +301,7 @@ def _holding_handles(event: ScriptEvent, status: SmbStatus) -> tuple[list[SmbOpe
         handles |= {
             (each.handle, each.path): each for each in status.read_opens() if _node_of(each.process) == pnn
         }
-        listed = {(_pid_of(each), each.file_name.rpartition("/")[2]) for each in handles.values()}
+        listed = {(each.pid, each.file_name.rpartition("/")[2]) for each in handles.values()}
         now = descriptors.read(directories)
         unlisted = {each for each in now if (each.pid, each.name) not in listed}
         # A file that was opened meanwhile is no reason for another try, or a busy node would need them all.
@@ -330,8 +311,54 @@ def _holding_handles(event: ScriptEvent, status: SmbStatus) -> tuple[list[SmbOpe
     return [each for each in handles.values() if holders.held_by(each)], doubtful
 
 
-def _pid_of(handle: SmbOpen) -> int:
-    return int(handle.process.partition(":")[2])
+def _open_files(event: ScriptEvent, pids: list[int], status: SmbStatus) -> open_files.OpenFiles:
+    def read_handles() -> list[SmbOpen]:
+        with _connect(event) as daemon:
+            pnn = daemon.pnn
+        return [each for each in status.read_opens() if _node_of(each.process) == pnn]
+
+    configuration = configuration_cache.current(event, _CONFIGURATION_AGE_MAX_S)
+    directories = map(str, configured.paths(event).databases)
+    return open_files.OpenFiles(pids, configuration, directories, read_handles)
+
+
+def _read_targets() -> dict[tuple[str, int], set[str]]:
+    """By a client's address and port, the addresses of this host that it is connected to."""
+    targets: dict[tuple[str, int], set[str]] = {}
+    for socket in traffic.read_sockets():
+        endpoint = format_address(socket.client), socket.client_port
+        targets.setdefault(endpoint, set()).add(format_address(socket.address))
+    return targets
+
+
+def _to_holder_rows(
+    status: SmbStatus,
+    handles: list[SmbOpen],
+    targets: dict[tuple[str, int], set[str]],
+    address: str,
+    limit: int,
+) -> HolderRows:
+    found = []
+    for handle in handles:
+        endpoints = [
+            each for session in status.sessions.get(handle.process, []) for each in session.endpoints
+        ]
+        used = sorted({target for each in endpoints for target in targets.get(each, ())})
+        if not address or address in used:
+            found.append((holders.held_by(handle), handle, address or next(iter(used), None)))
+    found.sort(key=lambda each: (holders.rank(each[0]), each[1].path))
+    rows = [
+        HolderRow(
+            path=handle.path,
+            shares=status.shares_of(handle),
+            users=status.users_of(handle) or [f"uid {handle.uid}"],
+            client=next(iter(status.clients_of(handle)), None),
+            address=target,
+            holds=kinds,
+        )
+        for kinds, handle, target in found[:limit]
+    ]
+    return HolderRows(rows=rows, total=len(found))
 
 
 def _node_of(process: str) -> int | None:

@@ -34,3 +34,8 @@ def held_by(handle: SmbOpen) -> list[str]:
         if _WRITE_CACHING.match(handle.oplock):
             kinds.append(CACHED_LOCKS)
     return kinds
+
+
+def rank(kinds: list[str]) -> int:
+    """Sorts results of `held_by`: the most certain loss first, and no loss last."""
+    return KINDS.index(kinds[0]) if kinds else len(KINDS)

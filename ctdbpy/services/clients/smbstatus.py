@@ -32,8 +32,8 @@ _TIMEOUT_S: Final = 40.0
 ACCESS: Final = {"read": 0x21, "write": 0x6, "delete": 0x10000}
 _GAP: Final = "   "
 _OPEN: Final = re.compile(
-    r"^(?P<process>\S+) +(?P<uid>\d+) +(?P<deny>\S+) +0x(?P<mask>[0-9a-f]+) +\w+ +(?P<oplock>\S+)[^/\n]*"
-    r"(?P<location>/.*?)   (?P<time>\w{3} \w{3} [ \d]\d \d\d:\d\d:\d\d \d{4})$",
+    r"^(?P<process>\S+) +(?P<uid>\d+) +(?P<deny>\S+) +0x(?P<mask>[0-9a-f]+) +\w+ +(?P<oplock>\S+)"
+    r"(?P<persistent>[^/\n]*)(?P<location>/.*?)   (?P<time>\w{3} \w{3} [ \d]\d \d\d:\d\d:\d\d \d{4})$",
     re.MULTILINE | re.DOTALL,
 )
 _SESSION: Final = re.compile(r"^((?:\d+:)?\d+) +(\d+) +\d+ +.*\((ipv[46]:\S+)\)", re.MULTILINE)
@@ -75,6 +75,12 @@ class SmbOpen:
     oplock: str
     opened_s: int
     locks: tuple[tuple[str, int, int], ...]
+    is_persistent: bool = False
+
+    @property
+    def pid(self) -> int:
+        """That of its smbd. A persistent handle whose client is disconnected has none."""
+        return int(self.process.partition(":")[2])
 
     @property
     def path(self) -> str:
@@ -200,6 +206,8 @@ class SmbStatus:
                 oplock=row["oplock"],
                 opened_s=_parse_asctime(row["time"]),
                 locks=tuple(locks.get((row["process"], location), ())),
+                # Samba has this column since 4.25.
+                is_persistent=row["persistent"].strip().lower() == "yes",
             )
 
     def _split_location(self, location: str) -> tuple[str, str]:

@@ -138,9 +138,9 @@ def version(event: ScriptEvent) -> int:
     return zlib.crc32(ascii(files).encode(), checksum(event))
 
 
-def current(event: ScriptEvent) -> SambaConfiguration:
+def current(event: ScriptEvent, age_max_s: float = _CURRENT_FOR_S) -> SambaConfiguration:
     """The configuration as it is now. The steps of a command share one run of testparm. Raises CheckError."""
-    cached = load(event) if _is_up_to_date(event, _ORIGIN.read(event), _CURRENT_FOR_S) else None
+    cached = load(event) if _is_up_to_date(event, _ORIGIN.read(event), age_max_s) else None
     # A Samba that is not clustered has its own registry, of whose changes the daemon knows nothing.
     if cached is not None and cached.value("global", "clustering") == "yes":
         return cached
