@@ -29,12 +29,18 @@ def _watch_address(event: ScriptEvent) -> None:
 
 def _finish_drain(event: ScriptEvent) -> None:
     # Few nodes ever need this.
-    from ctdbpy.admin.maintenance.drain import drain
+    from ctdbpy.admin.maintenance.departure import DrainEnded
+    from ctdbpy.admin.maintenance.drain import Drain
 
     with Connection(configured.daemon_socket(event)) as connection:
-        if maintenance.is_draining(event, connection):
-            # The command has left a record, which says how long the drain lasts. This keeps that record.
-            drain(connection, connection.pnn, force=maintenance.is_forced(event), until_restart=True)
+        if not maintenance.is_draining(event, connection):
+            return
+        try:
+            warning = Drain(connection, connection.pnn).finish(force=maintenance.is_forced(event))
+        except DrainEnded as error:
+            warning = str(error)
+        if warning:
+            event.warnings.append(warning)
 
 
 def _back_up_cluster(event: ScriptEvent) -> Outcome:

@@ -8,7 +8,7 @@ from unittest import mock
 
 import pytest
 
-from ctdbpy.admin.maintenance import drain
+from ctdbpy.admin.maintenance import departure, drain
 from ctdbpy.client import connection, nodes
 from ctdbpy.core.effects import JobKind
 from ctdbpy.core.inputs import ClientConnected
@@ -52,14 +52,16 @@ class SimSocket:
 
 def take_out(site, node, *, force=False):
     """Disable and stop the node as a drain does, from the last follower. Returns the progress texts."""
-    clock, texts = SimpleNamespace(monotonic=lambda: site.world.now_s), []
+    clock, texts = SimpleNamespace(monotonic=lambda: site.world.now_s, time=lambda: site.world.now_s), []
     with pytest.MonkeyPatch.context() as patch:
-        for module in (connection, nodes, drain):
+        for module in (connection, nodes, drain, departure):
             patch.setattr(module, "time", clock)
         with mock.patch("socket.socket", return_value=SimSocket(site.followers[-1])):
             client = connection.Connection("simulated")
         tool = drain.Drain(client, node.pnn, lambda progress: texts.append(progress.text))
-        tool._take_out(tool._node(), 1.0, force=force)
+        was_disabled = bool(tool._node().flags & NodeFlag.PERMANENTLY_DISABLED)
+        terms = departure.new_terms(1.0, gives_up=False, was_disabled=was_disabled)
+        tool._take_out(tool._new_departure(), terms, force=force)
     site.world.run(1.2)
     return texts
 

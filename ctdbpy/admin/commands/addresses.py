@@ -3,11 +3,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, replace
 
-from ctdbpy.admin.commands import holders
-from ctdbpy.admin.commands.answers import Answer, Done, pnn_or_none
+from ctdbpy.admin.commands import forwarded, holders
+from ctdbpy.admin.commands.answers import Answer, Done, Holder, pnn_or_none
 from ctdbpy.admin.commands.confirmation import predict, warned
 from ctdbpy.admin.commands.definition import Role, command
 from ctdbpy.admin.commands.pause import is_paused
@@ -15,6 +16,7 @@ from ctdbpy.admin.commands.targets import reasons_of, resolve_node, short_timeou
 from ctdbpy.admin.maintenance import impact
 from ctdbpy.client import addresses
 from ctdbpy.client.connection import Refused
+from ctdbpy.client.forwarding import why_not_kept
 from ctdbpy.client.nodes import Cluster, active
 from ctdbpy.client.quorum import profiles_of
 from ctdbpy.conditions import codes
@@ -22,6 +24,7 @@ from ctdbpy.errors import ClientError, InvalidArgument, NotFound
 from ctdbpy.wire.addresses import AddrInfo, Connection, IfaceList, PublicIpInfo, SockAddr, TickleList
 from ctdbpy.wire.constants import UNKNOWN_PNN, NodeFlag, flag_names
 from ctdbpy.wire.controls import Control
+from ctdbpy.wire.extensions import Placements
 from ctdbpy.wire.profiles import GUARDED_FAILBACK
 from ctdbpy.wire.srvids import SRVID_FAILBACK_NOW
 
@@ -200,21 +203,45 @@ def connections(cluster: Cluster, *, address: str, port: int = 0, node: int | No
 
 
 @command("Addresses", Role.OPERATE)
-def move(cluster: Cluster, *, address: str, node: int) -> Done:
-    """Move an address to a node, and name the SMB locks and writers that this breaks.
+def move(cluster: Cluster, *, address: str, node: int, now: bool = False) -> Done:
+    """Move an address to a node. Its SMB clients stay on their node, and keep their locks and open files.
 
-    A later takeover run may move it again. 'ctdbctl ip holders' names them without a move.
+    Their packets are forwarded until they have been idle for long without open files. If that is not
+    possible, they are cut off, and the command says why. A later takeover run may move the address again.
+
+    Args:
+        now: Cut the address's SMB clients off, also those that are forwarded already. The locks and writers
+            that this breaks are named first.
     """
     pnn = resolve_node(cluster.connection, node)
     ip = addresses.parse_address(address)
     if all(each.address != ip for each in addresses.addresses_of(cluster.connection, pnn)):
         raise NotFound(f"cannot move {ip} to node {pnn}: it is not among the public addresses of that node")
     sources = [each.node for each in list_(cluster).addresses if each.address == ip.host and each.node != pnn]
-    broken = holders.before_move(cluster, [each for each in sources if each is not None], ip.host)
+    source = next((each for each in sources if each is not None), None)
+    backends = {each.node for each in forwarded.collect(cluster) if each.address == ip.host} - {pnn}
+    obstacle = "" if now or source is None else why_not_kept(cluster.connection, source)
+    at_risk = {source, *backends} if now else {source}
+    found = holders.before_move(cluster, [each for each in at_risk if each is not None], ip.host)
+    warning = _warn_first(cluster, _describe_cut(obstacle, found)) if now or obstacle else None
+    problem = _move(cluster, ip, pnn, keeps_clients=not now)
+    if now:
+        forwarded.cut(cluster, lambda each: each.address == ip.host, "'ctdbctl ip move --now'")
+    elif problem and not obstacle:
+        warning = _describe_cut(problem, found) or f"SMB clients were cut off, because {problem}"
+    stays = forwarded.describe(each for each in forwarded.collect(cluster) if each.address == ip.host)
+    done = f"{ip} is on node {pnn}" + (f"; {stays}" if stays else "")
+    broken = found.holders if now or problem else ()
+    return Done(done, pnn, address=ip.host, warning=warning, holders=broken)
+
+
+def _move(cluster: Cluster, ip: SockAddr, pnn: int, *, keeps_clients: bool) -> str:
+    """Returns why clients were cut off although they should stay, or ""."""
+    problems = []
     try:
         addresses.keep_trying(
             cluster.connection,
-            lambda: addresses.move(cluster, ip, pnn, keeps_clients=True),
+            lambda: problems.append(addresses.move(cluster, ip, pnn, keeps_clients=keeps_clients)),
             lambda error: cluster.progress(f"it can be moved: {error}"),
         )
     except ClientError:
@@ -222,8 +249,20 @@ def move(cluster: Cluster, *, address: str, node: int) -> Done:
         with suppress(ClientError):
             cluster.take_over()
         raise
-    warning = holders.describe(broken)
-    return Done(f"{ip} is on node {pnn}", pnn, address=ip.host, warning=warning, holders=broken.holders)
+    return problems[-1]
+
+
+def _describe_cut(obstacle: str, found: holders.HolderList) -> str | None:
+    text = holders.describe(found)
+    return f"SMB clients cannot stay on their node, because {obstacle}; {text}" if text and obstacle else text
+
+
+def _warn_first(cluster: Cluster, warning: str | None) -> str | None:
+    """Show a warning before the change. Returns it if it has to be a part of the answer instead."""
+    if warning and cluster.announce is not None:
+        cluster.announce(warning)
+        return None
+    return warning
 
 
 @command("Addresses", Role.ADMINISTER)
@@ -279,12 +318,16 @@ def _served(cluster: Cluster) -> set[str]:
 def distribute(cluster: Cluster, *, now: bool = False) -> Done:
     """Redistribute the public addresses, and wait for the takeover run to finish.
 
+    SMB clients stay on their node when their address moves. Where that is not possible, a failback waits for
+    their locks and writers.
+
     Args:
-        now: Also make the failbacks that wait, although that breaks locks and writers of SMB clients.
+        now: Let no failback wait, and cut off all forwarded SMB clients but those of a drain. The locks and
+            writers that this breaks are named first.
     """
-    broken = holders.HolderList()
+    broken, warning = holders.HolderList(), None
     if now:
-        broken = _fail_back_now(cluster)
+        broken, warning = _fail_back_now(cluster)
     else:
         cluster.take_over()
     if is_paused(cluster):
@@ -294,11 +337,30 @@ def distribute(cluster: Cluster, *, now: bool = False) -> Done:
     for each in report.standing.entries if report else ():
         if each.condition and each.condition.code == codes.FAILBACK_WAITS:
             done += f", but {each.text}; see 'ctdbctl ip holders'"
-    return Done(done, warning=holders.describe(broken), holders=broken.holders)
+    if stays := forwarded.describe(forwarded.collect(cluster)):
+        done += f"; {stays}"
+    return Done(done, warning=warning, holders=broken.holders)
 
 
-def _fail_back_now(cluster: Cluster) -> holders.HolderList:
-    """Make a takeover run in which no failback waits. Returns the holders at the moved addresses."""
+@command("Addresses", Role.VIEW)
+def distribute_holders(cluster: Cluster) -> holders.HolderList:
+    """Show the SMB locks and writers that `distribute --now` would break. This gives up after 8 s."""
+    return holders.select(holders.before_move(cluster, active(cluster.nodes())), _predict_cuts(cluster))
+
+
+def _predict_cuts(cluster: Cluster) -> Callable[[Holder], bool]:
+    """A test for holders: their client is forwarded, or their address is to return to another node."""
+    places = {(each.node, each.address) for each in forwarded.collect(cluster) if not each.is_draining}
+    healthy = {each.pnn for each in cluster.nodes() if not each.flags}
+    placements = cluster.connection.try_ask(Control.GET_PLACEMENTS, SockAddr("0.0.0.0")) or Placements()
+    for each in placements.entries:
+        if each.reason.flags - 1 in healthy:
+            places.add((each.reason.pnn, each.address.host))
+    return lambda holder: (holder.node, holder.address) in places
+
+
+def _fail_back_now(cluster: Cluster) -> tuple[holders.HolderList, str | None]:
+    """Make a takeover run in which no failback waits. Returns what has broken, and a warning about it."""
     leader = cluster.until("there is a leader", lambda: cluster.leader(0.0))
     profile = profiles_of(cluster.connection).get(leader)
     if profile is None or GUARDED_FAILBACK not in profile.features:
@@ -307,10 +369,20 @@ def _fail_back_now(cluster: Cluster) -> holders.HolderList:
         )
     before = {each.address: each.node for each in list_(cluster).addresses}
     found = holders.before_move(cluster, active(cluster.nodes()))
+    expected = holders.select(found, _predict_cuts(cluster))
+    is_announced = _warn_first(cluster, holders.describe(expected)) is None
     cluster.take_over(SRVID_FAILBACK_NOW)
-    moved = {each.address for each in list_(cluster).addresses if each.node != before.get(each.address)}
-    broken = tuple(each for each in found.holders if each.address in moved)
-    return holders.HolderList(broken, len(broken), found.warnings if moved else ())
+    cut = {
+        (before.get(each.address), each.address)
+        for each in list_(cluster).addresses
+        if each.node != before.get(each.address)
+    }
+    ended = forwarded.cut(cluster, lambda each: not each.is_draining, "'ctdbctl ip distribute --now'")
+    cut |= {(each.node, each.address) for each in ended}
+    broken = (
+        holders.select(found, lambda each: (each.node, each.address) in cut) if cut else holders.HolderList()
+    )
+    return broken, None if is_announced and broken.holders == expected.holders else holders.describe(broken)
 
 
 @command("Addresses", Role.ADMINISTER)

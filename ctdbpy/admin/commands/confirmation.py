@@ -16,6 +16,7 @@ from ctdbpy.admin.commands.answers import Answer
 from ctdbpy.admin.commands.definition import DEFINITIONS, Command, Role, command
 from ctdbpy.admin.commands.targets import unknown_node_error
 from ctdbpy.admin.maintenance import bricks, impact
+from ctdbpy.admin.maintenance.departure import describe_deadline
 from ctdbpy.client.addresses import parse_address
 from ctdbpy.client.connection import NoDaemon, TimeUp
 from ctdbpy.client.nodes import Cluster
@@ -106,9 +107,16 @@ def build_question(run: Callable[..., Any], command: Command, arguments: Mapping
         # The second clause describes the usual outcome, which does not apply.
         text = f"{re.split('[;:] ', text)[0]}. WARNING: {warning}"
     if definition.names_holders:
+        if "clients_limit_s" in arguments and not warning:
+            gives_up = bool(arguments.get("give_up"))
+            text += f"; {describe_deadline(arguments['clients_limit_s'], gives_up=gives_up)}"
         with suppress(ClientError):  # The API may be that of an older release.
-            if broken := holders.describe(run(holders.drain_holders, node=pnn)):
-                text += f"; {broken}"
+            found = run(holders.drain_holders, node=pnn)
+            if found.total:
+                text += (
+                    f"; these SMB locks and writers break if their clients are cut off: {holders.name(found)}"
+                )
+            text = "; ".join([text, *found.warnings])
     return Question(text, warning)
 
 

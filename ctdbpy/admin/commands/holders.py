@@ -1,8 +1,9 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The SMB locks and writers that a move of an address, or a drain, breaks."""
+"""The SMB locks and writers that break if their clients are cut off."""
 
 from __future__ import annotations
 
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass
 from typing import Final
 
@@ -22,6 +23,10 @@ _MOVE_TIMEOUT_S: Final = 8.0
 _LIST_TIMEOUT_S: Final = 45.0
 #: How many handles a sentence names.
 _NAMES_MAX: Final = 5
+#: Node actions. Their module is slow to import.
+_HOLDERS: Final = "clients.holders"
+_OPEN_FILES: Final = "clients.open_files"
+_LOCKING_DATABASE: Final = "locking.tdb"
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,7 +40,10 @@ class HolderList(Answer):
 
 @command("Addresses", Role.VIEW)
 def holders(cluster: Cluster, *, address: str = "", node: int | None = None) -> HolderList:
-    """Show the SMB locks and writers that a move or a drain would break, and that a failback waits for.
+    """Show the SMB locks and writers that would break if their clients were cut off.
+
+    A failover, `move --now` and the deadline of a drain do that. The node of a forwarded client is not the
+    one that has its address.
 
     Args:
         address: Only those at this public address.
@@ -53,54 +61,82 @@ def holders(cluster: Cluster, *, address: str = "", node: int | None = None) -> 
         address = ip.host
     if node is not None:
         pnns = [pnn for pnn in pnns if pnn == resolve_node(connection, node)]
-    return _collect(connection, pnns, address, _LIST_TIMEOUT_S)
+    return _collect(connection, pnns, _HOLDERS, {"address": address}, _LIST_TIMEOUT_S)
 
 
 @command("Nodes", Role.VIEW)
 def drain_holders(cluster: Cluster, *, node: int | None = None) -> HolderList:
-    """Show the SMB locks and writers that a drain would break. This gives up after a few seconds."""
+    """Show the SMB locks and writers that a drain would wait for. This gives up after a few seconds."""
     return before_move(cluster, [resolve_node(cluster.connection, node)])
 
 
-def before_move(cluster: Cluster, pnns: list[int], address: str = "") -> HolderList:
+def before_move(cluster: Cluster, pnns: Collection[int], address: str = "") -> HolderList:
     """The holders on those of these nodes that are active. No error here keeps a move from being made."""
+    return _collect_quickly(cluster, pnns, _HOLDERS, {"address": address})
+
+
+def open_files(cluster: Cluster, pnn: int) -> HolderList:
+    """All handles that the drain of a node waits for, also those that hold nothing. It never fails."""
+    return _collect_quickly(cluster, [pnn], _OPEN_FILES, {})
+
+
+def select(found: HolderList, is_wanted: Callable[[Holder], bool]) -> HolderList:
+    """Some of a list. Those beyond its first 200 count if its last one does."""
+    wanted = tuple(filter(is_wanted, found.holders))
+    unlisted = found.total - len(found.holders) if wanted[-1:] == found.holders[-1:] else 0
+    return HolderList(wanted, len(wanted) + unlisted, found.warnings)
+
+
+def join(first: HolderList, second: HolderList) -> HolderList:
+    """Both lists as one."""
+    warnings = tuple(dict.fromkeys(first.warnings + second.warnings))
+    return HolderList(first.holders + second.holders, first.total + second.total, warnings)
+
+
+def name(found: HolderList) -> str:
+    """The first handles, for a sentence."""
+    names = [
+        f"'{each.path}' of {each.user} at {each.client} ({', '.join(each.holds) or 'open'})"
+        for each in found.holders[:_NAMES_MAX]
+    ]
+    more = f" and {found.total - len(names)} more" if found.total > len(names) else ""
+    return ", ".join(names) + more
+
+
+def describe(found: HolderList) -> str | None:
+    """The warning about a move that cuts clients off; None if it breaks nothing."""
+    parts = list(found.warnings)
+    if found.total:
+        text = "this breaks SMB locks and writers, unless their clients reclaim them (Linux does not)"
+        parts.insert(0, f"{text}: {name(found)}")
+    return "; ".join(parts) or None
+
+
+def has_samba(connection: Connection, pnn: int) -> bool:
+    """Whether Samba uses the cluster, as far as a node knows."""
+    attached = connection.ask(Control.GET_DBMAP, destnode=pnn).entries
+    return any(each.db_id == db_id_of(_LOCKING_DATABASE) for each in attached)
+
+
+def _collect_quickly(
+    cluster: Cluster, pnns: Collection[int], action: str, arguments: Mapping[str, object]
+) -> HolderList:
     try:
         serving = [pnn for pnn in active(cluster.nodes()) if pnn in pnns]
-        return _collect(cluster.connection, serving, address, _MOVE_TIMEOUT_S)
+        return _collect(cluster.connection, serving, action, arguments, _MOVE_TIMEOUT_S)
     except ClientError as error:
         return HolderList(warnings=(f"cannot list the SMB locks and writers: {error}",))
 
 
-def describe(found: HolderList) -> str | None:
-    """The warning about a move; None if it breaks nothing."""
-    parts = list(found.warnings)
-    if found.total:
-        names = [
-            f"'{each.path}' of {each.user} at {each.client} ({', '.join(each.holds)})"
-            for each in found.holders[:_NAMES_MAX]
-        ]
-        more = f" and {found.total - len(names)} more" if found.total > len(names) else ""
-        parts.insert(
-            0,
-            "this breaks SMB locks and writers, unless their clients reclaim them (Linux does not): "
-            f"{', '.join(names)}{more}",
-        )
-    return "; ".join(parts) or None
-
-
-def _collect(connection: Connection, pnns: list[int], address: str, timeout_s: float) -> HolderList:
+def _collect(
+    connection: Connection, pnns: list[int], action: str, arguments: Mapping[str, object], timeout_s: float
+) -> HolderList:
     # Imported here because the other commands about nodes and addresses have to start fast.
-    from ctdbpy.services.clients import actions, locking
     from ctdbpy.services.runtime.node_actions import ask_nodes
 
-    if not pnns:
+    if not pnns or not has_samba(connection, connection.pnn if connection.pnn in pnns else pnns[0]):
         return HolderList()
-    asked = connection.pnn if connection.pnn in pnns else pnns[0]
-    attached = connection.ask(Control.GET_DBMAP, destnode=asked).entries
-    if all(each.db_id != db_id_of(locking.DATABASE) for each in attached):
-        return HolderList()  # Samba does not use the cluster.
-    arguments = {"address": address, "limit": LIMIT}
-    results, errors = ask_nodes(connection, pnns, actions.list_holders.name, arguments, timeout_s)
+    results, errors = ask_nodes(connection, pnns, action, {**arguments, "limit": LIMIT}, timeout_s)
     found = [
         Holder(
             path=row["path"],

@@ -4,9 +4,11 @@
 from __future__ import annotations
 
 from contextlib import suppress
+from functools import partial
 
-from ctdbpy.admin.commands.answers import Done
+from ctdbpy.admin.commands.answers import Done, Holder
 from ctdbpy.admin.commands.definition import Role, command
+from ctdbpy.admin.commands.nodes import show_drain_progress
 from ctdbpy.admin.commands.targets import resolve_node
 from ctdbpy.admin.configuration import edits
 from ctdbpy.admin.configuration.interfaces import HostInterface, public_addresses
@@ -18,18 +20,29 @@ from ctdbpy.services.nas import inspection
 from ctdbpy.services.runtime.node_actions import require_all, run_on_node, run_on_nodes
 from ctdbpy.services.system import host
 from ctdbpy.wire.controls import Control
+from ctdbpy.wire.maintenance import CLIENTS_TIMEOUT_S
 
 
 @command(
     "Nodes",
     Role.ADMINISTER,
     confirm="{node} will leave the cluster for good; if it hangs, power it off first, since it is not fenced",
+    names_holders=True,
 )
-def remove(cluster: Cluster, *, node: int, force: bool = False) -> Done:
+def remove(
+    cluster: Cluster,
+    *,
+    node: int,
+    force: bool = False,
+    clients_limit_s: float = CLIENTS_TIMEOUT_S,
+    give_up: bool = False,
+) -> Done:
     """Remove a node for good: drain it, end its daemon, and delete it from cluster.yaml on the others.
 
     Args:
-        force: Drain it even if clients remain.
+        force: Drain it even if no other node can serve an address, or if records may be lost.
+        clients_limit_s: How long to wait for clients to close their files.
+        give_up: At the deadline, cut no client off: let the node serve again, and fail.
     """
     connection = cluster.connection
     pnn, file = resolve_node(connection, node), edits.read_file(cluster)
@@ -37,14 +50,17 @@ def remove(cluster: Cluster, *, node: int, force: bool = False) -> Done:
         raise InvalidArgument(f"cannot remove node {pnn} through itself: ask another node")
     plan = edits.plan(cluster, file, edits.without_node(file, entry), skip_unreachable=False, leaving=[pnn])
     warnings = []
+    broken: tuple[Holder, ...] = ()
     if pnn in connected(cluster.nodes()):
-        drain.drain(
-            connection,
-            pnn,
-            force=force,
-            by=cluster.requester,
-            until_restart=True,  # The node keeps its copy of the record, also if it joins again later.
-            on_progress=lambda each: cluster.progress(f"it is drained: {each.text}"),
+        tool = drain.Drain(connection, pnn, partial(show_drain_progress, cluster))
+        # Without a reason: the node keeps its copy of the record, also if it joins again later.
+        if losses := tool.run(clients_limit_s, give_up=give_up, force=force, by=cluster.requester):
+            warnings.append(losses)
+        broken = tool.broken.holders
+        # A drain can take hours, in which the file may have changed.
+        file = edits.read_file(cluster)
+        plan = edits.plan(
+            cluster, file, edits.without_node(file, entry), skip_unreachable=False, leaving=[pnn]
         )
         if errors := run_on_nodes(connection, [pnn], host.retire)[1]:
             warnings.append(f"its daemon or its web UI may start at boot: {errors[pnn]}")
@@ -56,7 +72,8 @@ def remove(cluster: Cluster, *, node: int, force: bool = False) -> Done:
     with suppress(ClientError):  # A record that stays marks only a later node with the same address.
         records.delete(connection, pnn)
     warnings += filter(None, [edits.roll_out(cluster, plan)])
-    return Done(f"{entry.title} is removed", pnn, entry.name or None, warning="; ".join(warnings) or None)
+    warning = "; ".join(warnings) or None
+    return Done(f"{entry.title} is removed", pnn, entry.name or None, warning=warning, holders=broken)
 
 
 @command("Addresses", Role.ADMINISTER)

@@ -7,9 +7,9 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass
 from datetime import UTC, datetime
+from functools import partial
 from typing import Final
 
-from ctdbpy.admin.commands import holders
 from ctdbpy.admin.commands.answers import Answer, Done, pnn_or_none
 from ctdbpy.admin.commands.confirmation import predict, warned
 from ctdbpy.admin.commands.definition import Command, Role, command
@@ -25,7 +25,7 @@ from ctdbpy.client.quorum import profiles_of
 from ctdbpy.errors import ClientError, InvalidArgument
 from ctdbpy.wire.constants import Capability, NodeFlag, RunState
 from ctdbpy.wire.controls import Control
-from ctdbpy.wire.maintenance import TEXT_MAX
+from ctdbpy.wire.maintenance import CLIENTS_TIMEOUT_S, DEFAULT_REASON, TEXT_MAX
 from ctdbpy.wire.nodes import BanState, Uptime
 
 #: A plain `resume` only warns, and soon: a script may start the node's services after it.
@@ -200,7 +200,7 @@ def _ban_sender(seconds: int) -> Callable[[Connection, int], object]:
 @command(
     "Nodes",
     Role.OPERATE,
-    confirm="{node} will serve no public addresses; they move to other nodes",
+    confirm="{node} will serve no public addresses; they move to other nodes, and their clients reconnect",
     impact="disable",
 )
 def disable(cluster: Cluster, *, node: int | None = None, wait: bool = True) -> Done:
@@ -267,7 +267,7 @@ def unban(cluster: Cluster, *, node: int | None = None, wait: bool = True) -> Do
 @command(
     "Nodes",
     Role.OPERATE,
-    confirm="{node} will be taken out of service: its addresses and clients go elsewhere",
+    confirm="{node} will be taken out of service: its addresses move, and its clients follow",
     impact="stop",
     names_holders=True,
 )
@@ -275,20 +275,24 @@ def drain(
     cluster: Cluster,
     *,
     node: int | None = None,
-    clients_limit_s: float = draining.CLIENTS_TIMEOUT_S,
+    clients_limit_s: float = CLIENTS_TIMEOUT_S,
+    give_up: bool = False,
     force: bool = False,
     reason: str = "",
     by: str = "",
 ) -> Done:
     """Take a node out of service gracefully: move its addresses, let its clients leave, then stop it.
 
+    Each SMB client goes to another node as soon as it is idle and has no open file. The command shows whom it
+    waits for. At the deadline it cuts the rest off, and names the locks and writers that this breaks. Repeat
+    the command to change the deadline.
+
     The node stays out of service until `resume`, also after a reboot.
 
-    It names the SMB locks and writers that this breaks. 'ctdbctl ip holders' names them without a drain.
-
     Args:
-        clients_limit_s: How long to wait for clients to leave.
-        force: Continue even if clients remain, or if no other node can serve an address.
+        clients_limit_s: How long to wait for clients to close their files.
+        give_up: At the deadline, cut no client off: let the node serve again, and fail.
+        force: Continue even if no other node can serve an address, or if records may be lost.
         reason: Why, for the status.
         by: Who is responsible. Default: your user, or your grant.
     """
@@ -298,19 +302,27 @@ def drain(
             f"cannot drain: give reason and name as one line of up to {TEXT_MAX} characters"
         )
     target_pnn = resolve_node(cluster.connection, node)
-    broken = holders.before_move(cluster, [target_pnn])
+    tool = draining.Drain(cluster.connection, target_pnn, partial(show_drain_progress, cluster))
     with warned(cluster, drain, target_pnn) as warning:
-        unrecorded = draining.drain(
-            cluster.connection,
-            target_pnn,
-            clients_limit_s=clients_limit_s,
+        losses = tool.run(
+            clients_limit_s,
+            give_up=give_up,
             force=force,
-            reason=reason,
+            reason=reason or DEFAULT_REASON,
             by=by or cluster.requester,
-            on_progress=lambda progress: cluster.progress(f"it is drained: {progress.text}"),
         )
-    warning = "; ".join(filter(None, [warning, unrecorded, holders.describe(broken)])) or None
-    return Done(f"node {target_pnn} is out of service", target_pnn, warning=warning, holders=broken.holders)
+    warning = "; ".join(filter(None, [warning, losses])) or None
+    return Done(
+        f"node {target_pnn} is out of service", target_pnn, warning=warning, holders=tool.broken.holders
+    )
+
+
+def show_drain_progress(cluster: Cluster, progress: draining.Progress) -> None:
+    """A terminal's line of progress is too short for the clients that hold a drain up, and vanishes."""
+    if progress.step is draining.Step.WAITING and cluster.announce is not None:
+        cluster.announce(progress.text)
+    else:
+        cluster.progress(f"it is drained: {progress.text}")
 
 
 @command("Nodes", Role.OPERATE)

@@ -6,9 +6,10 @@
         resume(connection, 2)
 
 The connection may be to any node of the cluster. First the clients of Samba's witness service are told to
-move, and the node is disabled. When its addresses have gone, and its clients have had time to reconnect, the
-node is stopped, and a recovery moves its records to the other nodes. It is no longer disabled then, so `ctdb
-continue` is enough to bring it back.
+move, and the node is disabled. Its addresses leave, but its SMB clients stay until they have no open file
+(see `departure`). When they have gone, and have had time to reconnect, the node is stopped, and a recovery
+moves its records to the other nodes. It is no longer disabled then, so `ctdb continue` is enough to bring it
+back.
 """
 
 from __future__ import annotations
@@ -16,30 +17,33 @@ from __future__ import annotations
 import os
 import time
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import Enum
+from functools import partial
 from ipaddress import IPv4Address, IPv6Address, ip_address
 from itertools import count
 from typing import Final
 
 from ctdbpy.admin.checks.findings import Finding
+from ctdbpy.admin.commands.holders import HolderList
 from ctdbpy.admin.health import snapshot, verdict
 from ctdbpy.admin.maintenance import records, witness
+from ctdbpy.admin.maintenance.departure import UNKNOWN_COUNT, Departure, GaveUp, new_terms
 from ctdbpy.client.connection import Connection, TimeUp, answer_of
+from ctdbpy.client.maintenance import find_record
+from ctdbpy.client.names import node_texts
 from ctdbpy.client.nodes import Cluster, active
 from ctdbpy.client.quorum import profiles_of
-from ctdbpy.errors import ClientError, NeedsForce
+from ctdbpy.errors import ClientError, InvalidArgument, NeedsForce
 from ctdbpy.wire.addresses import PublicIp, PublicIpList
 from ctdbpy.wire.constants import BROADCAST_CONNECTED, ControlFlag, NodeFlag
 from ctdbpy.wire.controls import Control, decode_reply
 from ctdbpy.wire.extensions import CheckResult, ServedConnections
-from ctdbpy.wire.maintenance import DEFAULT_REASON
+from ctdbpy.wire.maintenance import CLIENTS_TIMEOUT_MAX_S, CLIENTS_TIMEOUT_S, DEFAULT_REASON, DrainTerms
 from ctdbpy.wire.nodes import BanState, NodeEntry, NodeMap, SrvidMessage
 from ctdbpy.wire.profiles import CONFIRMED_COPIES, HEALTH_CHECKS
 from ctdbpy.wire.srvids import SRVID_TAKEOVER_RUN, SRVID_TOOL_RANGE
 
-#: How long clients have to leave, by default.
-CLIENTS_TIMEOUT_S: Final = 60.0
 #: Timeout for moving the addresses, and for stopping the node. Both take less than a second unless the
 #: cluster is busy.
 STEP_TIMEOUT_S: Final = 30.0
@@ -54,8 +58,6 @@ _RECONNECT_S: Final = 2.0
 #: The confirmations of a recovery may reach the stopped node after this tool has seen its end.
 _CONFIRM_TIMEOUT_S: Final = 3.0
 _NAMES_MAX: Final = 5
-#: GET_CONNECTIONS blocks while the count equals its argument. This impossible count returns at once.
-_UNKNOWN_COUNT: Final = 0xFFFFFFFF
 
 _serial = count(1)
 
@@ -70,6 +72,8 @@ class Step(Enum):
     CHECKED = "checked"
     ADDRESSES = "addresses"
     CLIENTS = "clients"
+    #: Clients hold the drain up. The text names them, and comes again only when they change.
+    WAITING = "waiting"
     STOPPING = "stopping"
     DONE = "done"
 
@@ -92,6 +96,7 @@ def drain(
     pnn: int,
     *,
     clients_limit_s: float = CLIENTS_TIMEOUT_S,
+    give_up: bool = False,
     force: bool = False,
     reason: str = "",
     by: str = "",
@@ -100,21 +105,31 @@ def drain(
 ) -> str:
     """Move all addresses away from a node, wait for its clients to leave, and stop it.
 
-    The node stays stopped until `resume`, also after a restart. Returns a warning if it does not, or "".
+    The node stays stopped until `resume`, also after a restart.
+    Returns a warning, or "": clients were cut off, or the node may serve again after a restart.
 
     Args:
-        force: Continue even if no other node can serve some address, if clients stay beyond the limit, or
-            if records that they changed would be lost.
+        clients_limit_s: How long to wait for clients. Those that are left then are cut off.
+        give_up: Do not cut them off. The node serves again instead.
+        force: Continue even if no other node can serve some address, or if records would be lost.
         reason: Recorded for all nodes, with the name `by`.
         until_restart: Without a reason, the node serves again when its daemon restarts.
 
     Raises:
+        DrainEnded: The drain has given up (`GaveUp`), or the node was resumed meanwhile.
         ClientError: The node cannot be drained; the text says why. If the first check fails, nothing has
             changed. After a later failure the node stays disabled; it still serves its connected clients.
     """
     if not reason and not until_restart:
         reason = DEFAULT_REASON
-    return Drain(connection, pnn, on_progress).run(clients_limit_s, force=force, reason=reason, by=by)
+    tool = Drain(connection, pnn, on_progress)
+    return tool.run(clients_limit_s, force=force, reason=reason, by=by, give_up=give_up)
+
+
+def check_limit(clients_limit_s: float) -> None:
+    """Raises InvalidArgument unless a drain can wait that long. More than a week counts as a week."""
+    if not clients_limit_s >= 0:
+        raise InvalidArgument(f"cannot wait for {clients_limit_s:g} s: the least is 0")
 
 
 def resume(
@@ -135,48 +150,118 @@ def resume(
 class Drain:
     """Drains or resumes one node."""
 
-    def __init__(self, connection: Connection, pnn: int, on_progress: _OnProgress) -> None:
+    def __init__(
+        self, connection: Connection, pnn: int, on_progress: _OnProgress = lambda _progress: None
+    ) -> None:
         self._connection = connection
         self._cluster = Cluster(connection, limit_s=STEP_TIMEOUT_S)
         self._pnn = pnn
         self._on_progress = on_progress
+        #: After `run`: the SMB locks and writers that it has broken.
+        self.broken = HolderList()
 
     # -- drain ----------------------------------------------------------------------------------------
 
-    def run(self, clients_limit_s: float, *, force: bool, reason: str = "", by: str = "") -> str:
+    def run(
+        self, clients_limit_s: float, *, force: bool, reason: str = "", by: str = "", give_up: bool = False
+    ) -> str:
         """Drain the node: all steps in order. Returns a warning, or ""."""
+        check_limit(clients_limit_s)
         node = self._node()
         if node.flags & NodeFlag.INACTIVE:
             warning = ""
             if reason:
-                warning = self._record(reason, by, force=force)
+                warning = self._record(reason, by, None, force=force)
                 # A ban would end by itself.
                 self._send_control(Control.STOP_NODE)
             self._report(Step.DONE, f"node {self._pnn} is out of service already")
             return warning
+        earlier = self._recorded_terms(node)
+        was_disabled = earlier.was_disabled if earlier else bool(node.flags & NodeFlag.PERMANENTLY_DISABLED)
+        limit_s = min(clients_limit_s, CLIENTS_TIMEOUT_MAX_S)
+        terms = new_terms(limit_s, gives_up=give_up, was_disabled=was_disabled)
+        if earlier:
+            # Processes that wait already follow the newest terms. Their host's clock may be ahead.
+            set_us = max(terms.set_us, earlier.set_us + 1)
+            terms = replace(terms, set_us=set_us, deadline_us=max(terms.deadline_us, set_us))
+        return self._run(terms, lambda: self._record(reason, by, terms, force=force), force=force)
+
+    def finish(self, *, force: bool) -> str:
+        """Go on with a drain whose command has died, on the terms of its record. Returns a warning, or ""."""
+        node = self._node()
+        if node.flags & NodeFlag.INACTIVE:
+            return ""
+        terms = self._recorded_terms(node) or new_terms(CLIENTS_TIMEOUT_S, gives_up=False, was_disabled=True)
+        return self._run(terms, lambda: "", force=force)
+
+    def _recorded_terms(self, node: NodeEntry) -> DrainTerms | None:
+        """The terms of the drain that is under way. Raises ClientError if the record cannot be read."""
+        if not node.flags & NodeFlag.PERMANENTLY_DISABLED:
+            return None
+        record = find_record(self._connection, node)
+        return record.terms if record else None
+
+    def _run(self, terms: DrainTerms, record: Callable[[], str], *, force: bool) -> str:
         self._check_takeover_possible(force=force)
+        departure = self._new_departure()
+        if not self._node().flags & NodeFlag.PERMANENTLY_DISABLED:
+            departure.check_kept(terms)
         self._move_witness_clients()
         with records.draining(self._connection, self._pnn, force=force):
-            warning = self._record(reason, by, force=force)
-            self._take_out(node, clients_limit_s, force=force)
+            unrecorded = record()
+            self._take_out(departure, terms, force=force)
         self._report(Step.DONE, f"node {self._pnn} is stopped, out of service")
-        return warning
+        self.broken = departure.broken
+        return "; ".join(filter(None, [unrecorded, departure.describe_cuts()]))
 
-    def _take_out(self, node: NodeEntry, clients_limit_s: float, *, force: bool) -> None:
-        served = self._connections(_UNKNOWN_COUNT)
-        was_disabled = bool(node.flags & NodeFlag.PERMANENTLY_DISABLED)
-        if not was_disabled:
-            self._send_control(Control.DISABLE_NODE)
+    def _new_departure(self) -> Departure:
+        report, name = partial(self._report, Step.CLIENTS), partial(self._report, Step.WAITING)
+        return Departure(self._connection, self._pnn, report, name)
+
+    def _take_out(self, departure: Departure, terms: DrainTerms, *, force: bool) -> None:
+        served = self._connections(UNKNOWN_COUNT)
+        departure.begin()
+        self._send_control(Control.DRAIN_NODE if departure.can_keep else Control.DISABLE_NODE)
         self._wait_flags(NodeFlag.PERMANENTLY_DISABLED, NodeFlag.PERMANENTLY_DISABLED)
         self._move_addresses(force=force)
-        self._wait_clients(clients_limit_s, force=force)
+        try:
+            departure.wait(terms)
+        except GaveUp as error:
+            then = self._give_up(terms)
+            raise GaveUp("; ".join(filter(None, [str(error), then, departure.describe_cuts()]))) from None
         if served is not None and served.count:
             self._let_clients_reconnect()
+        try:
+            self._stop(departure, was_disabled=terms.was_disabled, force=force)
+        except ClientError as error:
+            if cuts := departure.describe_cuts():
+                error.args = (f"{error}; {cuts}",)
+            raise
+
+    def _give_up(self, terms: DrainTerms) -> str:
+        """Put the node back into the state that it had before the drain. Returns that state."""
+        if terms.was_disabled:
+            self._send_control(Control.DISABLE_NODE)
+            records.delete(self._connection, self._pnn)
+            return "the node stays disabled"
+        self._send_control(Control.ENABLE_NODE)
+        self._wait_flags(NodeFlag.PERMANENTLY_DISABLED, NodeFlag(0))
+        records.end(self._connection, self._pnn)
+        self._reallocate()
+        return "the node is in service again"
+
+    def _stop(self, departure: Departure, *, was_disabled: bool, force: bool) -> None:
+        """Another process that waits for the same drain may be ahead of this one."""
         self._report(Step.STOPPING, f"node {self._pnn} is being stopped")
         is_fetched = self._is_fetched_after_stop()
-        if not is_fetched:
-            self._replicate_records(force=force)
-        self._send_control(Control.STOP_NODE)
+        if departure.is_stopped():
+            is_fetched = self._are_copies_confirmed() and self._pnn not in node_texts(
+                self._connection, "remote"
+            )
+        else:
+            if not is_fetched:
+                self._replicate_records(force=force)
+            self._send_control(Control.STOP_NODE)
         self._cluster.wait_for_flags(self._pnn, NodeFlag.STOPPED, are_set=True)
         problem = ""
         try:
@@ -198,13 +283,13 @@ class Drain:
             if not has_failed:
                 raise
 
-    def _record(self, reason: str, by: str, *, force: bool) -> str:
+    def _record(self, reason: str, by: str, terms: DrainTerms | None, *, force: bool) -> str:
         """Record the maintenance. A drain without a reason also works where no node can do that.
 
         Returns a warning, or "".
         """
         try:
-            records.begin(self._connection, self._pnn, reason, by)
+            records.begin(self._connection, self._pnn, reason, by, terms)
         except ClientError as error:
             if reason not in ("", DEFAULT_REASON) and not force:
                 raise ClientError(f"{error}; drain it without --reason") from error
@@ -252,7 +337,7 @@ class Drain:
                     f"{len(notified)} witness clients are told to use other nodes",
                     len(notified),
                 )
-            deadline_s, last_count = time.monotonic() + _WITNESS_TIMEOUT_S, _UNKNOWN_COUNT
+            deadline_s, last_count = time.monotonic() + _WITNESS_TIMEOUT_S, UNKNOWN_COUNT
             while (
                 notified and notified & witness.registrations(own_addresses) and time.monotonic() < deadline_s
             ):
@@ -282,35 +367,6 @@ class Drain:
             )
         self._report(Step.ADDRESSES, f"node {self._pnn} serves no addresses any more")
 
-    def _wait_clients(self, limit_s: float, *, force: bool) -> None:
-        """Wait until no clients are connected. They take a moment to notice that their address has moved."""
-        deadline_s = time.monotonic() + limit_s
-        last_count = _UNKNOWN_COUNT
-        # The node answers when the number changes, or after a second.
-        while (served := self._connections(last_count)) is not None and served.count:
-            if served.count != last_count:
-                last_count = served.count
-                self._report(
-                    Step.CLIENTS,
-                    f"{last_count} clients' connections are left on node {self._pnn}",
-                    last_count,
-                )
-            if time.monotonic() >= deadline_s:
-                names = _format_list([f"{each.src.host} to {each.dst.host}" for each in served.first])
-                text = f"{served.count} clients' connections ({names}) are left after {limit_s:g} s"
-                if force:
-                    self._report(Step.CLIENTS, f"{text}; they are cut off now", served.count)
-                    return
-                raise NeedsForce(
-                    f"cannot drain node {self._pnn}: {text}; it stays disabled, without addresses",
-                    "to cut them off",
-                )
-        if served is None:
-            text = f"node {self._pnn} does not report its clients: it does not run ctdbpyd"
-            self._report(Step.CLIENTS, text)
-        else:
-            self._report(Step.CLIENTS, f"node {self._pnn} has no clients any more")
-
     def _let_clients_reconnect(self) -> None:
         """Delay the recovery. A client that is still reconnecting would wait for the move and for that."""
         deadline_s = time.monotonic() + _RECONNECT_S
@@ -324,11 +380,15 @@ class Drain:
 
         An older leader does not do all that. The stop of a remote node need not cause a recovery.
         """
+        lmasters = self._connection.ask(Control.GETVNNMAP, destnode=self._pnn).map
+        return self._are_copies_confirmed() and self._pnn in lmasters and len(lmasters) > 1
+
+    def _are_copies_confirmed(self) -> bool:
         profiles = profiles_of(self._connection)
         members = active(self._cluster.nodes())
-        are_current = all(pnn in profiles and CONFIRMED_COPIES in profiles[pnn].features for pnn in members)
-        lmasters = self._connection.ask(Control.GETVNNMAP, destnode=self._pnn).map
-        return are_current and self._pnn in lmasters and len(lmasters) > 1
+        return bool(members) and all(
+            pnn in profiles and CONFIRMED_COPIES in profiles[pnn].features for pnn in members
+        )
 
     def _wait_records(self) -> str:
         """Wait for the recovery without the stopped node. Returns "" if that has used all its copies.

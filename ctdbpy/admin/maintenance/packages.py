@@ -182,6 +182,9 @@ class Host:
     def mark_unfinished(self) -> None:
         self._run("begin the upgrade", f"touch {MARKER}; sync {MARKER}")
 
+    def unmark_unfinished(self) -> None:
+        self._run("cancel the upgrade", f"rm -f {MARKER}")
+
     def install(self) -> None:
         self._run_apt("install the package", _APT)
 

@@ -5,9 +5,11 @@ from __future__ import annotations
 
 import os
 import pwd
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager, suppress
+from dataclasses import asdict
 
+from ctdbpy.client.addresses import forwarding_nodes
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.maintenance import OUT_OF_SERVICE, find_record
 from ctdbpy.client.nodes import Cluster, active
@@ -15,21 +17,30 @@ from ctdbpy.client.presence import may_exist
 from ctdbpy.errors import ClientError
 from ctdbpy.wire.constants import UNKNOWN_PNN
 from ctdbpy.wire.controls import Control
-from ctdbpy.wire.maintenance import DATABASE
+from ctdbpy.wire.maintenance import DATABASE, DrainTerms
 
 
-def begin(connection: Connection, pnn: int, reason: str, by: str) -> None:
-    """Record why a node leaves service. `by` defaults to the user of this process. Raises ClientError."""
+def begin(connection: Connection, pnn: int, reason: str, by: str, terms: DrainTerms | None = None) -> None:
+    """Record why a node leaves service. `by` defaults to the user of this process. Raises ClientError.
+
+    The terms are recorded only if an active node's release knows them.
+    """
     # Imported here because they load libtdb, which most commands do not need.
     from ctdbpy.services.runtime.node_actions import run_on_node
     from ctdbpy.services.system import maintenance
 
     by = by or _user_name()
-    _on_active_node(
-        connection,
-        f"record the maintenance of node {pnn}",
-        lambda writer: run_on_node(connection, writer, maintenance.begin, node=pnn, reason=reason, by=by),
-    )
+    able = forwarding_nodes(connection)
+
+    def write(writer: int) -> None:
+        if terms and writer in able:
+            run_on_node(
+                connection, writer, maintenance.begin, node=pnn, reason=reason, by=by, terms=asdict(terms)
+            )
+        else:
+            run_on_node(connection, writer, maintenance.begin, node=pnn, reason=reason, by=by)
+
+    _on_active_node(connection, f"record the maintenance of node {pnn}", write, preferred=able)
 
 
 @contextmanager
@@ -85,11 +96,14 @@ def delete(connection: Connection, pnn: int) -> None:
         )
 
 
-def _on_active_node(connection: Connection, what: str, write: Callable[[int], None]) -> None:
+def _on_active_node(
+    connection: Connection, what: str, write: Callable[[int], None], preferred: Collection[int] = ()
+) -> None:
     """Try the active nodes in turn, because some may run an older release."""
     failures = []
     if connection.try_ask(Control.GET_LEADER) != UNKNOWN_PNN:
-        for pnn in sorted(active(Cluster(connection).nodes()), key=lambda each: each != connection.pnn):
+        writers = active(Cluster(connection).nodes())
+        for pnn in sorted(writers, key=lambda each: (each not in preferred, each != connection.pnn)):
             try:
                 return write(pnn)
             except ClientError as error:

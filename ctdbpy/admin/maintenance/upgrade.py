@@ -19,6 +19,7 @@ from ctdbpy.admin.configuration import arbiter
 from ctdbpy.admin.health import snapshot
 from ctdbpy.admin.health.verdict import evaluate
 from ctdbpy.admin.maintenance import bricks, drain, impact
+from ctdbpy.admin.maintenance.departure import DrainEnded
 from ctdbpy.admin.maintenance.packages import MARKER, ArbiterHost, Host, Installation, Package
 from ctdbpy.client.connection import Connection, TimeUp
 from ctdbpy.client.databases import describe, list_databases
@@ -36,6 +37,7 @@ from ctdbpy.wire.arbiter import ReplyFlag, split_endpoint
 from ctdbpy.wire.cluster_keys import ClusterKey
 from ctdbpy.wire.constants import NodeFlag, flag_names
 from ctdbpy.wire.controls import Control
+from ctdbpy.wire.maintenance import CLIENTS_TIMEOUT_S
 from ctdbpy.wire.script_reports import format_advice
 
 #: How long the cluster has to settle after a node has restarted or resumed.
@@ -62,7 +64,8 @@ class RollingUpgrade:
 
     connect: Connects to the local daemon, which the upgrade restarts, too.
     samba: Install the patches of Samba that apt offers. reboot: Reboot each host.
-    force: Go on although a service ends while a node is out, and cut off clients that do not leave.
+    force: Go on although a service ends while a node is out.
+    clients_limit_s, give_up: For each drain; see `drain.drain`.
     """
 
     def __init__(
@@ -74,11 +77,15 @@ class RollingUpgrade:
         force: bool,
         samba: bool = False,
         reboot: bool = False,
+        clients_limit_s: float = CLIENTS_TIMEOUT_S,
+        give_up: bool = False,
     ) -> None:
         self._connect = connect
         self._package = package
         self._progress = progress
         self._force = force
+        self._clients_limit_s = clients_limit_s
+        self._give_up = give_up
         self._samba = samba
         self._own_pnn: int | None = None
         self._reboot = reboot
@@ -89,7 +96,7 @@ class RollingUpgrade:
         self.own_reboot: Host | None = None
         #: The arbiter's address and its host, if that needs the package.
         self.arbiter: tuple[str, ArbiterHost] | None = None
-        #: The losses that `force` has accepted.
+        #: The losses that `force` has accepted, and those of the drains.
         self.warnings: list[str] = []
 
     def prepare(self, locks: ExitStack) -> list[NodePlan]:
@@ -149,6 +156,12 @@ class RollingUpgrade:
             pnn = plan.host.pnn
             try:
                 self._upgrade(plan, f"[{number + 1}/{len(pending)}] node {pnn}", is_last=plan is pending[-1])
+            except DrainEnded as error:
+                raise ClientError(
+                    f"{error}\nThe upgrade has stopped before node {pnn}; "
+                    f"{len(plans) - len(pending) + number} of {len(plans)} nodes are done. "
+                    "To go on, repeat this command."
+                ) from None
             except (ClientError, KeyboardInterrupt) as error:
                 raise ClientError(
                     f"{str(error) or 'interrupted'}\n"
@@ -269,14 +282,7 @@ class RollingUpgrade:
             host.mark_unfinished()
             if pnn in connected(cluster.nodes()):
                 self._progress(f"{prefix}: draining")
-                # This process does not outlive the reboot of its own host, and could not resume that node.
-                drain.drain(
-                    cluster.connection,
-                    pnn,
-                    force=self._force,
-                    by="ctdbctl cluster upgrade",
-                    until_restart=True,
-                )
+                self._drain(cluster, plan, prefix)
                 self._kill_winbindd[host]()
         if self._package and not self._has_package(host.inspect()):
             self._progress(f"{prefix}: installing {self._package.version}")
@@ -317,6 +323,31 @@ class RollingUpgrade:
                 raise ClientError(f"the new daemon of node {pnn} has restarted by itself; see its log")
         host.finish()
         self._progress(f"{prefix}: healthy with {installed.version}")
+
+    def _drain(self, cluster: Cluster, plan: NodePlan, prefix: str) -> None:
+        def show(progress: drain.Progress) -> None:
+            if progress.step is drain.Step.WAITING:
+                self._progress(f"{prefix}: {progress.text}")
+
+        try:
+            losses = drain.drain(
+                cluster.connection,
+                plan.host.pnn,
+                clients_limit_s=self._clients_limit_s,
+                give_up=self._give_up,
+                force=self._force,
+                by="ctdbctl cluster upgrade",
+                # This process does not outlive the reboot of its own host, and could not resume that node.
+                until_restart=True,
+                on_progress=show,
+            )
+        except DrainEnded:
+            if not plan.is_unfinished:
+                plan.host.unmark_unfinished()
+            raise
+        if losses:
+            self.warnings.append(f"on node {plan.host.pnn}, {losses}")
+            self._progress(f"WARNING: {self.warnings[-1]}")
 
     @contextmanager
     def _cluster(self, limit_s: float = _SETTLE_S) -> Iterator[Cluster]:

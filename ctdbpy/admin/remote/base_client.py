@@ -20,6 +20,7 @@ from ctdbpy.admin.commands.access import access
 from ctdbpy.admin.commands.answers import Done
 from ctdbpy.admin.commands.databases import Record
 from ctdbpy.admin.commands.definition import Command
+from ctdbpy.admin.commands.forwarded import forwarded
 from ctdbpy.admin.commands.reasons import Event
 from ctdbpy.admin.commands.table import is_change
 from ctdbpy.admin.remote import channels, messages
@@ -27,6 +28,7 @@ from ctdbpy.admin.remote.credentials import Credentials, credentials_for
 from ctdbpy.admin.remote.services import Services
 from ctdbpy.admin.remote.stubs import C
 from ctdbpy.errors import ClientError, InvalidArgument
+from ctdbpy.wire.maintenance import CLIENTS_TIMEOUT_MAX_S, CLIENTS_TIMEOUT_S
 from ctdbpy.wire.records import RecordHeader
 
 _NO_ANSWER: Final = (grpc.StatusCode.DEADLINE_EXCEEDED, grpc.StatusCode.UNAVAILABLE)
@@ -84,11 +86,18 @@ class BaseClient(Services[C], ABC):
         answer_type = messages.answer_type(command)
         attempts = len(self._hosts) if is_query else channels.CHANGE_ATTEMPTS
         timeout_s = self.timeout_s if is_query else self.limit_s
+        if "clients_limit_s" in request.DESCRIPTOR.fields_by_name:
+            timeout_s += min(
+                float(str(kwargs.get("clients_limit_s", CLIENTS_TIMEOUT_S))), CLIENTS_TIMEOUT_MAX_S
+            )
         index = await self._find_host()
         if not is_query and "node" in request.DESCRIPTOR.fields_by_name and kwargs.get("node") is None:
             await self._require_first_live_host(index)
         if kwargs.get("dry_run") and answer_type is Done:
-            await self._require_dry_runs(index)
+            # An older server would ignore `dry_run`, and make the change. It also lacks `share access`.
+            await self._require_method(index, access, "make a dry run")
+        if kwargs.get("give_up"):
+            await self._require_method(index, forwarded, "drain without cutting clients off")
         while True:
             method = self._channel(index).unary_unary(
                 messages.PATHS[command],
@@ -107,16 +116,14 @@ class BaseClient(Services[C], ABC):
                 elif not (may_retry and await self._is_ready(index)):
                     raise channels.to_api_error(error, self._hosts[index]) from None
 
-    async def _require_dry_runs(self, index: int) -> None:
-        """An older server would ignore `dry_run`, and make the change. It also lacks `share access`."""
-        method = self._channel(index).unary_unary(messages.PATHS[access])
+    async def _require_method(self, index: int, query: Command, what: str) -> None:
+        """A server ignores fields that it does not know. A query of the same release shows that it does."""
+        method = self._channel(index).unary_unary(messages.PATHS[query])
         try:
             await self._wait(method(b"", timeout=self.timeout_s, metadata=self._metadata))
         except grpc.RpcError as error:
             if error.code() is grpc.StatusCode.UNIMPLEMENTED:
-                raise ClientError(
-                    f"cannot make a dry run: {self._hosts[index]} runs an older release"
-                ) from None
+                raise ClientError(f"cannot {what}: {self._hosts[index]} runs an older release") from None
             if error.code() is not grpc.StatusCode.INVALID_ARGUMENT:
                 raise channels.to_api_error(error, self._hosts[index]) from None
 

@@ -18,6 +18,7 @@ from ctdbpy.admin.commands import databases as _databases
 from ctdbpy.admin.commands import domain as _domain
 from ctdbpy.admin.commands import exports as _exports
 from ctdbpy.admin.commands import fences as _fences
+from ctdbpy.admin.commands import forwarded as _forwarded
 from ctdbpy.admin.commands import holders as _holders
 from ctdbpy.admin.commands import luns as _luns
 from ctdbpy.admin.commands import membership as _membership
@@ -68,10 +69,12 @@ class AddressesService(Service[C]):
     delete = Method(_addresses.delete)
     reload = Method(_addresses.reload)
     distribute = Method(_addresses.distribute)
+    distribute_holders = Method(_addresses.distribute_holders)
     link_state = Method(_addresses.link_state)
     announce = Method(_addresses.announce)
     connection_add = Method(_addresses.connection_add)
     connection_delete = Method(_addresses.connection_delete)
+    forwarded = Method(_forwarded.forwarded)
     holders = Method(_holders.holders)
     create = Method(_membership.create)
     destroy = Method(_membership.destroy)

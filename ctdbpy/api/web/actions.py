@@ -161,6 +161,8 @@ def parse_arguments(
             and all(type(item) is str for item in value)
         ):
             value = tuple(value)
+        elif each.type is float and type(value) is int:
+            value = float(min(max(value, -(2**53)), 2**53))
         elif type(value) is not each.type:
             raise InvalidAction(f"'{name}' needs '{each.name}'")
         arguments[each.name] = value

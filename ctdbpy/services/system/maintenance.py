@@ -9,9 +9,9 @@ from __future__ import annotations
 import shutil
 import time
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.databases import attach
@@ -28,11 +28,19 @@ from ctdbpy.services.runtime.state import Marker, StateFile
 from ctdbpy.store.maintenance import read_maintenance
 from ctdbpy.wire.constants import DbFlag, NodeFlag
 from ctdbpy.wire.controls import Control
-from ctdbpy.wire.maintenance import DATABASE, DEFAULT_REASON, TEXT_MAX, Maintenance, record_key
+from ctdbpy.wire.maintenance import (
+    CLIENTS_TIMEOUT_MAX_S,
+    DATABASE,
+    DEFAULT_REASON,
+    TEXT_MAX,
+    DrainTerms,
+    Maintenance,
+    record_key,
+)
 from ctdbpy.wire.nodes import NodeEntry
 
 _TIMEOUT_S: Final = 10.0
-FINISH_DRAIN: Final = Job("drain", timeout_s=600, is_essential=True)
+FINISH_DRAIN: Final = Job("drain", timeout_s=CLIENTS_TIMEOUT_MAX_S + 600, is_essential=True)
 
 
 @dataclass(frozen=True, slots=True)
@@ -112,13 +120,20 @@ def is_forced(event: ScriptEvent) -> bool:
 
 # These actions need no trust: a peer on a link without TLS can stop nodes and commit records anyway.
 @action("maintenance.begin", script="00.ctdb", needs_trust=False)
-def begin(event: ScriptEvent, *, node: int, reason: str, by: str) -> None:
-    """Record a node's maintenance. A repeated drain without a reason keeps the first record."""
+def begin(
+    event: ScriptEvent, *, node: int, reason: str, by: str, terms: dict[str, Any] | None = None
+) -> None:
+    """Record a node's maintenance. A repeated drain without a reason changes only the terms of the record."""
     with _connect(event) as connection:
         entry = Cluster(connection).node(node)
-        earlier = find_record(connection, entry) if entry.flags & OUT_OF_SERVICE else None
-        if earlier is None or replaces(reason, earlier):
+        record = earlier = find_record(connection, entry) if entry.flags & OUT_OF_SERVICE else None
+        if record is None or replaces(reason, record):
             record = Maintenance(reason[:TEXT_MAX], by[:TEXT_MAX], time.time_ns() // 1000)
+        if terms:
+            record = replace(record, terms=DrainTerms.from_fields(terms))
+        elif earlier:
+            record = replace(record, terms=earlier.terms)
+        if record != earlier:
             _store(connection, node, record.pack())
 
 

@@ -12,6 +12,7 @@ import click
 
 from ctdbpy.cli.ctdbctl.cluster.group import cluster
 from ctdbpy.cli.ctdbctl.framework.commands import yes_option
+from ctdbpy.cli.ctdbctl.framework.drain_options import clients_limit_option, give_up_option
 from ctdbpy.cli.ctdbctl.framework.session import Session, print_note
 from ctdbpy.errors import ClientError
 from ctdbpy.host.process.package_snapshot import PackageSnapshot
@@ -26,15 +27,20 @@ from ctdbpy.host.process.package_snapshot import PackageSnapshot
     "--reboot", is_flag=True, help="Reboot each host. This one comes last, after the command has ended."
 )
 @click.option("--dry-run", is_flag=True, help="Check all nodes and show the order, but change nothing.")
-@click.option(
-    "--force",
-    is_flag=True,
-    help="Go on even if a service ends while a node is out, or if clients do not leave.",
-)
+@clients_limit_option
+@give_up_option
+@click.option("--force", is_flag=True, help="Go on even if a service ends while a node is out.")
 @yes_option
 @click.pass_obj
 def upgrade(
-    session: Session, file: Path | None, samba: bool, reboot: bool, dry_run: bool, force: bool
+    session: Session,
+    file: Path | None,
+    samba: bool,
+    reboot: bool,
+    dry_run: bool,
+    clients_limit_s: float,
+    give_up: bool,
+    force: bool,
 ) -> None:
     """Install a Debian package of ctdbpy, patch Samba, or reboot, node by node, while the cluster serves.
 
@@ -43,6 +49,7 @@ def upgrade(
     the first doubt. Repeat it to go on: it skips the nodes that are done. An arbiter gets the package first.
     """
     # Imported here because they load libtdb, which the other commands of this group do not need.
+    from ctdbpy.admin.maintenance.departure import describe_deadline
     from ctdbpy.admin.maintenance.packages import Package
     from ctdbpy.admin.maintenance.upgrade import RollingUpgrade
 
@@ -58,6 +65,8 @@ def upgrade(
         force=force,
         samba=samba,
         reboot=reboot,
+        clients_limit_s=clients_limit_s,
+        give_up=give_up,
     )
     with ExitStack() as stack:
         try:
@@ -74,7 +83,8 @@ def upgrade(
             text = f"all checks passed; the nodes would {work} in this order: {order}"
         else:
             warnings = "".join(f". WARNING: {each}" for each in rolling.warnings)
-            session.confirm(f"these nodes will be drained and {work} in turn: {order}{warnings}")
+            deadline = describe_deadline(clients_limit_s, gives_up=give_up)
+            session.confirm(f"these nodes will be drained and {work} in turn: {order}; {deadline}{warnings}")
             _import_from_copy(stack)
             rolling.run(plans)
             text = f"all nodes run {goal}" if goal else "all nodes have rebooted"

@@ -32,4 +32,18 @@ class Seconds(click.ParamType):  # type: ignore[type-arg]  # click before 8.2 ha
         return number
 
 
+class Timeout(Seconds):
+    """A duration that may also be 0, or a fraction of a second."""
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        try:
+            number = float(value)
+        except ValueError:
+            return float(super().convert(value, param, ctx))
+        if not number >= 0:
+            self.fail("the minimum is 0", param, ctx)
+        return number
+
+
 SECONDS: Final = Seconds()
+TIMEOUT: Final = Timeout()

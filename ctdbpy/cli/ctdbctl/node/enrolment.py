@@ -15,6 +15,7 @@ import click
 
 from ctdbpy.cli.ctdbctl.framework.commands import NODE, yes_option
 from ctdbpy.cli.ctdbctl.framework.derived import confirm
+from ctdbpy.cli.ctdbctl.framework.drain_options import clients_limit_option, give_up_option
 from ctdbpy.cli.ctdbctl.framework.remote import supports_api
 from ctdbpy.cli.ctdbctl.framework.session import Session, print_note
 from ctdbpy.cli.ctdbctl.node.group import node as nodes
@@ -89,15 +90,25 @@ def replace(session: Session, node: int, copies: bool, dry_run: bool) -> None:
 @nodes.command("remove")
 @supports_api
 @click.argument("node", type=NODE)
-@click.option("--force", is_flag=True, help="Drain it even if clients remain.")
+@clients_limit_option
+@give_up_option
+@click.option(
+    "--force",
+    is_flag=True,
+    help="Drain it even if no other node can serve an address, or if records may be lost.",
+)
 @yes_option
 @click.pass_obj
-def remove(session: Session, node: int, force: bool) -> None:
+def remove(session: Session, node: int, clients_limit_s: float, give_up: bool, force: bool) -> None:
     """Remove a node for good: drain it, end its daemon, and delete it from cluster.yaml on the others."""
     from ctdbpy.admin.commands import membership
 
-    confirm(session, membership.remove, node=node)
-    session.show_result(session.run(membership.remove, node=node, force=force))
+    confirm(session, membership.remove, node=node, clients_limit_s=clients_limit_s, give_up=give_up)
+    session.show_result(
+        session.run(
+            membership.remove, node=node, force=force, clients_limit_s=clients_limit_s, give_up=give_up
+        )
+    )
 
 
 def _enrol(

@@ -16,6 +16,7 @@ from ctdbpy.cli.ctdbctl.framework.commands import (
     yes_option,
 )
 from ctdbpy.cli.ctdbctl.framework.derived import confirm, derive
+from ctdbpy.cli.ctdbctl.framework.drain_options import CLIENTS_LIMIT
 from ctdbpy.cli.ctdbctl.framework.quantities import SECONDS
 from ctdbpy.cli.ctdbctl.framework.remote import supports_api
 from ctdbpy.cli.ctdbctl.framework.session import Session
@@ -134,7 +135,7 @@ derive(
     nodes.drain,
     positional=["node"],
     wait=True,
-    overrides={"clients_limit_s": {"type": click.FloatRange(0)}},
+    overrides={"clients_limit_s": CLIENTS_LIMIT},
 )
 derive(node, nodes.disable, positional=["node"])
 derive(node, nodes.enable, positional=["node"])

@@ -29,7 +29,7 @@ def begin(monkeypatch):
 def test_a_drain_without_a_reason_is_recorded_as_one_that_lasts(begin):
     connection = Mock()
     assert drain.drain(connection, 1, by="anna") == ""
-    begin.assert_called_once_with(connection, 1, DEFAULT_REASON, "anna")
+    begin.assert_called_once_with(connection, 1, DEFAULT_REASON, "anna", None)
     connection.ask.assert_called_once_with(Control.STOP_NODE, destnode=1)
 
 
