@@ -22,7 +22,11 @@ def fixed_addresses(private_address: str) -> list[str]:
             fixed = netlink.addresses(kernel, only_fixed=True)
     except OSError as error:
         raise HostError(f"cannot list the host's addresses: {error.strerror}") from error
-    found = (ip_address(each.address) for each in fixed if each.index not in used)
+    found = (
+        ip_address(each.address)
+        for each in fixed
+        if each.index not in used and each.metric != netlink.KEPT_METRIC
+    )
     return [str(e) for e in found if e.version == private.version and not (e.is_loopback or e.is_link_local)]
 
 

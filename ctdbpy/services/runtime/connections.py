@@ -11,8 +11,8 @@ from __future__ import annotations
 from contextlib import closing
 
 from ctdbpy.client.connection import Connection as Daemon
-from ctdbpy.errors import CtdbpyError, ServiceError
-from ctdbpy.host.ip import connections
+from ctdbpy.errors import CtdbpyError, HostError, ServiceError
+from ctdbpy.host.ip import connections, netlink
 from ctdbpy.host.ip.announcements import format_address, pack_address
 from ctdbpy.host.ip.connections import RawSender, TcpSocket
 from ctdbpy.host.ip.netlink import Netlink
@@ -48,6 +48,10 @@ def update_tickles(event: ScriptEvent, port: int = 0) -> None:
     port: only connections to this port; 0 for all ports. Raises ServiceError.
     """
     hosted = addresses.hosted(event)
+    if hosted:
+        # Most connections of such an address are on its new node, and would look closed.
+        kept = _kept_addresses()
+        hosted = [each for each in hosted if each not in kept]
     if not hosted:
         return
     try:
@@ -65,6 +69,16 @@ def update_tickles(event: ScriptEvent, port: int = 0) -> None:
         raise
     except CtdbpyError as error:
         raise ServiceError(f"cannot tell the daemon {_describe(port)}: {error}") from None
+
+
+def _kept_addresses() -> set[str]:
+    """The public addresses that this host has only for its forwarded clients."""
+    try:
+        with closing(Netlink()) as kernel:
+            assigned = netlink.addresses(kernel)
+    except (HostError, OSError) as error:
+        raise ServiceError(f"cannot list the host's addresses: {error}") from None
+    return {format_address(each.address) for each in assigned if each.metric == netlink.KEPT_METRIC}
 
 
 def _established(hosted: list[str], port: int) -> set[Connection]:
