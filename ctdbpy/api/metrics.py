@@ -36,6 +36,7 @@ from ctdbpy.wire.arbiter import ArbiterStatus
 from ctdbpy.wire.constants import UNKNOWN_PNN, NodeFlag, RecoveryMode
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.events import StatusRequest
+from ctdbpy.wire.forwarding import KeptClients
 from ctdbpy.wire.link_security import PLAIN, REFUSED, SECURE
 from ctdbpy.wire.nodes import NodeMap
 from ctdbpy.wire.profiles import Profiles
@@ -340,6 +341,14 @@ def _addresses(connection: Connection) -> Iterator[Metric]:
         here += ip.pnn == connection.pnn
     yield owner
     yield GaugeMetricFamily("ctdbpy_public_addresses_here", "Public addresses that this node has.", here)
+    forwarded = GaugeMetricFamily(
+        "ctdbpy_forwarded_clients",
+        "SMB clients that this node still serves at a public address which has moved to another node.",
+        labels=["address"],
+    )
+    for each in (connection.try_ask(Control.GET_KEPT_CLIENTS) or KeptClients()).addresses:
+        forwarded.add_metric([each.address.host], len(each.clients))
+    yield forwarded
 
 
 def _scripts(path: str, timeout_s: float) -> Iterator[Metric]:

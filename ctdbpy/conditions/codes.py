@@ -303,6 +303,14 @@ STAYS_STOPPED: Final = _code(
     "run 'ctdbctl node resume' when the work is done",
     cause=Cause.MAINTENANCE,
 )
+DRAIN_WAITS: Final = _code(
+    "drain_waits",
+    _OK,
+    "the drain of node {node} is not finished; at {deadline} it {then}",
+    "The node may still serve SMB clients that have open files, so do not restart it yet.",
+    "none is needed; 'ctdbctl ip holders --node {node}' names the locks and writers, and another "
+    "'ctdbctl node drain {node}' changes the deadline",
+)
 DRAINED: Final = _code("drained", _OK, "by {by}{note:: }", "Who has drained a node, and why.")
 NODE_STARTING: Final = _code(
     "node_starting",
@@ -987,9 +995,19 @@ FAILBACK_WAITS: Final = _code(
     "failback_waits",
     _OK,
     "the failback of {addresses} waits, because it may break locks or writers of SMB clients",
-    "The addresses are served, but not evenly spread. They move when their clients have closed these files. "
+    "The addresses are served, but not evenly spread. Their clients cannot be forwarded, so they move when "
+    "these have closed such files. "
     "They also stay while their node cannot list the open files, or runs an older release.",
     "none is needed; 'ctdbctl ip holders' names the clients, and 'ctdbctl ip distribute --now' moves now",
+    subject="address",
+)
+CLIENTS_FORWARDED: Final = _code(
+    "clients_forwarded",
+    _OK,
+    "node {node} still serves {clients} of {address}, whose packets are forwarded to it",
+    "The address has moved as planned, and its SMB clients have kept their connections. Each goes to the "
+    "address's node when it is idle and has no open file.",
+    "none is needed; 'ctdbctl why {address}' names the clients",
     subject="address",
 )
 ADDRESS_DUPLICATE: Final = _code(
@@ -2454,4 +2472,14 @@ RISKS_NOT_CHECKED: Final = _code(
 )
 
 #: What a node reports although nothing is wrong. A script that waits for the verdict OK has to go on.
-NOTES: Final = frozenset({FAILBACK_WAITS, GRANT_RUNNING, DOMAIN_AWAITED, NFS_LOCKS_REFUSED, NFS_GRACE_PERIOD})
+NOTES: Final = frozenset(
+    {
+        FAILBACK_WAITS,
+        CLIENTS_FORWARDED,
+        DRAIN_WAITS,
+        GRANT_RUNNING,
+        DOMAIN_AWAITED,
+        NFS_LOCKS_REFUSED,
+        NFS_GRACE_PERIOD,
+    }
+)

@@ -16,6 +16,7 @@ from ctdbpy.admin.commands.nfs_clients import NfsClient
 from ctdbpy.admin.commands.serving import PEER_TIMEOUT_S, find_serving_node
 from ctdbpy.admin.commands.targets import nodes_of, reasons_of, resolve_node
 from ctdbpy.client.connection import Connection
+from ctdbpy.client.forwarding import kept_by_node
 from ctdbpy.client.nodes import Cluster, connected
 from ctdbpy.conditions import codes
 from ctdbpy.errors import ClientError, InvalidArgument, NotFound
@@ -50,6 +51,7 @@ class ConnectedClient(Answer):
         user: Known only for SMB, as are `shares` and `since_at`.
         read_bytes_per_s: What the connection has carried to the client in the last second, with the headers
             of its protocol. `write_bytes_per_s` is the other direction.
+        is_forwarded: The address has moved to another node, which forwards the client's packets to `node`.
     """
 
     client: str
@@ -63,6 +65,7 @@ class ConnectedClient(Answer):
     name: str | None = None
     read_bytes_per_s: int | None = None
     write_bytes_per_s: int | None = None
+    is_forwarded: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -441,7 +444,12 @@ def _collect_clients(connection: Connection, pnns: list[int]) -> tuple[list[Conn
                 )
             )
         clients += [_to_client(pnn, row) for row in sockets if id(row) not in joined]
-    return clients, warnings
+    kept = {
+        (pnn, each.address.host)
+        for pnn, found in kept_by_node(connection, alive, PEER_TIMEOUT_S).items()
+        for each in found.addresses
+    }
+    return [replace(each, is_forwarded=(each.node, each.address) in kept) for each in clients], warnings
 
 
 def _to_client(pnn: int, row: actions.ClientRow) -> ConnectedClient:

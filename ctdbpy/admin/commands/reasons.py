@@ -8,9 +8,11 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import ClassVar, Final
 
+from ctdbpy.admin.commands import forwarded
 from ctdbpy.admin.commands.answers import Answer, format_timestamp, pnn_or_none
 from ctdbpy.admin.commands.cluster import Verdict, verdict_of
 from ctdbpy.admin.commands.definition import Role, command
+from ctdbpy.admin.commands.forwarded import ForwardedClients
 from ctdbpy.admin.commands.states import ban_seconds_left, link_to
 from ctdbpy.admin.commands.targets import nodes_of, short_timeout_s, unknown_node_error
 from ctdbpy.admin.health import verdict
@@ -390,6 +392,7 @@ class AddressReason(Answer):
     Attributes:
         hindrances: Why no node serves the address.
         repair: How to fix that.
+        forwarded: Its SMB clients that have stayed on other nodes.
     """
 
     OLD: ClassVar[Mapping[str, str]] = {"node": "pnn"}
@@ -404,6 +407,7 @@ class AddressReason(Answer):
     hindrances: str | None = None
     repair: str | None = None
     name: str | None = None
+    forwarded: tuple[ForwardedClients, ...] = ()
 
 
 @command("Cluster", Role.VIEW)
@@ -422,7 +426,8 @@ def why_address(cluster: Cluster, *, address: str) -> AddressReason:
         names = ", ".join(sorted(ips)[:NAMES_MAX]) or "none"
         more = f" and {len(ips) - NAMES_MAX} more" if len(ips) > NAMES_MAX else ""
         raise NotFound(f"cannot ask about {address}: it is no public address; there are {names}{more}")
-    answer = _address_reason(connection, ips[address])
+    stays = tuple(each for each in forwarded.collect(cluster) if each.address == address)
+    answer = replace(_address_reason(connection, ips[address]), forwarded=stays)
     if answer.node is None:
         view = collect(connection)
         if view.addresses.get(address, 0) is None:

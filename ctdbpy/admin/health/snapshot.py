@@ -36,7 +36,7 @@ from ctdbpy.wire.extensions import (
     ReasonReport,
 )
 from ctdbpy.wire.nodes import NodeEntry, NodeMap
-from ctdbpy.wire.profiles import PLANNED_CHANGES
+from ctdbpy.wire.profiles import FORWARDED_CLIENTS, PLANNED_CHANGES
 from ctdbpy.wire.srvids import SRVID_IPREALLOCATED, SRVID_RECONFIGURE
 
 #: How long to wait for answers of other nodes.
@@ -91,6 +91,7 @@ def _collect_once(connection: Connection, peer_timeout_s: float) -> Snapshot:
     all_serve = not (is_any_out or suspended)
     is_recovering, recovering_s = _recovery(connection, nodes, leader, report)
     profiles, risks = profiles_of(connection), RiskFiles(connection)
+    keepers = [pnn for pnn in pnns if pnn in profiles and FORWARDED_CLIENTS in profiles[pnn].features]
     return Snapshot(
         pnn=connection.pnn,
         nodes=nodes,
@@ -115,7 +116,18 @@ def _collect_once(connection: Connection, peer_timeout_s: float) -> Snapshot:
         dead_interface="" if all_serve else _dead_interface(nodes, connection.pnn),
         hosts=hosts,
         nfs_grace=GraceFile(Path(connection.path)).reason(),
+        forwarded=_forwarded(connection, keepers, peer_timeout_s or connection.timeout_s),
     )
+
+
+def _forwarded(connection: Connection, pnns: Collection[int], timeout_s: float) -> dict[tuple[int, str], int]:
+    replies = connection.ask_each(Control.GET_KEPT_CLIENTS, nodes=pnns, timeout_s=timeout_s) if pnns else {}
+    return {
+        (pnn, each.address.host): len(each.clients)
+        for pnn, kept in replies.items()
+        for each in kept.addresses
+        if each.clients
+    }
 
 
 def _dead_interface(nodes: Collection[NodeEntry], pnn: int) -> str:

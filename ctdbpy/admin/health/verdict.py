@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, field, replace
+from datetime import UTC, datetime
 from typing import Final
 
 from ctdbpy.admin.checks.findings import Cause, Finding, Level, finding, format_nodes
@@ -77,6 +78,7 @@ class Snapshot:
     risks: By pnn, what its last survey has found. mutes: By code and subject, the reason.
     hosts: By public address, the nodes that may host it, if that is not all of them.
     nfs_grace: Why the NFS server of this node is in a grace period.
+    forwarded: By pnn and address, how many SMB clients the node keeps although the address has left it.
     """
 
     pnn: int
@@ -98,6 +100,7 @@ class Snapshot:
     mutes: Mapping[tuple[str, str], str] = field(default_factory=dict)
     hosts: Mapping[str, frozenset[int]] = field(default_factory=dict)
     nfs_grace: str = ""
+    forwarded: Mapping[tuple[int, str], int] = field(default_factory=dict)
 
     def flags(self, pnn: int) -> NodeFlag:
         return next((NodeFlag(node.flags) for node in self.nodes if node.pnn == pnn), NodeFlag(0))
@@ -459,6 +462,20 @@ def _check_node_flags(snapshot: Snapshot) -> Iterator[Finding]:
         elif flag := next((each for each in _FLAG_CODES if node.flags & each), None):
             condition = _FLAG_CODES[flag][0](node=pnn, because=snapshot.reason(pnn, flag))
             yield finding(condition, node=pnn, since_us=snapshot.since_us(pnn, FLAGS, flag))
+
+
+@check(Snapshot, Scope.STATUS)
+def _check_planned_moves(snapshot: Snapshot) -> Iterator[Finding]:
+    """Drains that wait for clients, and clients that are forwarded. These are notes."""
+    for pnn, record in snapshot.maintenance.items():
+        is_disabled = snapshot.flags(pnn) & NodeFlag.PERMANENTLY_DISABLED
+        if record.terms and is_disabled and pnn in snapshot.active:
+            deadline = datetime.fromtimestamp(record.terms.deadline_us // 10**6, UTC)
+            then = "gives up" if record.terms.gives_up else "cuts off the clients that are left"
+            yield finding(codes.DRAIN_WAITS(node=pnn, deadline=f"{deadline:%F %T} UTC", then=then), node=pnn)
+    for (pnn, address), count in sorted(snapshot.forwarded.items()):
+        note = codes.CLIENTS_FORWARDED(node=pnn, address=address, clients=_format_count(count, "SMB client"))
+        yield finding(note, node=pnn, address=address)
 
 
 @check(Snapshot, Scope.STATUS)

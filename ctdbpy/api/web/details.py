@@ -13,6 +13,7 @@ from ctdbpy.admin.commands.answers import Answer
 from ctdbpy.admin.commands.nodes import Running
 from ctdbpy.admin.commands.reasons import AddressReason, NodeReasons
 from ctdbpy.admin.commands.targets import nodes_of, short_timeout_s
+from ctdbpy.client.forwarding import why_not_kept
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.errors import ClientError
 from ctdbpy.wire.addresses import SockAddr
@@ -28,14 +29,16 @@ class AddressDetails(Answer):
 
     Attributes:
         hosts: Healthy nodes that could serve it.
-        connections: The known client connections, which a move would break.
+        connections: The known client connections.
         clients: The addresses of those clients, the busiest first.
+        cuts_because: Why its SMB clients could not stay on their node in a move, if that is known.
     """
 
     why: AddressReason
     hosts: tuple[int, ...]
     connections: int = 0
     clients: tuple[str, ...] = ()
+    cuts_because: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,12 +62,14 @@ def address_details(cluster: Cluster, *, address: str) -> AddressDetails:
     )
     hosts = sorted(pnn for pnn, info in replies.items() if any(each.link_state for each in info.ifaces))
     count: Counter[str] = Counter()
+    obstacle = ""
     if why.node is not None:
         with suppress(ClientError):
             found = addresses.connections(cluster, address=why.address, node=why.node)
             count.update(each.client for each in found.connections)
+            obstacle = why_not_kept(connection, why.node)
     clients = tuple(client for client, _ in count.most_common(CLIENTS_MAX))
-    return AddressDetails(why, tuple(hosts), count.total(), clients)
+    return AddressDetails(why, tuple(hosts), count.total(), clients, obstacle)
 
 
 def node_details(cluster: Cluster, *, node: int) -> NodeDetails:

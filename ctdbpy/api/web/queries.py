@@ -11,7 +11,18 @@ from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, Final
 
-from ctdbpy.admin.commands import access, alerts, clients, domain, exports, luns, shares, users
+from ctdbpy.admin.commands import (
+    access,
+    addresses,
+    alerts,
+    clients,
+    domain,
+    exports,
+    holders,
+    luns,
+    shares,
+    users,
+)
 from ctdbpy.admin.commands.answers import to_json_data
 from ctdbpy.admin.commands.definition import Command
 from ctdbpy.api.command_runner import CommandRunner, cache_key
@@ -31,6 +42,8 @@ QUERIES: Final[Mapping[str, Command]] = {
     "alerts": alerts.list_,
     "clients": clients.list_,
     "files": clients.files,
+    "holders": holders.holders,
+    "distribute-holders": addresses.distribute_holders,
     "why-file": clients.why_file,
     "plan-close": clients.plan_close,
     "domain": domain.status,

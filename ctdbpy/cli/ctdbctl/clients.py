@@ -97,6 +97,7 @@ def _with_labels(session: Session, row: Answer) -> Answer:
         **rate_columns(row),
         "node": session.names.get(row["node"]) or row["node"],
         "since": minute,
+        "address": f"{row['address']} (forwarded)" if row.get("is_forwarded") else row.get("address"),
     }
 
 

@@ -28,6 +28,7 @@ from ctdbpy.errors import ClientError, NotFound
 from ctdbpy.wire.text import escape_bytes
 
 LOG_LINES_SHOWN: Final = 5
+_CLIENTS_NAMED_MAX: Final = 10
 
 
 #: Topics of `why` other than a node or an address.
@@ -236,6 +237,11 @@ def _format_address(answer: Answer) -> str:
         planned = "" if decision["pnn"] == answer["pnn"] else f"should be {to} "
         since = f"{planned}since {format_local_time(decision['time'])}"
         lines.append(f"    {since}: {decision['reason']} [node {decision['told_by']} says]")
+    for each in answer["forwarded"]:
+        named = ", ".join(each["clients"][:_CLIENTS_NAMED_MAX])
+        if (more := len(each["clients"]) - _CLIENTS_NAMED_MAX) > 0:
+            named += f" and {more} more"
+        lines.append(f"    forwarded to node {each['node']}, until idle without open files: {named}")
     if answer["hindrances"]:
         lines += [f"    because: {answer['hindrances']}", f"    repair: {answer['repair']}"]
     lines += [

@@ -8,11 +8,13 @@ import { dialog, loadDialog, readFields, renderFields } from "./dialog.js";
 import { LoggedOut, Refusal, actionOf, post, query, session } from "./session.js";
 
 const BANS = [["5 minutes", 300], ["1 hour", 3600], ["1 day", 86400]];
+const DRAIN_LIMITS = [["2 minutes", 120], ["15 minutes", 900], ["1 hour", 3600], ["8 hours", 28800], ["Do not wait", 0]];
 
 // A finished task stays visible for this long.
 const DONE_MS = 60_000;
 const FAILED_MS = 600_000;
 const SHOWN_MAX = 4;
+const CLIENTS_NAMED_MAX = 10;
 const TRIES = 4;
 
 let state = { status: null, tasks: [] };
@@ -59,7 +61,7 @@ export function menu(number) {
 
 // The actions that the menu shows at once.
 const USUAL = {
-  drain: { title: "Start maintenance", about: "Drains the node: its clients move to the others. You can then patch or restart it." },
+  drain: { title: "Start maintenance", about: "Drains the node: its clients move to the others when they have closed their files. You can then patch or restart it." },
   resume: {},
   "confirm-off": {},
 };
@@ -78,14 +80,28 @@ const NODE_FORMS = {
   "confirm-off": { hint: "Make sure first that it is off. A node that still runs may overwrite what clients write through other nodes from now on." },
   shutdown: { hint: "This page cannot start it again: that needs 'systemctl start ctdbpyd' on the node." },
   drain: { fields: [
-    { name: "reason", label: "Reason", help: "Shown with your name. With a reason, the node stays out of service after a reboot." },
-    { name: "force", label: "Go on if clients stay, or if no other node can serve an address", value: false },
+    { name: "reason", label: "Reason", help: "Shown with your name. The node stays out of service until you resume it." },
+    { name: "clients_limit_s", label: "How long to wait for SMB clients to close their files?", choices: DRAIN_LIMITS },
+    { name: "give_up", label: "Then give up, and cut no client off", value: false, help: "Otherwise the clients that are left lose their locks and open files." },
+    { name: "force", label: "Go on if no other node can serve an address", value: false },
   ] },
 };
 
+const HOLDERS_NAMED_MAX = 5;
+
+// What cutting the clients off would break, from an answer with holders; "" if nothing.
+function describeHolders(found) {
+  if (found.error) return `It is not known which locks this breaks: ${withNodeNames(found.error)}.`;
+  const names = found.holders.slice(0, HOLDERS_NAMED_MAX).map((each) => `'${each.path}' of ${each.user} at ${each.client} (${each.holds.join(", ")})`);
+  const more = found.total > names.length ? ` and ${found.total - names.length} more` : "";
+  const broken = found.total > 0 && `This breaks SMB locks and writers: ${names.join(", ")}${more}.`;
+  return [broken, ...found.warnings.map(withNodeNames)].filter(Boolean).join(" ");
+}
+
 const DISTRIBUTE_FORM = {
-  hint: "Clients of addresses that move connect again.",
-  fields: [{ name: "now", label: "Also move addresses whose SMB clients then lose locks or writes", value: false }],
+  hint: "SMB clients of addresses that move stay on their node, and are forwarded. Other clients connect again.",
+  fields: [{ name: "now", label: "Let no address wait, and cut off forwarded SMB clients", value: false }],
+  caution: async ({ now }) => (now ? [describeHolders(await query("distribute-holders", {}))] : []),
 };
 
 // Runs an action on a node, after a confirmation if it needs one.
@@ -176,8 +192,8 @@ export async function openForm(name, { subject, values = {}, fields = [], hint, 
     // Another node may have failed while the question was open.
     const before = asked.warning;
     if (asksServer) asked = await ask().catch(() => asked);
+    const cautions = (await caution?.(entries))?.filter(Boolean) ?? [];
     if (!button.isConnected || !byId("ask").open) return;
-    const cautions = caution?.(entries).filter(Boolean) ?? [];
     if (asked.warning && asked.warning !== before) {
       showQuestion();
     } else if (cautions.length && cautioned !== JSON.stringify(entries)) {
@@ -237,6 +253,9 @@ export async function about(address) {
   if (!details) return;
   const { why, hosts } = details;
   const others = hosts.map(nodeOf).filter((node) => node && node.node !== why.node);
+  const effect = details.cuts_because
+    ? `If you move it, its clients are cut off and connect again, because ${withNodeNames(details.cuts_because)}.`
+    : "If you move it, its SMB clients stay on their node, and are forwarded. Other clients connect again.";
   dialog(address, [
     h("p", {}, why.node === null ? "No node serves it" : `It is on ${nodeName(nodeOf(why.node) ?? why)}`,
       why.decision ? [" since ", timeElement(why.decision.at)] : null, "."),
@@ -246,18 +265,28 @@ export async function about(address) {
     details.connections
       ? h("p", {}, h("b", {}, `${pluralize(details.connections, "connection")}: `), details.clients.join(", "))
       : null,
+    why.forwarded.map((each) => h("p", {}, h("b", {}, `Forwarded to ${nodeName(each)}: `), each.clients.slice(0, CLIENTS_NAMED_MAX).join(", "),
+      each.clients.length > CLIENTS_NAMED_MAX && ` and ${each.clients.length - CLIENTS_NAMED_MAX} more`)),
     mayAct() && isCluster()
-      ? h("p", { class: "note" }, others.length
-        ? "If you move it, its clients connect again. A later distribution may move it once more."
-        : "No other healthy node can serve it.")
+      ? h("p", { class: "note" }, others.length ? `${effect} A later distribution may move it once more.` : "No other healthy node can serve it.")
       : null,
+    mayAct() && others.length > 0 && !details.cuts_because && renderFields([{ name: "now", label: "Cut its SMB clients off instead", value: false }]),
   ], mayAct() ? others.map((node) =>
     h("button", { type: "button", class: "main", "data-move": address, "data-node": node.node }, `Move to ${nodeName(node)}`)) : []);
 }
 
-export function move(address, number) {
+// A move that cuts clients off first names what it breaks. The dialog has no checkbox if each move does.
+export async function move(address, number) {
+  const checkbox = byId("field-now");
+  const values = { address, node: number, ...(checkbox?.checked && { now: true }) };
+  if (checkbox?.checked ?? true) {
+    const asked = query("holders", { address }).then((found) => ({ broken: describeHolders(found) }));
+    const answer = await loadDialog(address, asked);
+    if (!answer) return;
+    if (answer.broken) return openForm("move", { subject: `${address} to ${nodeName(nodeOf(number))}`, question: answer.broken.replace(/\.$/, ""), values });
+  }
   byId("ask").close();
-  submit("move", { address, node: number });
+  submit("move", values);
 }
 
 // -- requests --------------------------------------------------------------------------------------------

@@ -34,7 +34,7 @@ export function showClients() {
   const filter = byId("client-filter").value.trim().toLowerCase();
   const rows = answer.clients
     .filter((each) => [each.user, each.client, nodeName(each), ...each.shares].join("\n").toLowerCase().includes(filter))
-    .map((each) => ({ cells: [each.user || "–", ...rates(each), each.client, each.shares.join(", "), [nodeName(each), each.address && ` (${each.address})`], each.protocol, each.since_at && timeElement(each.since_at)] }));
+    .map((each) => ({ cells: [each.user || "–", ...rates(each), each.client, each.shares.join(", "), [nodeName(each), each.address && ` (${each.address}${each.is_forwarded ? ", forwarded" : ""})`], each.protocol, each.since_at && timeElement(each.since_at)] }));
   const more = rows.splice(UNFOLDED_MAX);
   const titles = ["User", "Reads", "Writes", "From", "Shares", "Node", "Protocol", "Since"];
   show(byId("client-list"),
