@@ -64,6 +64,7 @@ class Scene:
         first, second, _third = self.places()
         if first == second:
             self.move()
+        self._end_forwarding()
 
     def balance(self) -> None:
         """Bring all nodes back, and give each of them one address."""
@@ -73,6 +74,7 @@ class Scene:
             if places.count(places[index]) > 1:
                 self._move(index, min(set(self._bed.lab.nodes) - set(places)))
         self._bed.wait_balanced()
+        self._end_forwarding()
 
     def take_node_out(self) -> None:
         if not self._drained:
@@ -133,6 +135,14 @@ class Scene:
         self._run(host, f"{_MOVE[self._bed.flavour]} {self._bed.addresses[index]} {host[1:]}")
         claim = f"'{host}' has the address"
         wait_until(claim, lambda: self.places()[index] == host, timeout_s=_TIMEOUT_S, pause_s=_POLL_S)
+
+    def _end_forwarding(self) -> None:
+        """Send the mounts to the node that has their address, so that the next event hits them there."""
+        for address in {each for own in self._bed.backends().values() for each in own}:
+            self._bed.ctl(f"ip move {address} {self._bed.host_of(address)} --now")
+        wait_until(
+            "no client is forwarded", lambda: not any(self._bed.backends().values()), timeout_s=_TIMEOUT_S
+        )
 
     def _resume(self) -> None:
         host, self._drained = self._drained, ""

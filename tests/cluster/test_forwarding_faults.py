@@ -22,6 +22,8 @@ WAIT_MAX_S = 35
 @pytest.fixture(scope="module")
 def bed():
     with Bed(3, ["smb"], clients=2) as bed:
+        # The nodes share a kernel, which would keep a paused smbd's locks. A cluster file system evicts it.
+        bed.lab.shell("n0", f"net conf setparm {bed.share} 'posix locking' no")
         bed.wait_serving()
         yield bed
 
@@ -129,6 +131,14 @@ def test_the_client_keeps_its_lock_in_a_fault_of_the_forwarder(move, fault):
         race.wait_for_write()
     report(f"forwarder, {fault}", race)
     assert race.longest_wait_s < WAIT_MAX_S
+
+
+def test_a_backend_that_is_cut_off_frees_its_locks_in_the_file_system_when_the_others_go_on(move):
+    move.forward()
+    with move.racing() as race, cut_off(move.bed, move.backend):
+        race.wait_for_cut()
+        wait_until("it has ended its sessions", lambda: not move.keeps(move.backend), timeout_s=5)
+        move.lab.wait_for(move.backend, f"! ls -l /proc/[0-9]*/fd | grep {move.name}$", timeout_s=5)
 
 
 @pytest.mark.parametrize("fault", ["no carrier", "failing check"])

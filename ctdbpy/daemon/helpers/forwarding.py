@@ -181,6 +181,7 @@ class ClientForwarding:
         """Remove the rules."""
         self._routes, self.kept = (), {}
         self._try_load()
+        self._connections.close()
 
     def _try_load(self) -> None:
         try:

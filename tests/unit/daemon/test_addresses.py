@@ -109,7 +109,7 @@ def test_orders_without_a_helper_go_to_the_next_one(
             return lines.read()
 
     assert asyncio.run(run()) == (
-        "owner node\nlease 5\npriority\nput 1 10.0.0.1 24 eth0\n"
+        "owner node\nlease 5\npriority\nforward 0\nput 1 10.0.0.1 24 eth0\n"
         "announce 10.0.0.1 eth0 10.0.0.1 445 10.0.0.9 1234\nremove 2 10.0.0.1\nstop_announcing 10.0.0.1\n"
     )
 

@@ -30,6 +30,9 @@ class KeptConnections:
         #: By identity: their state when the client was first heard during the retransmissions.
         self._heard: dict[bytes, SocketState] = {}
 
+    def close(self) -> None:
+        self._netlink.close()
+
     def by_pair(self) -> dict[Pair, list[SocketState]]:
         """The connections at which a client may have, or may still get, a session."""
         found = defaultdict(list)
