@@ -85,9 +85,16 @@ cut_off = _commands(
     chain out { type filter hook output priority 0; th dport 4379 drop; th sport 4379 drop; }; }'""",
     "nft delete table inet cut",
 )
-failing_check = _commands(
-    f"""printf '#!/bin/sh\\n[ "$1" != monitor ]\\n' >{SICK}; chmod +x {SICK}""", f"rm {SICK}"
-)
+
+
+@contextmanager
+def failing_check(bed, node):
+    bed.lab.shell(node, f"printf '#!/bin/sh\\n[ $1 != monitor ]\\n' >{SICK}; chmod +x {SICK}")
+    bed.lab.wait_for(node, "ctdb nodestatus | grep UNHEALTHY || { sleep 0.5; false; }", timeout_s=TIMEOUT_S)
+    yield
+    bed.lab.shell(node, f"rm {SICK}")
+
+
 FAULTS = {
     "power loss": power_loss,
     "no carrier": _cable("pulled"),
@@ -111,6 +118,7 @@ def report(what, race):
 def test_the_client_leaves_a_backend_with_a_fault(move, fault):
     move.forward()
     with move.racing() as race, FAULTS[fault](move.bed, move.backend):
+        race.began_s = time.monotonic()
         race.wait_for_cut()
     report(f"backend, {fault}", race)
     assert race.longest_wait_s < WAIT_MAX_S
@@ -151,6 +159,7 @@ def test_a_draining_node_with_a_fault_loses_its_clients(move, fault):
     )
     wait_until("the client is kept", lambda: move.keeps(move.backend), timeout_s=TIMEOUT_S)
     with move.racing() as race, FAULTS[fault](move.bed, move.backend):
+        race.began_s = time.monotonic()
         race.wait_for_cut()
         drain.wait(timeout_s=TIMEOUT_S)
     move.bed.ctl(f"node resume {move.backend}")
