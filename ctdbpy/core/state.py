@@ -104,6 +104,7 @@ class NodeConfig:
     shutdown_wait_s: How long a node that shuts down waits until others have taken its addresses.
     shutdown_extra_s: How long it then still serves records: clients claim their open files at other nodes.
     version: The version that this node tells upstream's daemons. release: The version of this program.
+    withheld_features: Features that this node does not announce, to pass for an older release in simulations.
     boot_id: Changes when this host reboots; "" if it is not known.
     source: The file or directory that the configuration was read from.
     first_event: The number for the first event, above all that earlier runs have used.
@@ -125,6 +126,7 @@ class NodeConfig:
     has_storage_driver: bool = False
     #: The node keeps probing its parts, and reading its persistent databases.
     probes_parts: bool = False
+    withheld_features: frozenset[str] = frozenset()
     #: Dead mounts of the driver's file system are replaced.
     remounts: bool = False
     watchdog_ms: int = 0

@@ -92,6 +92,11 @@ def main() -> int:
     parser.add_argument(
         "--pair", choices=runs.PAIRS, help="as --mixed --survivors, with two nodes in this set-up"
     )
+    parser.add_argument(
+        "--smb",
+        action="store_true",
+        help="SMB clients work while addresses move; without --addresses, the seed decides all options",
+    )
     parser.add_argument("--jobs", type=int, default=1, help="processes (default 1)")
     parser.add_argument("--trace", action="store_true", help="print what happened")
     parser.add_argument(
@@ -107,6 +112,7 @@ def main() -> int:
     gc.set_threshold(GC_THRESHOLD)
     if options.scenario:
         return _play(options.scenario, update=options.update)
+    is_general = _is_general(parser, options)
     options.only = tuple(name for name in options.only.split(",") if name)
     tolerance_s, options.pause_tolerance_s = options.pause_tolerance_s, options.pause_tolerance_s or 0
     chosen = {each.name: getattr(options, each.name) for each in fields(runs.RunSpec) if each.name != "seed"}
@@ -127,9 +133,20 @@ def main() -> int:
             specs = [replace(each, pause_tolerance_s=tolerance_s) for each in specs]
     if options.pair:
         specs = [runs.pair_spec(each.seed, options.pair, each.faults) for each in specs]
+    if options.smb and not options.addresses:
+        specs = [replace(runs.smb_spec(each.seed, each.faults), only=each.only) for each in specs]
+    elif is_general:
+        specs = [runs.smb_spec(each.seed, each.faults) if runs.has_smb(each.seed) else each for each in specs]
     if options.trace:
         return _report(_print_results(map(partial(runs.run_spec, with_trace=True), specs), len(specs)))
     return _report(_print_results(_run_all(specs, options.jobs), len(specs)))
+
+
+def _is_general(parser: argparse.ArgumentParser, options: argparse.Namespace) -> bool:
+    """True for a default or mixed campaign: no option asks for a certain set-up."""
+    neutral = ("seed", "runs", "faults", "jobs", "trace", "mixed")
+    chosen = {name: value for name, value in vars(options).items() if name not in neutral}
+    return all(value == parser.get_default(name) for name, value in chosen.items())
 
 
 def _print_results(incoming: Iterable[runs.RunResult], total: int) -> list[runs.RunResult]:

@@ -11,6 +11,7 @@ from typing import Any, Final
 
 from ctdbpy.sim.cluster import SimCluster
 from ctdbpy.sim.machine.services import STANDING_FAULTS
+from ctdbpy.sim.smb.cluster import SmbCluster
 from ctdbpy.wire.tunables import Tunables
 
 #: (number of nodes, weight) of the clusters. Most are small: these find nearly all bugs.
@@ -36,7 +37,12 @@ MIXED: Final = (
 MIXED_TOLERANCES_S: Final = ((0, 35), (1, 15), (3, 15), (Tunables().pause_tolerance, 35))
 #: The set-ups of two nodes. With `fencing`, the seed chooses between the arbiter and the lock.
 PAIRS: Final = ("arbiter", "lock", "fencing")
+#: The share of the seeds of a default or mixed campaign that run with SMB clients instead.
+SMB_SHARE: Final = 0.1
+#: (PauseTolerance, weight) of these runs. Each fault has to outlast it.
+SMB_TOLERANCES_S: Final = ((0, 55), (1, 25), (3, 15), (Tunables().pause_tolerance, 5))
 _SWITCHES: Final = (
+    "smb",
     "watchdogs",
     "disks",
     "resizing",
@@ -84,6 +90,8 @@ class RunSpec:
     #: A fault of all nodes (`STANDING_FAULTS`), beside which one node has to fail over.
     standing: str = ""
     pause_tolerance_s: int = 0
+    #: SMB clients work while addresses move (`sim.smb`). `faults` is the number of episodes.
+    smb: bool = False
 
     @property
     def command(self) -> str:
@@ -206,6 +214,27 @@ def pair_spec(seed: int, kind: str, faults: int = FAULTS) -> RunSpec:
     )
 
 
+def has_smb(seed: int) -> bool:
+    """True if a default or mixed campaign runs this seed with SMB clients."""
+    return Random(f"smb {seed}").random() < SMB_SHARE
+
+
+def smb_spec(seed: int, faults: int = FAULTS) -> RunSpec:
+    """A run with SMB clients and planned moves, in which the seed decides all options."""
+    random = Random(f"smb options {seed}")
+    (nodes,) = random.choices((2, 3, 4), (25, 68, 7))
+    seconds, weights = zip(*SMB_TOLERANCES_S, strict=True)
+    return RunSpec(
+        seed,
+        nodes,
+        faults,
+        addresses=random.randint(2, nodes + 1),
+        fencing=random.random() < FENCING_SHARE / 2,
+        pause_tolerance_s=random.choices(seconds, weights)[0],
+        smb=True,
+    )
+
+
 def run_spec(spec: RunSpec, *, with_trace: bool = False) -> RunResult:
     """Do a run.
 
@@ -233,8 +262,8 @@ def run(seed: int, *, nodes: int = 3, **options: Any) -> SimCluster:
 
 def _make_cluster(spec: RunSpec) -> SimCluster:
     options = asdict(spec)
-    del options["faults"], options["bad"]
-    return SimCluster(**options, long_timeouts=bool(spec.bad))
+    del options["faults"], options["bad"], options["smb"]
+    return (SmbCluster if spec.smb else SimCluster)(**options, long_timeouts=bool(spec.bad))
 
 
 def _run_phases(cluster: SimCluster, spec: RunSpec) -> None:

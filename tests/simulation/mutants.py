@@ -19,6 +19,7 @@ from ctdbpy.wire.tunables import Tunables
 from tests.simulation import (
     arbiter_mistakes,
     directory_mistakes,
+    forwarding_mistakes,
     history_mistakes,
     mistakes,
     path_mistakes,
@@ -70,6 +71,7 @@ class Mutant:
     survivors: bool = False
     standing: str = ""
     pause_tolerance_s: int = 0
+    smb: bool = False
 
     def apply(self, patch: pytest.MonkeyPatch) -> None:
         """Make the mistake, in nodes that do not check themselves."""
@@ -120,6 +122,7 @@ def hunt(mutant: Mutant) -> Verdict:
                     survivors=mutant.survivors,
                     standing=mutant.standing,
                     pause_tolerance_s=mutant.pause_tolerance_s,
+                    smb=mutant.smb,
                 )
             except Violation as violation:
                 noticed = Verdict(mutant, violation.checker, seed, str(violation))
@@ -611,6 +614,33 @@ TABLE: tuple[Mutant, ...] = (
         ("DrainKeepsRecords",),
         ("drain", "reset", "revive"),
         opens=True,
+    ),
+    *(
+        Mutant(mistake.__name__.replace("_", " "), mistake, (checker,), faults, addresses=3, smb=True)
+        for mistake, checker, faults in (
+            (forwarding_mistakes.a_backend_answers_arp, "OneHost", ("recover",)),
+            (
+                forwarding_mistakes.only_the_first_forwarder_gets_the_list,
+                "OneNodePerClient",
+                ("move", "power"),
+            ),
+            (
+                forwarding_mistakes.a_backend_that_was_left_out_keeps_its_clients,
+                "NoStaleSmbLocks",
+                ("isolate",),
+            ),
+            (forwarding_mistakes.kept_clients_are_not_silenced, "ServedUnderLease", ("isolate",)),
+            (forwarding_mistakes.rules_outlast_the_lease, "ServedUnderLease", ("isolate",)),
+            (forwarding_mistakes.open_files_do_not_count, "NoNeedlessLoss", ("move",)),
+            (forwarding_mistakes.the_list_of_open_files_may_be_outdated, "NoNeedlessLoss", ("move",)),
+            (forwarding_mistakes.a_backend_judges_its_health_alone, "NoNeedlessLoss", ("shared_fault",)),
+            (forwarding_mistakes.the_leader_ignores_backends, "SickBackendLosesClients", ("service_fails",)),
+            (forwarding_mistakes.a_lost_backend_is_not_forgotten, "ClientsWorkAgain", ("power",)),
+            (forwarding_mistakes.the_clients_of_a_lost_backend_get_no_tickle, "ClientsWorkAgain", ("power",)),
+            (forwarding_mistakes.a_failed_probe_counts_as_passed, "ClientsWorkAgain", ("recover",)),
+            (forwarding_mistakes.forwarded_connections_are_not_listed, "ForwardedAreListed", ("recover",)),
+            (forwarding_mistakes.clients_without_connections_stay_kept, "NothingStaysKept", ("move",)),
+        )
     ),
 )
 

@@ -9,6 +9,7 @@ import sys
 import pytest
 
 from ctdbpy.sim.cluster import SimCluster
+from ctdbpy.sim.smb.cluster import SmbCluster
 from tests.simulation.mutants import TABLE, Mutant, hunt
 from tests.simulation.reverted_fixes import FIXES, ROOT, RevertedFix
 from tests.simulation.searched_mutants import FINDS
@@ -23,7 +24,7 @@ def test_a_mistake_is_noticed(mutant: Mutant) -> None:
 
 def test_every_checker_has_a_mistake_to_notice() -> None:
     first = {mutant.checkers[0] for mutant in TABLE}
-    assert {checker.name for checker in SimCluster(1, remote=1).checkers} <= first
+    assert {checker.name for checker in (*SimCluster(1, remote=1).checkers, *SmbCluster(1).checkers)} <= first
 
 
 @pytest.mark.long

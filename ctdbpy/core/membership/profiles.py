@@ -105,7 +105,7 @@ def own_profile(state: State) -> Profile:
     return Profile.of(
         state.pnn,
         version=state.config.release,
-        features=" ".join(FEATURES),
+        features=" ".join(each for each in FEATURES if each not in state.config.withheld_features),
         quorum=state.quorum.value,
         agreement=state.quorum_config.text,
         wanted=state.configured_rule.text,

@@ -191,7 +191,10 @@ class FaultInjector:
         if name.startswith("lock_"):
             self._break_lock(name)
             return
-        node = self._world.random.choice(self._cluster.nodes)
+        self.inject(name, self._world.random.choice(self._cluster.nodes))
+
+    def inject(self, name: str, node: SimNode) -> None:
+        """Inject this fault at this node, if it runs."""
         if node.is_up and not node.is_paused:
             inject: Callable[[SimNode], None] = (
                 getattr(self, f"_{name}", None)

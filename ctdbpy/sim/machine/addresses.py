@@ -103,13 +103,20 @@ class SimAddresses:
         self._held = set()
         self.assigned.clear()
 
-    def submit(self, operation: AddressOperation) -> None:
+    def handle(self, effect: effects.AddressEffect) -> None:
+        """Only `smb.hosts.SmbHost` has announcements and connections of clients."""
+        if isinstance(effect, AddressOperation):
+            self.submit(effect)
+
+    def submit(self, operation: effects.AddressEffect) -> None:
         """Execute an operation a moment later, after those that were asked for before."""
         now_s = self._world.now_s
         self._busy_until_s = max(self._busy_until_s, now_s) + self._random.uniform(*OPERATION_S)
         self._node.host_later(self._busy_until_s - now_s, partial(self._execute, operation))
 
-    def _execute(self, operation: AddressOperation) -> None:
+    def _execute(self, operation: effects.AddressEffect) -> None:
+        if not isinstance(operation, AddressOperation):
+            return
         error = ""
         match operation:
             case effects.AddAddress(_, address, prefix):
@@ -158,9 +165,11 @@ class SimAddresses:
 
     def _notify_daemon(self) -> None:
         self._is_notify_scheduled = False
-        addresses = tuple(inputs.HostAddress(*each, INTERFACE) for each in sorted(self.assigned.items()))
-        event = inputs.InterfacesChanged((inputs.LinkState(INTERFACE, self.has_carrier),), addresses)
-        self._node.post(event)
+        links = (inputs.LinkState(INTERFACE, self.has_carrier),)
+        self._node.post(inputs.InterfacesChanged(links, self._host_addresses()))
+
+    def _host_addresses(self) -> tuple[inputs.HostAddress, ...]:
+        return tuple(inputs.HostAddress(*each, INTERFACE) for each in sorted(self.assigned.items()))
 
     # -- the lease --------------------------------------------------------------------------------------
 

@@ -89,6 +89,11 @@ class SimNode(Machine):
         #: Runs the event `monitor` with this id. None: it succeeds at once.
         self.check_service: Callable[[SimNode, effects.RunEvent], None] | None = None
         self.cancel_check: Callable[[SimNode], None] = lambda _node: None
+        #: Runs a node action. None: each one fails.
+        self.run_action: Callable[[effects.RunAction], None] | None = None
+        #: Called with the pid of a process that the daemon kills.
+        self.on_kill: Callable[[int], None] = lambda pid: self.workers.kill(pid)
+        self.withheld_features: frozenset[str] = frozenset()
         #: When the daemon last took a step while it was suspended, banned or stopped.
         self.out_of_service_s = -inf
         self.version = VERSION
@@ -108,13 +113,16 @@ class SimNode(Machine):
         self.disk_random = Random(f"disk {pnn} of {world.seed}")
         #: Writes of its state files take so much longer.
         self.write_delay_s = 0.0
-        self._tunables = tunables
+        self.tunables = tunables
         #: The quorum configuration on this node's disk.
         self.quorum_config = ""
         self._wake_s: float | None = None
         self._core_due_s: float | None = None
         self._pending: list[inputs.Input] = []
         self._is_busy = False
+        #: The core's invariants are checked after every so many steps. A check takes longer than a step.
+        self.validation_stride = 1
+        self._steps = 0
         #: By client id: delivers bytes to the local client.
         self.on_client: dict[int, Callable[[bytes], None]] = {}
 
@@ -138,7 +146,7 @@ class SimNode(Machine):
         config = NodeConfig(
             self.pnn,
             self.nodes_file(),
-            self._tunables,
+            self.tunables,
             databases=found,
             history=self.local_disk.history,
             pending_fences=self.local_disk.pending_fences,
@@ -151,6 +159,7 @@ class SimNode(Machine):
             watchdog_ms=round(self.watchdog.timeout_s * 1000) if self.watchdog is not None else 0,
             version=self.version,
             probes_parts=self.probes_parts,
+            withheld_features=self.withheld_features,
         )
         self.node = Node(config, self.records)
         error_s = self.world.random.uniform(*CLOCK_ERROR_S)
@@ -287,8 +296,10 @@ class SimNode(Machine):
                     if isinstance(effect, SendMessage):
                         self._detect_recovery_end(effect)
                 self._core_due_s = self.node.deadline_s
-                self.node.validate()
-                self.node.validate_fixed_point()
+                self._steps += 1
+                if self._steps % self.validation_stride == 0:
+                    self.node.validate()
+                    self.node.validate_fixed_point()
                 if self.node.state.lease.suspended or self.node.state.is_inactive:
                     self.out_of_service_s = now_s
             self.records.run(now_s)

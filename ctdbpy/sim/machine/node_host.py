@@ -8,7 +8,7 @@ from typing import Final
 
 from ctdbpy.conditions import codes
 from ctdbpy.core import effects, inputs
-from ctdbpy.sim.machine.addresses import INTERFACE, AddressOperation
+from ctdbpy.sim.machine.addresses import INTERFACE
 from ctdbpy.sim.machine.arbiter import SimArbiter
 from ctdbpy.sim.machine.locks import SimClusterLock
 from ctdbpy.sim.machine.node import SimNode
@@ -53,8 +53,8 @@ class SimNodeHost:
         """The trace has one level."""
 
     def kill_process(self, pid: int) -> None:
-        """Kill a client that holds a record."""
-        self._node.host_later(0.0, lambda: self._node.workers.kill(pid))
+        """Kill a client that holds a record, or an smbd."""
+        self._node.host_later(0.0, lambda: self._node.on_kill(pid))
 
     # -- other nodes --------------------------------------------------------------------------
 
@@ -168,11 +168,10 @@ class SimNodeHost:
         """Nobody reads notifications of a simulation."""
 
     def change_addresses(self, effect: effects.AddressEffect) -> None:
-        """Add or remove an address. Announcements and connections of clients are not simulated."""
+        """Pass the effect to the machine's address helper."""
         if isinstance(effect, effects.RemoveAddress):
             self._node.on_removal(self._node, effect.address)
-        if isinstance(effect, AddressOperation):
-            self._node.host.submit(effect)
+        self._node.host.handle(effect)
 
     def notify_service_manager(self, text: str, *, ready: bool) -> None:
         """No service manager runs."""
@@ -208,8 +207,11 @@ class SimNodeHost:
         self._node.post(inputs.ScriptStatusRead(request_id, None))
 
     def run_action(self, effect: effects.RunAction) -> None:
-        """There are no services."""
-        self._node.post(inputs.ActionFinished(effect.request_id, error="a simulated node has no actions"))
+        """Only nodes with SMB clients have actions."""
+        if self._node.run_action is not None:
+            self._node.run_action(effect)
+        else:
+            self._node.post(inputs.ActionFinished(effect.request_id, error="a simulated node has no actions"))
 
     def export_keys(self, effect: effects.ExportKeys) -> None:
         """Simulated links are not encrypted, so no node gets keys by them."""

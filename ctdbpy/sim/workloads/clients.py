@@ -47,6 +47,9 @@ def number_in(record: bytes | None) -> int:
 class SimClient(ABC):
     """A local client that is connected to its node's daemon and has one database attached."""
 
+    #: The name of its program.
+    PROGRAM = ""
+
     def __init__(self, node: SimNode, name: str, attach: Control, pid: int = 0) -> None:
         self.world = node.world
         self.node = node
@@ -60,7 +63,7 @@ class SimClient(ABC):
         self._received = b""
         self._client_id = node.records.add_client(pid=pid)
         node.on_client[self._client_id] = self._receive
-        node.step(inputs.ClientConnected(self._client_id, pid or 1000 + self._client_id, 0))
+        node.step(inputs.ClientConnected(self._client_id, pid or 1000 + self._client_id, 0, self.PROGRAM))
         self.control(attach, Str0.pack(name))
 
     @property
@@ -77,6 +80,11 @@ class SimClient(ABC):
     def terminate(self) -> None:
         """The client's process ends."""
         self.is_dead = True
+
+    def hang_up(self) -> None:
+        """The daemon notices that the client has closed its socket."""
+        self.node.records.close_client(self._client_id, "it has exited")
+        self.node.pump()
 
     def control(self, opcode: Control, data: bytes, srvid: int = 0) -> None:
         """Send a control to the daemon. `on_reply` is called with the reply."""
