@@ -58,15 +58,17 @@ class Forwarding(Fields):
         is_holder: This node has the public address.
         error: Why it cannot forward; "" if its rules are loaded.
         local_clients: Clients on this host. Their packets pass no interface, so no rule sees them.
+        has_link: This node's interface in that network is up.
     """
 
-    SIZE_MIN: ClassVar[int] = 2 * SockAddr.SIZE + 12
+    SIZE_MIN: ClassVar[int] = 2 * SockAddr.SIZE + 16
 
     address: SockAddr
     via: SockAddr
     is_holder: Bool32 = False
     error: CountedText = ""
     local_clients: tuple[SockAddr, ...] = ()
+    has_link: Bool32 = True
 
 
 @dataclass(frozen=True, slots=True)

@@ -194,8 +194,11 @@ class LocalAddresses:
         The old clients get tickles and reconnect, so their old connections are taken off the list.
         """
         self.operations.announce(entry, inherited)
+        # If a release was superseded, its connections may go on.
+        served = set(smbd_sessions.connections_at(self._state, entry.address)) if inherited else set()
         for connection in inherited:
-            entry.connections.pop(connection, None)
+            if connection not in served:
+                entry.connections.pop(connection, None)
         if inherited:
             self.table.unsent_connections.add(entry.address)
         self._notify_clients(SRVID_TAKE_IP, entry)

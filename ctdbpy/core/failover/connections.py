@@ -214,7 +214,16 @@ class TickleLists:
         if not self._is_local(entry) or self._table.is_silent:
             kept = tickles.connections[:PER_ADDRESS_MAX]
             entry.connections = {canonical(each): None for each in kept}
+            self._repeat_kept(entry)
         return True
+
+    def _repeat_kept(self, entry: AddressEntry) -> None:
+        """The node that has the address may have missed kept connections while a link was down."""
+        if entry.kept is None or self._table.is_silent:
+            return
+        for each in self.served():
+            if each.dst.host == entry.address and entry.is_kept(each) and each not in entry.connections:
+                self._routing.send_noreply(BROADCAST_CONNECTED, Control.TCP_ADD, each.pack())
 
     # -- telling other nodes ------------------------------------------------------------------------
 

@@ -101,10 +101,12 @@ class Destinations:
                     self._troubles.without_carrier.add(pnn)
                     self._troubles.unreachable.add(name)
                 healthy = frozenset(other for other in address.available_on if not self._flags[other])
+                fallback = survey.fallback.get(address.ip, frozenset())
+                if address.ip in self._troubles.unreachable:
+                    # Its node offers to keep it without a link, but could not take it.
+                    fallback -= {address.pnn}
                 copy = replace(address, ip=name, pnn=pnn, available_on=healthy - {pnn}, may_stay=True)
-                found.append(
-                    (self._with_candidates(copy, survey.fallback.get(address.ip, frozenset())), each)
-                )
+                found.append((self._with_candidates(copy, fallback), each))
         return found
 
     @property

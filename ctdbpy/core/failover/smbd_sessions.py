@@ -89,11 +89,11 @@ def connections_at(state: State, address: str) -> list[Connection]:
 
 
 def peers_by_pid(state: State) -> dict[int, set[tuple[str, str]]]:
-    """For each smbd at a public address: the server's and the client's address of all its connections."""
+    """For each smbd: the server's and the client's address of all its connections."""
     return {
         client.pid: {(each.dst.host, each.src.host) for each in client.connections} | client.fixed_peers
-        for client in _smbds(state)
-        if client.connections
+        for client in state.clients.values()
+        if _is_smbd(client) and (client.connections or client.fixed_peers)
     }
 
 

@@ -66,18 +66,22 @@ class Kept:
         interface: The interface that has carried the address.
         via: This node's fixed address there.
         request_serial: That of the release.
-        probed: The nodes through which a probe was sent.
+        probed: The nodes through which a probe has passed, or is on its way.
+        doubted: The nodes through which a probe has failed.
         confirmed_by: The last node that had the address and forwarded the clients, at `confirmed_s`.
+        unconfirmed_s: For how long this node has asked in vain since then.
     """
 
     interface: str
     via: str
     request_serial: int
     probed: set[int]
+    doubted: set[int] = field(default_factory=set)
     clients: tuple[SockAddr, ...] = ()
     hosts: frozenset[str] = frozenset()
     confirmed_by: int | None = None
     confirmed_s: float = 0.0
+    unconfirmed_s: float = 0.0
     #: The current series of packets from other clients.
     first_stray_s: float = 0.0
     last_stray_s: float | None = None

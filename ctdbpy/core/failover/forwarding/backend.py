@@ -37,6 +37,7 @@ from ctdbpy.wire.structures import SockAddr
 #: The list is repeated at this interval.
 CONFIRM_INTERVAL_S: Final = 1.0
 #: Clients that no node has confirmed for this long have given up. Until then, a failover may bring them back.
+#: Only time in which this node runs counts, because all hosts may have been paused together.
 UNCONFIRMED_MAX_S: Final = SILENT_MAX_S
 #: If the network sends other clients to this node for this long, forwarding ends.
 STRAYS_MAX_S: Final = 10.0
@@ -73,6 +74,8 @@ class Backend:
         self._proposed: dict[str, Kept] = {}
         self._published: tuple[tuple[KeptAddress, ...], tuple[int, ...]] = ((), ())
         self._unanswered: set[int] = set()
+        #: By pnn of a linked node: for how many repetitions of the list it has not sent its profile.
+        self._without_profile: dict[int, int] = {}
         self._refused_until_s: dict[int, float] = {}
         self._is_repeating = False
 
@@ -129,6 +132,8 @@ class Backend:
             return "the daemon does not have the address on a network interface"
         if reason := self._why_all_must_leave() or self._why_not_forwarder(pnn):
             return reason
+        if pnn in state.linked and pnn not in state.profiles:
+            return f"the release of node {pnn} is unknown"
         if not state.has_feature(state.leader, FORWARDED_CLIENTS):
             return "the leader runs an older release"
         if not self._table.may_keep(entry) or not self._table.interfaces[entry.interface].is_up:
@@ -143,9 +148,15 @@ class Backend:
             return "no node takes the address"
         if pnn in state.sites.remote:
             return f"node {pnn} is at a remote site"
-        if pnn in state.linked and not state.has_feature(pnn, FORWARDED_CLIENTS):
+        if self._is_older(pnn):
             return f"node {pnn} runs an older release"
         return ""
+
+    def _is_older(self, pnn: int) -> bool:
+        """A node sends its profile a moment after each new link. ctdbd sends none."""
+        if pnn in self._state.profiles:
+            return not self._state.has_feature(pnn, FORWARDED_CLIENTS)
+        return self._without_profile.get(pnn, 0) > 1
 
     def _via(self, entry: AddressEntry) -> str:
         fixed = self._operations.fixed_addresses_near(entry.address, self._table.entries)
@@ -207,11 +218,15 @@ class Backend:
                 SockAddr(address),
                 SockAddr(each.via),
                 each.clients,
-                has_link=self._table.is_up(each.interface),
+                has_link=self._has_link(each),
                 has_strays=self._has_strays(each),
             )
             for address, each in (self._proposed | kept).items()
         )
+
+    def _has_link(self, kept: Kept) -> bool:
+        """Forwarded packets also need the fixed address, which a network manager may remove."""
+        return self._table.is_up(kept.interface) and bool(self._operations.interfaces_with(kept.via))
 
     def _has_strays(self, kept: Kept) -> bool:
         """As of the last confirmation, so that the list does not change without an input."""
@@ -227,10 +242,16 @@ class Backend:
             self._runner.spawn("send the kept clients", self._send_and_confirm(pnn))
 
     async def _repeat(self) -> None:
+        state = self._state
         while self._table.kept:
             await self._runner.sleep(CONFIRM_INTERVAL_S)
+            for entry in self._table.kept.values():
+                assert entry.kept is not None
+                entry.kept.unconfirmed_s += CONFIRM_INTERVAL_S
+            unknown = state.linked - state.profiles.keys()
+            self._without_profile = {pnn: self._without_profile.get(pnn, 0) + 1 for pnn in unknown}
             self._publish(pnn for pnn in self._audience() if pnn not in self._unanswered)
-        self._is_repeating = False
+        self._without_profile, self._is_repeating = {}, False
 
     async def _send_list(self, pnn: int) -> tuple[Forwarding, ...]:
         request = KeptClients(self._list()).pack()
@@ -251,15 +272,24 @@ class Backend:
     async def _confirm(self, entry: AddressEntry, kept: Kept, pnn: int, answer: Forwarding) -> None:
         if kept.confirmed_by != pnn:
             kept.confirmed_by, kept.last_stray_s = pnn, None
-        kept.confirmed_s = self._state.now_s
-        if answer.error or pnn not in kept.probed:
-            kept.probed.add(pnn)
-            problem = await self._probe(kept, pnn, answer)
-            if problem and entry.kept is kept:
-                self._addresses.cut_kept(entry, problem)
+        kept.confirmed_s, kept.unconfirmed_s = self._state.now_s, 0.0
+        can_probe = answer.has_link and self._has_link(kept) and not self._table.is_silent
+        if answer.error or (can_probe and pnn not in kept.probed):
+            await self._verify_path(entry, kept, pnn, answer)
         if answer.local_clients and entry.kept is kept:
             groups = tuple(((entry.address, each.host),) for each in answer.local_clients)
             await self._operations.reset_clients(groups, idle_since_s=None)
+
+    async def _verify_path(self, entry: AddressEntry, kept: Kept, pnn: int, answer: Forwarding) -> None:
+        """A probe also fails if an outage begins, or its client leaves. So only the second failure counts."""
+        kept.probed.add(pnn)
+        problem = await self._probe(kept, pnn, answer)
+        if not problem or entry.kept is not kept:
+            return
+        if answer.error or pnn in kept.doubted:
+            self._addresses.cut_kept(entry, problem)
+        kept.doubted.add(pnn)
+        kept.probed.discard(pnn)
 
     # -- ending -------------------------------------------------------------------------------------------
 
@@ -309,14 +339,10 @@ class Backend:
             return reason
         if not self._table.may_keep(replace(entry, interface=kept.interface)):
             return "the address or its interface is taken out of service"
-        if state.now_s - kept.confirmed_s >= UNCONFIRMED_MAX_S:
+        if kept.unconfirmed_s >= UNCONFIRMED_MAX_S:
             return f"no node has forwarded their packets for {UNCONFIRMED_MAX_S:g} s"
-        is_troubled = state.own.flags & NodeFlag.UNHEALTHY or not self._table.is_up(kept.interface)
-        if (
-            is_troubled
-            and state.leader in state.profiles
-            and not state.has_feature(state.leader, FORWARDED_CLIENTS)
-        ):
+        is_troubled = state.own.flags & NodeFlag.UNHEALTHY or not self._has_link(kept)
+        if is_troubled and self._is_older(state.leader):
             return "this node is in trouble, and its leader runs an older release"
         return ""
 

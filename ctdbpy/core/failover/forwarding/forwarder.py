@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from ctdbpy.core.effects import ForwardingRule, LogLevel, NotifyBackend, SendTickles
 from ctdbpy.core.failover.addresses import LocalAddresses
 from ctdbpy.core.failover.table import AddressEntry
-from ctdbpy.core.messaging.routing import ControlRouter
+from ctdbpy.core.messaging.routing import DISCONNECTED, TIMED_OUT, ControlRouter
 from ctdbpy.core.procedures import Promise, Runner
 from ctdbpy.core.state import State
 from ctdbpy.errors import ProtocolError
@@ -23,8 +23,6 @@ from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.forwarding import Forwarding, Forwardings, KeptAddress, KeptClients
 from ctdbpy.wire.structures import SockAddr
-
-_OUT_OF_SERVICE = NodeFlag.BANNED | NodeFlag.STOPPED | NodeFlag.DELETED
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,11 +99,14 @@ class Forwarder:
 
     async def _ask(self, pnn: int) -> None:
         reply = await self._routing.call(pnn, Control.GET_KEPT_CLIENTS)
-        if pnn not in self._state.linked or pnn not in self.lists:
+        # A node that hangs still has its clients. They would be reset here if its rules were removed.
+        while reply.error == TIMED_OUT and pnn in self.lists:
+            reply = await self._routing.call(pnn, Control.GET_KEPT_CLIENTS)
+        if reply.error == DISCONNECTED or pnn not in self._state.linked or pnn not in self.lists:
             return
         try:
             self.store(pnn, KeptClients.unpack(reply.data).addresses)
-        except ProtocolError:  # It runs an older release now, or hangs.
+        except ProtocolError:  # It runs an older release now.
             self.store(pnn, ())
 
     def _troubled(self, pnn: int, addresses: tuple[KeptAddress, ...]) -> set[tuple[SockAddr, bool]]:
@@ -127,7 +128,8 @@ class Forwarder:
             if is_holder and kept.has_strays:
                 self._operations.announce(entry, ())
             local = tuple(each for each in kept.clients if self._operations.interfaces_with(each.host))
-            yield Forwarding(kept.address, SockAddr(path.source), is_holder, load_error, local)
+            has_link = self._table.is_up(entry.interface)
+            yield Forwarding(kept.address, SockAddr(path.source), is_holder, load_error, local, has_link)
 
     # -- the rules ------------------------------------------------------------------------------------
 
@@ -147,7 +149,7 @@ class Forwarder:
         state = self._state
         if pnn == state.pnn:
             return False
-        if state.own.is_remote or pnn in state.sites.remote or state.nodes[pnn].flags & _OUT_OF_SERVICE:
+        if state.own.is_remote or pnn in state.sites.remote:
             return True
         is_current = not (state.is_recovering or state.lease.suspended)
         return is_current and pnn not in state.membership.lock_owners
