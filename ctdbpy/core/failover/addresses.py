@@ -633,7 +633,7 @@ class LocalAddresses:
         if self.table.is_in_use and (reason := self._reason_to_drop()):
             self.drop_all(reason)
         smbd_sessions.kill_if_inactive(state)
-        if state.own.is_remote and self.table.is_silent:
+        if self.table.is_silent:
             smbd_sessions.kill_if_cut_off(state)
         self.silence.reconcile()
         self.relapses.reconcile()

@@ -61,9 +61,13 @@ def kill_if_inactive(state: State) -> None:
 
 
 def kill_if_cut_off(state: State) -> None:
-    """A remote node has reset its clients. Their smbd processes still hold locks in the file system."""
-    if state.lease.suspended and all(each.is_frozen for each in state.databases.values()):
-        _kill(state, "this node has lost the main site")
+    """A silent node has reset its clients. Their smbd processes still hold locks in the file system.
+
+    They cannot exit by themselves, because closing a file needs a record.
+    """
+    reason = "this node has lost the main site" if state.own.is_remote else state.lease.exclusion_reason
+    if reason and state.lease.suspended and all(each.is_frozen for each in state.databases.values()):
+        _kill(state, reason)
 
 
 def kill_stale(state: State) -> None:
