@@ -59,6 +59,8 @@ def main(argv: Sequence[str] | None = None) -> int:
     kinds -= set() if args.domain else {Kind.CONTROLLER_OUTAGE}
     # Those two kinds expect that any node can take over from any other.
     kinds -= {Kind.EVERYDAY, Kind.STANDING} if args.sites else SITE_KINDS
+    if args.moves and (args.sites or args.flavour != "ctdbpy"):
+        parser.error("--moves needs ctdbpyd, and one site")
     if args.sites:
         _check_sites(parser, args)
     if not kinds:
@@ -73,6 +75,7 @@ def main(argv: Sequence[str] | None = None) -> int:
         args.minutes * 60 if args.minutes else math.inf,
         args.patience,
         args.keep_going,
+        moves=args.moves,
     )
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     try:
@@ -149,7 +152,9 @@ def _replay_command(args: argparse.Namespace, burst: int) -> str:
     for name in ("nodes", "samba", "fs", "flavour", "lock", "tolerance"):
         if getattr(args, name) != getattr(defaults, name):
             words += [f"--{name}", str(getattr(args, name))]
-    words += [f"--{name}" for name in ("domain", "fencing", "arbiter", "sites") if getattr(args, name)]
+    words += [
+        f"--{name}" for name in ("domain", "fencing", "arbiter", "sites", "moves") if getattr(args, name)
+    ]
     words += [f"--no-{name}" for name in ("nfs", "iscsi") if getattr(args, f"no_{name}")]
     words += [f"--{name}={kind}" for name in ("only", "without", "event") for kind in getattr(args, name)]
     return shlex.join(words)
@@ -186,6 +191,11 @@ def _parser() -> argparse.ArgumentParser:
         default=_DEFAULT_PATIENCE_S,
         metavar="SECONDS",
         help="a cluster that is not whole after this time needs a human (default: %(default)g)",
+    )
+    add(
+        "--moves",
+        action="store_true",
+        help="move all addresses before each burst, which forwards SMB clients",
     )
     add("--keep-going", action="store_true", help="go on after a violation, unless a human is needed")
     add("--keep", action="store_true", help="leave the cluster up")

@@ -118,6 +118,14 @@ def lost_sessions(history: History) -> Iterator[Violation]:
                 yield Violation(at_s, f"its node had no fault that ends sessions, but {client} got: {error}")
 
 
+def noticed_moves(history: History) -> Iterator[Violation]:
+    """A planned move in a whole cluster gives no SMB client an error."""
+    for at_s, client, error in history.errors:
+        is_smb = any(client.endswith(f" at {address}") for address in history.writers) and "NFS" not in client
+        if is_smb and any(began_s <= at_s <= ended_s for began_s, ended_s in history.planned_moves):
+            yield Violation(at_s, f"addresses only moved as planned, but {client} got: {error}")
+
+
 def lost_updates(history: History) -> Iterator[Violation]:
     """Each holder reads what the holder before it has written."""
     for hold, expected, is_late in _stale_reads(history):
@@ -270,6 +278,7 @@ CHECKERS: Final[dict[str, Callable[[History], Iterator[Violation]]]] = {
     "lost NFS locks": lost_locks,
     "sleeping waiters": sleeping_waiters,
     "lost sessions": lost_sessions,
+    "errors in planned moves": noticed_moves,
     "lost updates": lost_updates,
     "lost writes and commits": lost_writes,
     "an address on two hosts": two_hosts,
@@ -329,8 +338,9 @@ def _burst_at(history: History, at_s: float) -> Burst | None:
 
 
 def _undisturbed_clients(history: History, burst: Burst, until_s: float) -> set[str]:
-    """Return all clients if no node was lost. Otherwise the writers whose address no lost node has had."""
-    disturbed = set()
+    """Return all clients if no node was lost. Otherwise the writers that no lost node has served."""
+    lost = burst.backends.keys() - set(burst.undisturbed)
+    disturbed = {address for host in lost for address in burst.backends[host]}
     for each in history.arp_rounds:
         if burst.began_s - _WAIT_MAX_S <= each.at_s <= until_s and set(each.hosts) - set(burst.undisturbed):
             disturbed.add(each.address)

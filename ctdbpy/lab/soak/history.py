@@ -223,6 +223,8 @@ class Burst:
     undisturbed: list[str] = field(default_factory=list)
     #: An event pauses the storage for longer than an iSCSI initiator waits for a command.
     stalls_storage: bool = False
+    #: By node: the addresses whose SMB clients it kept when the burst began.
+    backends: dict[str, list[str]] = field(default_factory=dict)
     #: All nodes work, and only the WAN link fails.
     hits_only_wan: bool = False
     #: The remote site is promoted.
@@ -261,6 +263,8 @@ class History:
     #: When each outage of the domain controller has begun, and when each has ended.
     controller_losses_s: list[float] = field(default_factory=list)
     controller_returns_s: list[float] = field(default_factory=list)
+    #: When each round of planned moves between two bursts has begun, and when all clients worked again.
+    planned_moves: list[tuple[float, float]] = field(default_factory=list)
     revocations: list[Revocation] = field(default_factory=list)
     uses: list[Use] = field(default_factory=list)
     #: How often the clients of those rights were refused.

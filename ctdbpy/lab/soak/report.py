@@ -45,6 +45,13 @@ def results(soak: Soak) -> Iterator[tuple[str, str, bool | None]]:
         changes = f"{soak.rights.changes}, of which {len(history.revocations)} revoked one"
         yield "changes of rights", changes, None
         yield "attempts to use them", f"{len(history.uses):,} allowed, {history.refusals:,} refused", None
+    if history.planned_moves:
+        met = sum(len(each.faults) for each in bursts if any(each.backends.values()))
+        yield (
+            "rounds of planned moves",
+            f"{len(history.planned_moves)}; {met} faults followed with forwarded clients",
+            None,
+        )
     if soak.commands:
         yield "administrators' commands", f"{sum(soak.commands)} of {len(soak.commands)} succeeded", None
     if soak.events:

@@ -72,6 +72,7 @@ class Campaign:
     `patience_s`: a cluster that is not whole this long after the repair of its hardware needs a human.
     `keep_going`: only that ends the soak early, and no other violation.
     `events`: the names of the everyday events that it draws.
+    `moves`: before each burst all addresses move as planned, so that its faults meet forwarded clients.
     """
 
     seed: int
@@ -82,6 +83,7 @@ class Campaign:
     patience_s: float
     keep_going: bool = False
     events: Sequence[str] = ()
+    moves: bool = False
 
 
 class Soak:
@@ -145,7 +147,10 @@ class Soak:
             if self._domain:
                 self._domain.survey(with_logins=True)
                 self._domain.change(Random(f"domain/{campaign.seed}/{number}"))
-            burst = Burst(number, time.monotonic())
+            if campaign.moves:
+                self._rotate_addresses(Random(f"moves/{campaign.seed}/{number}"))
+            backends = self.nas.bed.backends() if self.nas.bed else {}
+            burst = Burst(number, time.monotonic(), backends=backends)
             bursts.append(burst)
             self._log(f"burst {burst.number}")
             lacks = self._inject(burst)
@@ -160,6 +165,20 @@ class Soak:
             self._wait_for_rights(self._domain)
         # A warning may outlast the next burst's beginning, but it has to end by itself, too.
         self._check(self._warned_since or bursts[-1], self._wait_whole(Level.OK))
+
+    def _rotate_addresses(self, random: Random) -> None:
+        """Give each node's address to another node. The SMB clients have open files, so they stay."""
+        bed, hosts = self.nas.bed, self.nas.hosts
+        assert bed, "only ctdbpyd forwards clients"
+        began_s, distance = time.monotonic(), random.randrange(1, len(hosts))
+        for index, own in enumerate(bed.holders().values()):
+            for address in own:
+                bed.ctl(f"ip move {address} {hosts[index - distance]}")
+        if lacks := self._wait_whole(Level.WARNING):
+            raise LabError(f"cannot go on after planned moves: {'; '.join(lacks)}")
+        self.history.planned_moves.append((began_s, time.monotonic()))
+        kept = (f"{' and '.join(own)} on {host}" for host, own in bed.backends().items() if own)
+        self._log(f"all addresses have moved; forwarded are the clients of {', '.join(kept) or 'none'}")
 
     def _wait_for_rights(self, domain: DomainUsers) -> None:
         """Wait until the last changes in the domain count everywhere, or are overdue."""
@@ -294,7 +313,7 @@ class Soak:
                 self._injector.undo_commands()
                 lacks = list(self._lacks_for_clients(since_s))
                 if self.nas.bed and any(each.endswith(_NO_ADDRESS) for each in lacks):
-                    # The SMB clients always have locks, so no failback would come by itself.
+                    # The SMB clients always have locks, so a failback that cannot keep them would never come.
                     self.nas.bed.end_failback_wait()
                 has_asked_nodes = not lacks or bool(self._injector.to_undo)
                 lacks = lacks or list(self._lacks_agents())

@@ -283,3 +283,12 @@ def test_a_removed_member_is_refused_at_once_or_soon(protocol, at_s, is_allowed,
     attempt = Attempt(at_s, 0, protocol, "ada on 'team'", is_due=False, is_allowed=is_allowed)
     history = History(attempts=[attempt], controller_returns_s=returns_s)
     assert complaints(history) == ({"wrong rights"} if is_violation else set())
+
+
+def test_a_planned_move_may_give_no_smb_client_an_error():
+    history = History(writers={"a": "the writer at a"}, planned_moves=[(10, 20)])
+    history.errors += [(9, "the writer at a", "reset"), (15, "the iSCSI writer", "reset")]
+    assert not list(checkers.noticed_moves(history))
+
+    history.errors.append((15, "the contender for 'lock' at a", "reset"))
+    assert [each.at_s for each in checkers.noticed_moves(history)] == [15]
