@@ -62,6 +62,7 @@ from ctdbpy.wire.extensions import (
     TrialRequest,
 )
 from ctdbpy.wire.fences import FenceState, FenceStates, FenceTime, Silence, Silences
+from ctdbpy.wire.forwarding import CutRequest, Forwarding, Forwardings, KeptAddress, KeptClients
 from ctdbpy.wire.histories import Content, Copy, DbHistory, History
 from ctdbpy.wire.misc import (
     EchoData,
@@ -123,6 +124,7 @@ __all__ = [
     "Connection",
     "Content",
     "Copy",
+    "CutRequest",
     "DbGeneration",
     "DbGenerations",
     "DbHistory",
@@ -142,12 +144,16 @@ __all__ = [
     "FenceState",
     "FenceStates",
     "FenceTime",
+    "Forwarding",
+    "Forwardings",
     "GLock",
     "GLockRecord",
     "History",
     "HotKey",
     "Iface",
     "IfaceList",
+    "KeptAddress",
+    "KeptClients",
     "KeyData",
     "LatencyCounter",
     "LockStatistics",

@@ -51,6 +51,12 @@ sock_addr = st.one_of(
     st.just(structures.SockAddr("")),
 )
 connection = build(structures.Connection, sock_addr, sock_addr)
+kept_address = build(
+    structures.KeptAddress, sock_addr, sock_addr, tuples_of(sock_addr), st.booleans(), st.booleans()
+)
+forwarding = build(
+    structures.Forwarding, sock_addr, sock_addr, st.booleans(), text, tuples_of(sock_addr), st.booleans()
+)
 public_ip = build(structures.PublicIp, u32, sock_addr)
 iface = build(structures.Iface, iface_name, u16, u32)
 record_header = build(structures.RecordHeader, u64, u32, u32, u32)
@@ -130,6 +136,11 @@ STRUCTURES: dict[type[Structure], st.SearchStrategy[Any]] = {
     structures.FenceState: fence_state,
     structures.FenceStates: build(structures.FenceStates, tuples_of(fence_state), tuples_of(fence_time)),
     structures.FenceTime: fence_time,
+    structures.CutRequest: build(structures.CutRequest, sock_addr, text),
+    structures.Forwarding: forwarding,
+    structures.Forwardings: build(structures.Forwardings, tuples_of(forwarding, 2)),
+    structures.KeptAddress: kept_address,
+    structures.KeptClients: build(structures.KeptClients, tuples_of(kept_address, 2), st.booleans(), text),
     structures.Silence: silence,
     structures.CommitNotice: build(
         structures.CommitNotice, u32, u32, u64, u32.map(sites.transaction_lock_key)

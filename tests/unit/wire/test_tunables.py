@@ -122,6 +122,7 @@ def test_our_tunables_are_available_by_name_only() -> None:
         "RecordPrefetch": 128,
         "RecordRanges": 1,
         "RecoverFullRebuild": 0,
+        "ConnectionDraining": 1,
     }
     assert not {spec.name for spec in OWN_TUNABLES} & set(LISTED_NAMES)
     assert tunables.pack() == Tunables().pack()
