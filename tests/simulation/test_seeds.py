@@ -131,6 +131,17 @@ def _replay(wanted: runs.RunSpec) -> None:
     assert not result.failure, f"{result.failure}\nreplay: {wanted.command}"
 
 
+@pytest.mark.parametrize("seed", range(101, 105))
+def test_smb_clients_keep_their_locks_in_planned_moves(seed: int) -> None:
+    _replay(runs.smb_spec(seed, 2))
+
+
+@pytest.mark.release
+def test_smb_clients_are_safe_in_many_episodes(share: slice) -> None:
+    for seed in range(1, 1 + SEEDS)[share]:
+        _replay(runs.smb_spec(seed))
+
+
 @pytest.mark.release
 @pytest.mark.parametrize("block", _every_third(range(4)))
 def test_three_nodes_lose_nothing(block: int, share: slice) -> None:
