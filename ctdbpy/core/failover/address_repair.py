@@ -162,7 +162,11 @@ class AddressRepair:
             self._state.log(
                 LogLevel.WARNING, f"{entry.address} is on {where}: restoring it for its kept clients"
             )
-            return await self._operations.keep(entry)
+            kept = entry.kept
+            if (error := await self._operations.keep(entry)) and entry.kept is kept:
+                # Otherwise their packets would be forwarded to a host that cannot take them.
+                self._addresses.cut_kept(entry, error)
+            return ""
         if not entry.is_local:
             self._state.log(
                 LogLevel.WARNING, f"removes {cidr(entry)} from {where}: this node does not serve it"

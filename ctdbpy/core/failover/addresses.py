@@ -362,7 +362,7 @@ class LocalAddresses:
             # A takeover that this release has superseded may have found kept clients.
             self.table.set_kept(entry, None)
         self.table.clear_local(entry)
-        # Before the next step, in which a kept address without a holder would lose its clients.
+        # Before the next step, which checks whether that node can forward kept clients.
         self._set_holder(entry, pnn)
         entry.is_assigned = False
         if interface and not self._state.scripts_first:

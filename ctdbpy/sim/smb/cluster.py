@@ -222,9 +222,6 @@ class SmbCluster(SimCluster):
         node = self._choose_node()
         if name in (*NODE_FAULTS, "deadline", "disable"):
             self.losses.excused.add(node.pnn)
-        if len(self.nodes) == 2 and name not in ("move", "all_carriers", "all_pause", "shared_fault"):
-            # The clients of a draining node are lost with the only node that could forward them.
-            self.losses.excused |= self._sick.draining
         self.act(name, node)
         self._wait()
 

@@ -6,7 +6,8 @@
 3. This node sends its list to all nodes, after each change and every second. The answer of the node that has
    the address confirms that it forwards.
 
-The clients are cut off if nothing confirms that, and whenever an address would have to leave this node.
+The clients are cut off if nothing confirms that, and whenever an address would have to leave this node. While
+no node has the address they wait, because they could not reconnect either.
 
 Source: docs/decisions/042.
 """
@@ -130,6 +131,8 @@ class Backend:
         state = self._state
         if not state.config.manages_interfaces or entry.interface in ("", LOOPBACK):
             return "the daemon does not have the address on a network interface"
+        if pnn == NOBODY:
+            return "no node takes the address"
         if reason := self._why_all_must_leave() or self._why_not_forwarder(pnn):
             return reason
         if pnn in state.linked and pnn not in state.profiles:
@@ -144,8 +147,6 @@ class Backend:
 
     def _why_not_forwarder(self, pnn: int) -> str:
         state = self._state
-        if pnn == NOBODY:
-            return "no node takes the address"
         if pnn in state.sites.remote:
             return f"node {pnn} is at a remote site"
         if self._is_older(pnn):

@@ -172,9 +172,9 @@ class Forwarder:
 
     def _update_paths(self) -> None:
         paths = {}
-        for entry, kept in self._foreign():
-            if path := self._find_path(entry, kept.via.host) or self._paths.get(kept.via.host):
-                paths[kept.via.host] = path
+        for via, entry in {kept.via.host: entry for entry, kept in self._foreign()}.items():
+            if path := self._find_path(entry, via) or self._paths.get(via):
+                paths[via] = path
         self._paths = paths
 
     def _find_path(self, entry: AddressEntry, via: str) -> _Path | None:

@@ -275,6 +275,15 @@ def test_a_backend_without_its_fixed_address_loses_its_clients():
     scene.assert_reconnected()
 
 
+def test_a_backend_that_cannot_restore_the_address_loses_its_clients():
+    scene = moved()
+    scene.allow_loss()
+    scene.old.kept.clear()
+    scene.old._keep = lambda _address: "the kernel refuses"
+    scene.old.set_carrier(is_up=True)
+    scene.assert_reconnected()
+
+
 def test_a_client_that_waits_for_a_lost_backend_gets_a_tickle():
     scene = moved(LOCKER)
     scene.act("power", scene.old, 2)
@@ -299,6 +308,26 @@ def test_a_fault_of_all_nodes_cuts_no_kept_client(name):
     scene.act(name, scene.old, 4)
     scene.cluster.repair()
     scene.assert_kept()
+
+
+def test_kept_clients_wait_while_no_node_has_their_address():
+    scene = Scene()
+    scene.act("disable", scene.third, 0.2)
+    scene.act("drain", scene.old, 0.2)
+    scene.act("stop", scene.new, 3)
+    assert not any(each.assigned for each in scene.cluster.hosts)
+    scene.act("enable", scene.third, 1.5)
+    scene.assert_kept()
+
+
+def test_clients_that_no_node_forwards_are_cut_off_in_the_end(monkeypatch):
+    monkeypatch.setattr(backend, "UNCONFIRMED_MAX_S", 4.0)
+    scene = Scene()
+    scene.allow_loss()
+    scene.act("disable", scene.third, 0.2)
+    scene.act("drain", scene.old, 0.2)
+    scene.act("stop", scene.new, 5.5)
+    assert scene.smbd.is_dead and not scene.old.kept
 
 
 def test_a_long_pause_of_all_hosts_cuts_no_kept_client():
