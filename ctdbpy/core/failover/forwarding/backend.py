@@ -204,7 +204,7 @@ class Backend:
             kept.first_stray_s = now_s
         kept.last_stray_s = now_s
         if now_s - kept.first_stray_s >= STRAYS_MAX_S:
-            self._addresses.cut_kept(entry, "the network keeps sending other clients to this node")
+            self._cut_early(entry, "the network keeps sending other clients to this node")
 
     # -- telling the other nodes ------------------------------------------------------------------------
 
@@ -288,7 +288,7 @@ class Backend:
         if not problem or entry.kept is not kept:
             return
         if answer.error or pnn in kept.doubted:
-            self._addresses.cut_kept(entry, problem)
+            self._cut_early(entry, problem)
         kept.doubted.add(pnn)
         kept.probed.discard(pnn)
 
@@ -297,10 +297,18 @@ class Backend:
     def cut(self, address: str, reason: str) -> None:
         """End the kept connections of an address; with "", of all."""
         for entry in list(self._table.kept.values()):
-            if address in ("", entry.address):
+            if not address:
                 self._addresses.cut_kept(entry, reason)
+            elif address == entry.address:
+                self._cut_early(entry, reason)
         if not address and self.is_draining:
             smbd_sessions.shut_down_at_fixed_addresses(self._state)
+
+    def _cut_early(self, entry: AddressEntry, reason: str) -> None:
+        """Without `problem`, a drain would think that these clients have left by themselves."""
+        if entry.kept is not None and entry.kept.clients and not entry.is_local and not entry.is_releasing:
+            self.problem = reason
+        self._addresses.cut_kept(entry, reason)
 
     def reconcile(self) -> None:
         """Cut off the clients that may not stay, and send the list if it has changed."""
@@ -316,7 +324,7 @@ class Backend:
         }
         for entry in list(self._table.kept.values()):
             if not entry.is_local and not entry.is_releasing and (reason := self._why_cut(entry)):
-                self._addresses.cut_kept(entry, reason)
+                self._cut_early(entry, reason)
         current = self._list(), self._audience()
         if current != self._published:
             self._published = current
