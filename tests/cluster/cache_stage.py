@@ -309,8 +309,8 @@ class ClusterStage(Stage):
         old, nodes = self.head(), self.lab.nodes
         new = nodes[(nodes.index(old) + 1) % len(nodes)]
         (other,) = self.bed.holders()[new]
-        self.bed.ctl(f"ip move {ADDRESS} {new[1:]}")
-        self.bed.ctl(f"ip move {other} {old[1:]}")
+        self.bed.ctl(f"ip move --now {ADDRESS} {new[1:]}")
+        self.bed.ctl(f"ip move --now {other} {old[1:]}")
         assert self.head() == new
 
     def _report_changes(self, host: str) -> None:

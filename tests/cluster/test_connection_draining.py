@@ -15,8 +15,8 @@ from ctdbpy.lab.bed import Bed
 from ctdbpy.lab.clients import smb
 from ctdbpy.lab.clients.handles import HandleClient
 from ctdbpy.lab.services import PASSWORD, USER
-from tests.cluster.test_failback import held, replaced_smbstatus
-from tests.cluster.transparent import address_of, client_of, open_locked, smb_bed
+from tests.cluster.smb_holders import held, replaced_smbstatus
+from tests.cluster.transparent import address_of
 
 pytestmark = pytest.mark.timeout(900)
 
@@ -25,7 +25,7 @@ TIMEOUT_S = 90
 
 @pytest.fixture(scope="module")
 def bed():
-    with Bed(3, ["smb"]) as bed, bed.lab.network("c0"):
+    with Bed(3, ["smb"]) as bed:
         yield bed
 
 
@@ -33,7 +33,8 @@ def bed():
 def address(bed):
     """The address of n2. Commands run on n0."""
     bed.wait_balanced()
-    yield address_of(bed, "n2")
+    with bed.lab.network("c0"):
+        yield address_of(bed, "n2")
     bed.ctl("node resume n2")
     bed.ctl("ip distribute")
 
@@ -66,9 +67,27 @@ def test_a_move_keeps_a_lock_and_with_now_names_it_first(bed, address, holder):
     assert "1 SMB client stays on node 2" in said and "WARNING" not in said
     assert_still_locked(holder)
     assert held(bed.ctl(f"--json ip holders {address}")) == {"held": ["lock", "writer", "cached locks"]}
+    assert bed.ctl("status --check").startswith("OK") and "[clients_forwarded]" in bed.ctl("status")
+    assert "[clients_forwarded]" in bed.ctl("why n2") and "forwarded to node 2" in bed.ctl(f"why {address}")
+    assert f"{address} (forwarded)" in bed.ctl("clients")
+    assert address not in bed.ctl("config check", "n2", check=False).replace(f"of {address}, whose", "")
     said = bed.lab.shell("n0", f"ctdbctl ip move --now {address} n0 2>&1")
     assert said.index(f"'/cluster/share/held' of {USER}") < said.index("is on node 0") and "stays" not in said
     holder.wait_for_reset()
+
+
+@pytest.mark.release
+def test_a_failback_keeps_a_lock_until_distribute_is_asked_to_cut(bed, address):
+    bed.ctl("node disable n2 --yes")
+    with closing(HandleClient(address, bed.share)) as client:
+        client.handle = client.open("held")
+        client.lock(client.handle)
+        bed.ctl("node enable n2")
+        assert "1 SMB client stays" in bed.ctl("ip distribute") and bed.host_of(address) == "n2"
+        assert_still_locked(client)
+        said = bed.lab.shell("n0", "ctdbctl ip distribute --now 2>&1")
+        assert said.index("/cluster/share/held") < said.index("are distributed") and "stays" not in said
+        client.wait_for_reset()
 
 
 @pytest.mark.release
@@ -79,6 +98,7 @@ def test_a_drain_waits_for_a_file_but_not_for_a_folder(bed, address, holder):
         drain = pool.submit(bed.lab.shell, "n0", "ctdbctl node drain n2 --yes 2>&1", timeout_s=200)
         wait_for_state(bed, "DISABLED")
         time.sleep(8)
+        assert "[drain_waits]" in bed.ctl("status")
         assert_still_locked(holder)
         holder.close_file(holder.handle)
         said = drain.result(30)
@@ -133,14 +153,14 @@ def test_the_terms_of_a_drain_outlast_its_command_and_a_second_drain_changes_the
 
 @pytest.mark.long
 def test_without_connection_draining_moves_cut_and_say_why(bed, address, holder):
-    bed.cluster.tool("n2", "setvar", "ConnectionDraining", "0")
+    bed.ctl("tunable set ConnectionDraining 0", "n2")
     try:
         assert "nothing was changed" in bed.ctl("node drain n2 --yes --give-up", check=False)
         assert_still_locked(holder)
         answer = bed.ctl("--json node drain n2 --yes")
         assert list(held(answer)) == ["held"] and "ConnectionDraining is 0" in json.loads(answer)["warning"]
     finally:
-        bed.cluster.tool("n2", "setvar", "ConnectionDraining", "1")
+        bed.ctl("tunable set ConnectionDraining 1", "n2")
 
 
 @pytest.mark.long
@@ -155,12 +175,3 @@ def test_a_drain_with_1500_connections_asks_samba_a_few_times(bed, address):
         runs = bed.lab.shell("n2", "cat /run/smbstatus.runs").splitlines()
     print(f"the drain took {time.monotonic() - began_s:.1f} s, and {len(runs)} runs of smbstatus: {runs}")
     assert "warning" not in answer and len(runs) <= 15
-
-
-@pytest.mark.long
-@pytest.mark.timeout(2400)
-def test_a_drain_does_not_wait_for_persistent_handles():
-    with smb_bed() as bed, client_of(bed, "n2") as holder:
-        assert all(each.is_persistent for each in open_locked(holder, 3))
-        print(bed.lab.shell("n2", "smbstatus --locks"))
-        assert "warning" not in json.loads(bed.ctl("--json node drain n2 --yes --clients-limit 30 --give-up"))

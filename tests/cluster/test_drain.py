@@ -163,15 +163,15 @@ def test_records_that_only_the_drained_node_had_are_not_lost(drained: Drained) -
 
 
 @pytest.mark.long
-def test_drain_waits_for_remaining_clients_and_cuts_them_off_only_if_asked(drained: Drained) -> None:
+def test_at_its_deadline_a_drain_gives_up_or_stops_the_node_under_its_clients(drained: Drained) -> None:
     program = drained.serve("n1", min(drained.cluster.hosted("n1")), "stubborn")
-    with pytest.raises(ClientError, match=r"1 clients' connections \(10.78.0.9 to .*\) are left after 0.3 s"):
-        drained.drain(1, clients_limit_s=0.3)
-    assert drained.flags(1) == NodeFlag.PERMANENTLY_DISABLED
-    assert drained.cluster.hosted("n1") == set()
+    with pytest.raises(ClientError, match=r"given up .* the connections of 10.78.0.9 to .* in service again"):
+        drained.drain(1, clients_limit_s=0.3, give_up=True)
+    assert drained.flags(1) == NodeFlag(0)
+    drained.wait_counts([2, 2, 2])
     assert program.poll() is None
-    drained.drain(1, clients_limit_s=0.3, force=True)
-    assert drained.flags(1) & NodeFlag.STOPPED
+    drained.drain(1, clients_limit_s=0.3)
+    wait_until("only stopped", lambda: drained.flags(1) == NodeFlag.STOPPED, timeout_s=LIMIT_S)
     drained.hold.close()
     assert program.wait(timeout_s=LIMIT_S) == 0
     drained.resume(1)

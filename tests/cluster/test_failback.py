@@ -1,10 +1,9 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""In a new cluster no failback costs an SMB client a lock or a write. Planned moves name what they break."""
+"""Where SMB clients cannot be forwarded, a failback waits for their locks, and moves name what they break."""
 
 from __future__ import annotations
 
-import json
-from contextlib import closing, contextmanager
+from contextlib import closing
 
 import pytest
 
@@ -14,6 +13,7 @@ from ctdbpy.lab.clients import smb
 from ctdbpy.lab.clients.handles import HandleClient
 from ctdbpy.lab.clients.programs import LinuxClient
 from ctdbpy.lab.services import USER
+from tests.cluster.smb_holders import held, replaced_smbstatus
 
 pytestmark = [pytest.mark.release, pytest.mark.timeout(900)]
 
@@ -23,6 +23,8 @@ TIMEOUT_S = 90
 @pytest.fixture(scope="module")
 def bed():
     with Bed(3, ["smb"]) as bed:
+        for host in bed.nodes:
+            bed.ctl("tunable set ConnectionDraining 0", host)
         yield bed
 
 
@@ -46,27 +48,6 @@ def fail_back(bed):
 
 def wait_for_failback(bed, address):
     wait_until("the address is back", lambda: bed.host_of(address) == "n2", timeout_s=TIMEOUT_S, pause_s=0.5)
-
-
-def held(answer):
-    return {each["path"].rpartition("/")[2]: each["holds"] for each in json.loads(answer)["holders"]}
-
-
-@contextmanager
-def replaced_smbstatus(bed, host, script):
-    """Inside the block, this line of shell runs in place of smbstatus. The real one is in /var/tmp."""
-    bed.lab.shell(
-        host,
-        f"""
-        cp /usr/bin/smbstatus /var/tmp
-        printf '%s\\n' '#!/bin/sh' '{script}' >/var/tmp/replaced
-        chmod +x /var/tmp/replaced; mount --bind /var/tmp/replaced /usr/bin/smbstatus
-        """,
-    )
-    try:
-        yield
-    finally:
-        bed.lab.shell(host, "umount -l /usr/bin/smbstatus; rm /var/tmp/replaced")
 
 
 def test_a_failback_waits_for_a_lock_and_comes_when_only_readers_are_left(bed, address):
@@ -124,7 +105,10 @@ def test_one_command_makes_the_failback_now_and_names_what_it_breaks(bed, addres
     with closing(HandleClient(address, bed.share)) as client:
         client.open("forced")
         fail_back(bed)
-        assert "forced" in held(bed.ctl("--json ip distribute --now"))
+        said = bed.lab.shell("n0", "ctdbctl ip distribute --now 2>&1")
+        assert (
+            said.index("/cluster/share/forced") < said.index("are distributed") and said.count("forced") == 1
+        )
         assert bed.host_of(address) == "n2"
 
 

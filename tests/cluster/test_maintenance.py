@@ -170,7 +170,7 @@ def test_a_node_finishes_the_drain_of_a_command_that_has_died(site):
         "n0", f"{command} & until [ -e /cluster/draining ]; do sleep 0.05; done; kill -KILL $!", timeout_s=60
     )
     assert site.view("n0", 1)[0] == NodeFlag.PERMANENTLY_DISABLED
-    wait_until("it is stopped", lambda: site.view("n0", 1)[0] & NodeFlag.STOPPED, timeout_s=90)
+    wait_until("it is only stopped", lambda: site.view("n0", 1)[0] == NodeFlag.STOPPED, timeout_s=90)
 
 
 @pytest.mark.long

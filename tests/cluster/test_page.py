@@ -560,3 +560,37 @@ def test_a_domain_is_joined_and_left() -> None:
             see(browser, "#domain", "not a member", timeout_s=300)
             assert not has_account(lab)
         assert ADMIN_PASSWORD not in node.shell("cat /var/log/ctdb/api-audit.log; journalctl -u ctdbpy-api")
+
+
+@pytest.mark.long
+def test_a_move_keeps_its_client_and_the_page_names_the_files_before_it_cuts(
+    bed: Bed, share_by_hand: None, browser: Browser
+) -> None:
+    address = bed.holders()["n2"][0]
+    bed.add_users("anna")
+    with connect(bed.lab, "c0", address, "share", "anna") as anna:
+        handle = open_file(anna, "plan")
+        browser.click(f'[data-address="{address}"]')
+        see(browser, "#ask-body", "SMB clients stay on their node")
+        browser.click('[data-move][data-node="1"]')
+        see(browser, ".tasks .done", "1 SMB client stays")
+        see(browser, "#findings", "clients_forwarded")
+        see(browser, "title", "✓ OK")
+        dismiss_tasks(browser)
+
+        browser.click("[data-all=distribute]")
+        browser.click("#field-now")
+        submit(browser)
+        see(browser, "#ask", "/cluster/share/plan", "anyway")
+        browser.click("#ask-cancel")
+
+        browser.click(f'[data-address="{address}"]')
+        see(browser, "#ask-body", "Forwarded to gamma")
+        browser.click("#field-now")
+        browser.click('[data-move][data-node="0"]')
+        see(browser, "#ask-body", "This breaks", "/cluster/share/plan")
+        anna.call(smb.write(handle, 0, b"x"))
+        submit(browser)
+        see(browser, ".tasks .done", "is on node alpha")
+        with pytest.raises(ConnectionError):
+            anna.call(smb.write(handle, 0, b"x"))

@@ -177,7 +177,7 @@ def ceph_bed():
 def mount_with_default_threads(bed, host):
     """Leave ceph-fuse its ten threads, as a site does that has not followed the advice of `config check`."""
     script = """
-        ctdbctl node drain --yes
+        ctdbctl node drain --yes --clients-limit 0
         sed s/,max_threads=1000// /etc/fstab >/run/fstab
         umount -l /cluster
         mount --fstab /run/fstab /cluster

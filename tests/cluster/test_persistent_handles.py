@@ -206,7 +206,10 @@ def test_the_command_sets_up_a_registry_share_on_all_nodes_and_it_survives_a_dra
         with client_of(bed, "n1") as holder:
             handles = open_locked(holder, 10)
             assert handles[0].is_persistent == (samba == NEWEST)
-            bed.lab.shell("n1", "ctdbctl node drain --yes")
+            said = bed.lab.shell("n1", "ctdbctl node drain --yes --clients-limit 15 2>&1")
+            assert ("cut off at the deadline" in said) == (samba == OLDEST), (
+                "only persistent ones hold nothing up"
+            )
             reclaim(holder, handles)
             assert_locked_and_close(holder, handles)
 

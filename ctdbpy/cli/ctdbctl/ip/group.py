@@ -280,7 +280,10 @@ def _format_holders(answer: Answer) -> str:
 
 derive(ip, holders.holders, positional=["address"], show=_show_holders)
 derive(ip, commands.link_state, overrides={"state": {"type": click.Choice(("up", "down"))}})
-derive(ip, commands.move)
+# It asks no question, but scripts add --yes to whatever cuts clients off.
+derive(ip, commands.move).params.append(
+    click.Option(["-y", "--yes"], is_flag=True, expose_value=False, hidden=True)
+)
 derive(ip, commands.reload, positional=["nodes"], wait=True)
 derive(ip, commands.distribute)
 derive(ip, commands.announce)

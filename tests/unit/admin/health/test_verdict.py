@@ -12,7 +12,7 @@ from ctdbpy.admin.configuration.rollback import find_regression
 from ctdbpy.admin.health.verdict import SUSPENDED, TRANSIENT_S, TROUBLE, evaluate
 from ctdbpy.conditions import codes
 from ctdbpy.wire.constants import NodeFlag
-from ctdbpy.wire.maintenance import Maintenance
+from ctdbpy.wire.maintenance import DrainTerms, Maintenance
 from ctdbpy.wire.structures import Reason
 from tests.unit.admin.health.snapshots import DOWN, GONE, ONE, TWO, UP, sight
 
@@ -220,3 +220,15 @@ def test_a_grace_period_is_named_and_is_no_fault():
     verdict = evaluate(sight(nfs_grace=f"clients of {ONE} have to reclaim"))
     assert verdict.level is Level.OK
     assert [each.condition.code for each in verdict.findings] == [codes.NFS_GRACE_PERIOD]
+
+
+def test_forwarded_clients_and_a_drain_that_waits_are_notes():
+    record = Maintenance("fan", "anna", 1, DrainTerms(0, 120 * 10**6))
+    seen = sight(NodeFlag(0), NodeFlag.PERMANENTLY_DISABLED, NodeFlag(0), maintenance={1: record})
+    verdict = evaluate(replace(seen, forwarded={(1, ONE): 2}))
+    texts = {each.condition.code: each.text for each in verdict.findings}
+    assert verdict.level is Level.OK
+    assert f"node 1 still serves 2 SMB clients of {ONE}" in texts[codes.CLIENTS_FORWARDED]
+    assert "00:02:00 UTC it cuts off" in texts[codes.DRAIN_WAITS]
+    stopped = sight(NodeFlag(0), NodeFlag.STOPPED, NodeFlag(0), maintenance={1: record})
+    assert [each.condition.code for each in evaluate(stopped).findings] == [codes.NODE_IN_MAINTENANCE]

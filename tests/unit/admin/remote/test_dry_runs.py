@@ -35,3 +35,25 @@ def test_a_server_without_dry_runs_does_not_get_one(tmp_path):
                 assert requests
         finally:
             server.stop(None).wait()
+
+
+def test_a_drain_may_take_its_deadline_and_an_older_server_gets_none_that_must_not_cut(tmp_path):
+    timeouts_s = []
+
+    def drain(_request, context):
+        timeouts_s.append(context.time_remaining())
+        return b""
+
+    methods = {"Drain": grpc.unary_unary_rpc_method_handler(drain)}
+    with ThreadPoolExecutor(1) as pool:
+        server = grpc.server(pool, [grpc.method_handlers_generic_handler(f"{PACKAGE}.Nodes", methods)])
+        server.add_insecure_port(f"unix:{tmp_path}/api")
+        server.start()
+        try:
+            with closing(Client(f"unix:{tmp_path}/api")) as client:
+                with pytest.raises(ClientError, match="older release"):
+                    client.nodes.drain(node=1, give_up=True)
+                client.nodes.drain(node=1, clients_limit_s=3600)
+        finally:
+            server.stop(None).wait()
+    assert len(timeouts_s) == 1 and timeouts_s[0] > 3600
