@@ -41,16 +41,20 @@ def move(bed):
 @contextmanager
 def power_loss(bed, node):
     bed.lab.power_off(node)
-    yield
-    bed.boot(node)
+    try:
+        yield
+    finally:
+        bed.boot(node)
 
 
 def _cable(manner):
     @contextmanager
     def cut(bed, node):
         bed.lab.cut(node, "public", manner=manner)
-        yield
-        bed.lab.uncut(node)
+        try:
+            yield
+        finally:
+            bed.lab.uncut(node)
 
     return cut
 
@@ -58,8 +62,10 @@ def _cable(manner):
 @contextmanager
 def pause(bed, node):
     bed.lab.freeze(node, silent=True)
-    yield
-    bed.lab.thaw(node)
+    try:
+        yield
+    finally:
+        bed.lab.thaw(node)
 
 
 @contextmanager
@@ -72,8 +78,10 @@ def _commands(script, undo):
     @contextmanager
     def run(bed, node):
         bed.lab.shell(node, script)
-        yield
-        bed.lab.shell(node, undo)
+        try:
+            yield
+        finally:
+            bed.lab.shell(node, undo)
 
     return run
 
@@ -91,8 +99,10 @@ cut_off = _commands(
 def failing_check(bed, node):
     bed.lab.shell(node, f"printf '#!/bin/sh\\n[ $1 != monitor ]\\n' >{SICK}; chmod +x {SICK}")
     bed.lab.wait_for(node, "ctdb nodestatus | grep UNHEALTHY || { sleep 0.5; false; }", timeout_s=TIMEOUT_S)
-    yield
-    bed.lab.shell(node, f"rm {SICK}")
+    try:
+        yield
+    finally:
+        bed.lab.shell(node, f"rm {SICK}")
 
 
 FAULTS = {
