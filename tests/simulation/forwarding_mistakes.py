@@ -11,6 +11,7 @@ from ctdbpy.core.failover.destinations import Destinations
 from ctdbpy.core.failover.forwarding.backend import Backend
 from ctdbpy.core.failover.forwarding.forwarder import Forwarder
 from ctdbpy.core.failover.forwarding.idle_clients import IdleClients
+from ctdbpy.core.failover.silence import AddressSilence
 from ctdbpy.core.failover.table import AddressEntry
 from ctdbpy.sim.smb.hosts import SmbHost
 from ctdbpy.wire.constants import NodeFlag
@@ -47,10 +48,12 @@ def a_backend_that_was_left_out_keeps_its_clients(patch: pytest.MonkeyPatch) -> 
     patch.setattr(LocalAddresses, "drop_all", drop_all)
     patch.setattr(LocalAddresses, "validate", _nothing)
     patch.setattr("ctdbpy.core.failover.smbd_sessions._kill", _nothing)
-    patch.setattr(SmbHost, "_on_notice", _nothing)
+    # Otherwise the forwarder resets the clients before the backend is back.
+    a_lost_backend_is_not_forgotten(patch)
 
 
 def kept_clients_are_not_silenced(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(AddressSilence, "_pids_to_pause", lambda _self: ())
     right = SmbHost.can_send
     patch.setattr(
         SmbHost,

@@ -46,7 +46,7 @@ class Habits:
 HABITS: Final = (
     # It never closes its file, and writes often or seldom.
     Habits((10**6, 10**6), (0.02, 0.5), (0.0, 0.1)),
-    Habits((10**6, 10**6), (0.5, 8.0), (0.0, 0.1)),
+    Habits((10**6, 10**6), (0.5, 20.0), (0.0, 0.1)),
     # It works in bursts. Its pauses are about as long as a drain waits for.
     Habits((0, 3), (0.01, 1.0), (0.3, 1.2)),
     Habits((0, 4), (0.01, 0.3), (0.1, 6.0)),
