@@ -199,7 +199,8 @@ class LocalAddresses:
         for connection in inherited:
             if connection not in served:
                 entry.connections.pop(connection, None)
-        if inherited:
+        # A backend answers this node's list with the connections that it lacks.
+        if inherited or entry.forwarded:
             self.table.unsent_connections.add(entry.address)
         self._notify_clients(SRVID_TAKE_IP, entry)
 

@@ -98,7 +98,7 @@ class Backend:
         connections = smbd_sessions.connections_at(self._state, entry.address)
         clients = {each.src.host for each in connections if each.dst.port == SMB_PORT}
         clients = {each for each in clients if not self._operations.interfaces_with(each)}
-        if not clients:
+        if not clients or not entry.is_local:
             return False
         request_serial = entry.request_serial
         problem = self._find_obstacle(entry, pnn) or await self._propose(entry, pnn, clients)

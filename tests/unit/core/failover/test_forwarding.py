@@ -361,3 +361,14 @@ def test_a_connection_that_the_forwarder_has_missed_is_listed_again():
     connections.remove(socket.endpoints)
     scene.run(3.5)
     assert connections.tickles(SockAddr(scene.address)).connections == (socket.endpoints,)
+
+
+def test_a_node_that_has_only_just_got_the_address_configured_lists_the_kept_connections():
+    scene = Scene()
+    scene.administrator.delete(scene.address, [scene.new.node])
+    scene.run(0.2)
+    scene.administrator.undo()
+    scene.run(0.2)
+    scene.move(scene.new, wait_s=3)
+    tickles = scene.new.node.node.components.connections.tickles(SockAddr(scene.address))
+    assert tickles.connections == (scene.mount.sockets[0].endpoints,)
