@@ -255,12 +255,15 @@ def test_a_client_stays_by_ipv6(bed, source):
 def test_the_routes_of_an_address_stay_until_its_last_client_has_left(move):
     lab, nodes = move.lab, move.bed.nodes
     with routed(lab) as router:
+        routes = f"printf '{move.address} %s\\n' 10.78.0.0/24 '10.79.0.0/24 {router}' >/etc/ctdb/routes"
         options = "CONF=/etc/ctdb/routes RULE_PREF=100 TABLE_ID_LOW=10 TABLE_ID_HIGH=50"
-        script = f"""
-            printf 'CTDB_PER_IP_ROUTING_%s\\n' {options} >/etc/ctdb/events/legacy/13.per_ip_routing.options
-            printf '{move.address} %s\\n' 10.78.0.0/24 '10.79.0.0/24 {router}' >/etc/ctdb/routes
-            ln -s /usr/share/ctdb/events/legacy/13.per_ip_routing.script /etc/ctdb/events/legacy"""
-        with changed(lab, nodes, script, "rm /etc/ctdb/events/legacy/13.*"):
+        script = f"{routes}; printf 'CTDB_PER_IP_ROUTING_%s\\n' {options} >>/etc/ctdb/script.options"
+        with (
+            changed(lab, nodes, script, "sed -i /PER_IP_ROUTING/d /etc/ctdb/script.options"),
+            changed(
+                lab, ["n0"], *(f"ctdbctl script {each} 13.per_ip_routing" for each in ("enable", "disable"))
+            ),
+        ):
             lab.shell(move.aside, "ctdb ipreallocate")
             assert move.address in lab.shell(move.backend, "ip rule")
             move.forward(source=FAR)
