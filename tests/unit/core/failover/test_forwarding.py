@@ -7,10 +7,12 @@ import pytest
 
 from ctdbpy.core import effects, inputs
 from ctdbpy.core.failover.forwarding import backend, idle_clients
+from ctdbpy.core.state import NOBODY
 from ctdbpy.sim.smb import servers
 from ctdbpy.sim.smb.clients import Habits
 from ctdbpy.sim.smb.cluster import SmbCluster
-from ctdbpy.wire.structures import SockAddr
+from ctdbpy.wire.controls import Control
+from ctdbpy.wire.structures import PublicIp, SockAddr
 
 CLIENT, OTHER_CLIENT = "198.51.100.1", "198.51.100.2"
 #: A program that keeps its file open, and writes often or never; one that closes it at once, and then rests.
@@ -311,12 +313,10 @@ def test_a_fault_of_all_nodes_cuts_no_kept_client(name):
 
 
 def test_kept_clients_wait_while_no_node_has_their_address():
-    scene = Scene()
-    scene.act("disable", scene.third, 0.2)
-    scene.act("drain", scene.old, 0.2)
-    scene.act("stop", scene.new, 3)
-    assert not any(each.assigned for each in scene.cluster.hosts)
-    scene.act("enable", scene.third, 1.5)
+    scene = moved()
+    for node in scene.cluster.nodes:
+        scene.cluster.send_control(node, Control.RELEASE_IP, PublicIp(NOBODY, SockAddr(scene.address)).pack())
+    scene.act("drain", scene.old, 3)
     scene.assert_kept()
 
 
@@ -347,10 +347,13 @@ def test_a_new_link_to_the_forwarder_cuts_no_kept_client():
 
 def test_a_backend_that_does_not_answer_in_time_is_not_forgotten():
     scene = moved(tolerance_s=10)
-    scene.old.node.stall(7)
-    scene.new.node.node.components.forwarder.link_up(0)
+    scene.old.node.stall(2)
+    components = scene.new.node.node.components
+    components.forwarder.link_up(0)
     scene.new.node.step(inputs.TimeElapsed())
-    scene.run(8)
+    components.routing.wake(components.routing.deadline_s)
+    scene.new.node.step(inputs.TimeElapsed())
+    scene.run(3)
     scene.assert_kept()
 
 
