@@ -304,7 +304,9 @@ class LocalAddresses:
         self._releases[entry.address] = self._runner.spawn(f"cut clients of {entry.address}", work)
 
     async def _cut_kept(self, entry: AddressEntry, request_serial: int) -> str:
-        problem = await self._end_connections(entry, entry.pnn, request_serial)
+        # Only a node that has the address can wake the clients by tickles. Otherwise this one tells them.
+        has_holder = entry.kept is not None and not entry.kept.unconfirmed_s and not entry.is_deleted
+        problem = await self._end_connections(entry, entry.pnn if has_holder else NOBODY, request_serial)
         if entry.request_serial == request_serial:
             # If the host has failed to remove the address, `address_repair` tries again.
             self._forget_kept(entry)
