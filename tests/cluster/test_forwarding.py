@@ -15,6 +15,8 @@ from ctdbpy.lab.bed import Bed
 from ctdbpy.lab.clients import smb
 from ctdbpy.lab.clients.arp_watch import Watch
 from tests.cluster.forwarded_clients import TIMEOUT_S, Move
+from tests.cluster.old_bed import OldBed
+from tests.releases import LAST_RELEASE, ROOT
 
 pytestmark = [pytest.mark.release, pytest.mark.timeout(600)]
 
@@ -316,3 +318,24 @@ def test_one_setting_turns_it_off(move):
         move.lock()
         move.move()
         move.assert_reset()
+
+
+@pytest.mark.long
+def test_beside_the_last_release_a_move_resets_the_client_as_it_does_there():
+    with OldBed(LAST_RELEASE, 3, ["smb"], clients=2) as bed:
+        for node in ("n0", "n1"):
+            bed.ctl(f"node drain {node} --yes", node)
+            bed.use(node, ROOT)
+            bed.restart_daemon(node)
+            bed.lab.wait_for(node, f"ctdbctl node resume {node}")
+        bed.lab.shell("n2", "ctdb setleaderrole off")
+        bed.lab.wait_for("n0", "ctdb leader | grep -x '[01]'")
+        for backend, stops in (("n2", ["n0"]), ("n0", ["n2"]), ("n0", ["n1", "n2"])):
+            with Move(bed, backend=backend) as move:
+                move.lock()
+                for node in stops:
+                    move.assert_held()
+                    bed.ctl(f"ip move {move.address} {node}")
+                move.assert_reset(timeout_s=5)
+                move.open(move.connect())
+                bed.ctl(f"ip move {move.address} {backend}")
