@@ -3,7 +3,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections import Counter
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, replace
 
@@ -16,7 +17,7 @@ from ctdbpy.admin.commands.targets import reasons_of, resolve_node, short_timeou
 from ctdbpy.admin.maintenance import impact
 from ctdbpy.client import addresses
 from ctdbpy.client.connection import Refused
-from ctdbpy.client.forwarding import why_not_kept
+from ctdbpy.client.forwarding import kept_by_node, why_not_kept
 from ctdbpy.client.nodes import Cluster, active
 from ctdbpy.client.quorum import profiles_of
 from ctdbpy.conditions import codes
@@ -25,6 +26,7 @@ from ctdbpy.wire.addresses import AddrInfo, Connection, IfaceList, PublicIpInfo,
 from ctdbpy.wire.constants import UNKNOWN_PNN, NodeFlag, flag_names
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.extensions import Placements
+from ctdbpy.wire.forwarding import KeptClients
 from ctdbpy.wire.profiles import GUARDED_FAILBACK
 from ctdbpy.wire.srvids import SRVID_FAILBACK_NOW
 
@@ -325,11 +327,7 @@ def distribute(cluster: Cluster, *, now: bool = False) -> Done:
         now: Let no failback wait, and cut off all forwarded SMB clients but those of a drain. The locks and
             writers that this breaks are named first.
     """
-    broken, warning = holders.HolderList(), None
-    if now:
-        broken, warning = _fail_back_now(cluster)
-    else:
-        cluster.take_over()
+    broken, warning = _fail_back_now(cluster) if now else _take_over(cluster)
     if is_paused(cluster):
         return Done("the cluster is paused, so addresses stay on their nodes until 'ctdbctl cluster resume'")
     done = "the public addresses are distributed"
@@ -340,6 +338,42 @@ def distribute(cluster: Cluster, *, now: bool = False) -> Done:
     if stays := forwarded.describe(forwarded.collect(cluster)):
         done += f"; {stays}"
     return Done(done, warning=warning, holders=broken.holders)
+
+
+def _take_over(cluster: Cluster) -> tuple[holders.HolderList, str | None]:
+    """Make an ordinary takeover run. Returns what has broken, and a warning about it."""
+    connection = cluster.connection
+    before = _placement(cluster)
+    if not _may_break_locks(cluster, before):
+        cluster.take_over()
+        return holders.HolderList(), None
+    found = holders.before_move(cluster, active(cluster.nodes()))
+    cluster.take_over()
+    cut = _places_left(cluster, before) - {(each.node, each.address) for each in forwarded.collect(cluster)}
+    broken = holders.select(found, lambda each: (each.node, each.address) in cut)
+    if not broken.holders:
+        return holders.HolderList(), None
+    pnn = broken.holders[0].node
+    kept = kept_by_node(connection, [pnn], short_timeout_s(connection)).get(pnn, KeptClients())
+    return broken, _describe_cut(why_not_kept(connection, pnn) or kept.problem, broken)
+
+
+def _may_break_locks(cluster: Cluster, placement: Mapping[str, int | None]) -> bool:
+    """True if the addresses are not evenly spread, and no failback waits. Only then are locks listed."""
+    counts = Counter(placement.values())
+    shares = [counts[each.pnn] for each in cluster.nodes() if not each.flags]
+    is_even = max(shares, default=0) - min(shares, default=0) <= 1
+    return not is_even and cluster.connection.try_ask(Control.GET_TUNABLE, "NoIPFailback") == 0
+
+
+def _placement(cluster: Cluster) -> dict[str, int | None]:
+    return {each.address: each.node for each in list_(cluster).addresses}
+
+
+def _places_left(cluster: Cluster, before: Mapping[str, int | None]) -> set[tuple[int | None, str]]:
+    """The addresses that have moved since, each after its former node."""
+    now = _placement(cluster)
+    return {(pnn, address) for address, pnn in before.items() if now.get(address) != pnn}
 
 
 @command("Addresses", Role.VIEW)
@@ -367,16 +401,12 @@ def _fail_back_now(cluster: Cluster) -> tuple[holders.HolderList, str | None]:
         raise ClientError(
             f"cannot fail back now: the leader, node {leader}, runs an older release; use 'ctdbctl ip move'"
         )
-    before = {each.address: each.node for each in list_(cluster).addresses}
+    before = _placement(cluster)
     found = holders.before_move(cluster, active(cluster.nodes()))
     expected = holders.select(found, _predict_cuts(cluster))
     is_announced = _warn_first(cluster, holders.describe(expected)) is None
     cluster.take_over(SRVID_FAILBACK_NOW)
-    cut = {
-        (before.get(each.address), each.address)
-        for each in list_(cluster).addresses
-        if each.node != before.get(each.address)
-    }
+    cut = _places_left(cluster, before)
     ended = forwarded.cut(cluster, lambda each: not each.is_draining, "'ctdbctl ip distribute --now'")
     cut |= {(each.node, each.address) for each in ended}
     broken = (
