@@ -191,8 +191,14 @@ class Departure:
             self._name(self._describe_wait(terms, served), served.count)
 
     def _list(self) -> None:
-        if self.can_keep:
-            self._open = holders.open_files(self._cluster, self._pnn)
+        if not self.can_keep:
+            return
+        found = holders.open_files(self._cluster, self._pnn)
+        if found.warnings and self._open.total:
+            # smbstatus is slow on a busy cluster. An older list says more than none.
+            stale = (*found.warnings, "the files are those of an earlier list")
+            found = HolderList(self._open.holders, self._open.total, stale)
+        self._open = found
 
     def _name_clients(self, served: ServedConnections) -> str:
         if self._open.total:

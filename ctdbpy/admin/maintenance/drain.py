@@ -17,6 +17,7 @@ from __future__ import annotations
 import os
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from enum import Enum
 from functools import partial
@@ -33,6 +34,7 @@ from ctdbpy.client.connection import Connection, TimeUp, answer_of
 from ctdbpy.client.maintenance import find_record
 from ctdbpy.client.names import node_texts
 from ctdbpy.client.nodes import Cluster, active
+from ctdbpy.client.presence import Unreadable
 from ctdbpy.client.quorum import profiles_of
 from ctdbpy.errors import ClientError, InvalidArgument, NeedsForce
 from ctdbpy.wire.addresses import PublicIp, PublicIpList
@@ -176,7 +178,9 @@ class Drain:
                 self._send_control(Control.STOP_NODE)
             self._report(Step.DONE, f"node {self._pnn} is out of service already")
             return warning
-        earlier = self._recorded_terms(node)
+        earlier = None
+        with suppress(Unreadable):
+            earlier = self._recorded_terms(node)
         was_disabled = earlier.was_disabled if earlier else bool(node.flags & NodeFlag.PERMANENTLY_DISABLED)
         limit_s = min(clients_limit_s, CLIENTS_TIMEOUT_MAX_S)
         terms = new_terms(limit_s, gives_up=give_up, was_disabled=was_disabled)

@@ -107,6 +107,12 @@ def test_the_deadline_cuts_and_names_the_files_that_are_open_then(node):
     assert node.lists < 3600 / 25
 
 
+def test_the_deadline_names_the_files_of_an_earlier_list_if_samba_does_not_answer(node, monkeypatch):
+    monkeypatch.setattr(holders, "open_files", lambda *_: HolderList(warnings=("no answer",)))
+    tool = node.drain(20)
+    assert tool.broken.holders == (LOCKED,) and tool.describe_cuts().count("earlier list") == 1
+
+
 def test_a_client_that_is_never_idle_is_named_although_it_has_no_file(node):
     node.files = []
     tool = node.drain(5)
