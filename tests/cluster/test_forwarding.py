@@ -263,7 +263,7 @@ def test_the_routes_of_an_address_stay_until_its_last_client_has_left(move):
         with (
             changed(lab, nodes, script, "sed -i /PER_IP_ROUTING/d /etc/ctdb/script.options"),
             changed(
-                lab, ["n0"], *(f"ctdbctl script {each} 13.per_ip_routing" for each in ("enable", "disable"))
+                lab, nodes, *(f"ctdbctl script {each} 13.per_ip_routing" for each in ("enable", "disable"))
             ),
         ):
             lab.shell(move.aside, "ctdb ipreallocate")
