@@ -43,14 +43,17 @@ class Windows:
         self._folder = self._watcher.call(smb.create("watched", smb.READ, smb.OPEN_IF, smb.DIRECTORY)).handle
         self._watcher.send(smb.watch(self._folder))
         self._changes = 0
+        self._channels = []
 
     def check(self):
         move = self._move
-        move.connect(guid=self._guid).close()
-        if self._has_channels:
-            channel = move.connect(guid=self._guid, channel_of=move.holder)
+        # They stay open: if one connection to a public address ends, smbd ends all of that machine.
+        if self._changes % 3 == 0:
+            move.connect(guid=self._guid)
+            if self._has_channels:
+                self._channels.append(move.connect(guid=self._guid, channel_of=move.holder))
+        for channel in self._channels:
             channel.call(smb.write(move.held, 0, b"by another channel"))
-            channel.close()
         move.assert_held()
         move.holder.read(self._leased, 0)
         self._changes += 1
