@@ -8,13 +8,14 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, replace
 
-from ctdbpy.admin.commands import forwarded, holders
-from ctdbpy.admin.commands.answers import Answer, Done, Holder, pnn_or_none
+from ctdbpy.admin.commands import forwarded
+from ctdbpy.admin.commands.answers import Answer, Done, pnn_or_none
 from ctdbpy.admin.commands.confirmation import predict, warned
 from ctdbpy.admin.commands.definition import Role, command
+from ctdbpy.admin.commands.holders import HolderList, to_answer
 from ctdbpy.admin.commands.pause import is_paused
 from ctdbpy.admin.commands.targets import reasons_of, resolve_node, short_timeout_s
-from ctdbpy.admin.maintenance import impact
+from ctdbpy.admin.maintenance import holders, impact
 from ctdbpy.client import addresses
 from ctdbpy.client.connection import Refused
 from ctdbpy.client.forwarding import kept_by_node, why_not_kept
@@ -233,7 +234,7 @@ def move(cluster: Cluster, *, address: str, node: int, now: bool = False) -> Don
         warning = _describe_cut(problem, found) or f"SMB clients were cut off, because {problem}"
     stays = forwarded.describe(each for each in forwarded.collect(cluster) if each.address == ip.host)
     done = f"{ip} is on node {pnn}" + (f"; {stays}" if stays else "")
-    broken = found.holders if now or problem else ()
+    broken = to_answer(found).holders if now or problem else ()
     return Done(done, pnn, address=ip.host, warning=warning, holders=broken)
 
 
@@ -254,7 +255,7 @@ def _move(cluster: Cluster, ip: SockAddr, pnn: int, *, keeps_clients: bool) -> s
     return problems[-1]
 
 
-def _describe_cut(obstacle: str, found: holders.HolderList) -> str | None:
+def _describe_cut(obstacle: str, found: holders.HeldFiles) -> str | None:
     text = holders.describe(found)
     return f"SMB clients cannot stay on their node, because {obstacle}; {text}" if text and obstacle else text
 
@@ -337,22 +338,22 @@ def distribute(cluster: Cluster, *, now: bool = False) -> Done:
             done += f", but {each.text}; see 'ctdbctl ip holders'"
     if stays := forwarded.describe(forwarded.collect(cluster)):
         done += f"; {stays}"
-    return Done(done, warning=warning, holders=broken.holders)
+    return Done(done, warning=warning, holders=to_answer(broken).holders)
 
 
-def _take_over(cluster: Cluster) -> tuple[holders.HolderList, str | None]:
+def _take_over(cluster: Cluster) -> tuple[holders.HeldFiles, str | None]:
     """Make an ordinary takeover run. Returns what has broken, and a warning about it."""
     connection = cluster.connection
     before = _placement(cluster)
     if not _may_break_locks(cluster, before):
         cluster.take_over()
-        return holders.HolderList(), None
+        return holders.HeldFiles(), None
     found = holders.before_move(cluster, active(cluster.nodes()))
     cluster.take_over()
     cut = _places_left(cluster, before) - {(each.node, each.address) for each in forwarded.collect(cluster)}
     broken = holders.select(found, lambda each: (each.node, each.address) in cut)
     if not broken.holders:
-        return holders.HolderList(), None
+        return holders.HeldFiles(), None
     pnn = broken.holders[0].node
     kept = kept_by_node(connection, [pnn], short_timeout_s(connection)).get(pnn, KeptClients())
     return broken, _describe_cut(why_not_kept(connection, pnn) or kept.problem, broken)
@@ -377,12 +378,13 @@ def _places_left(cluster: Cluster, before: Mapping[str, int | None]) -> set[tupl
 
 
 @command("Addresses", Role.VIEW)
-def distribute_holders(cluster: Cluster) -> holders.HolderList:
+def distribute_holders(cluster: Cluster) -> HolderList:
     """Show the SMB locks and writers that `distribute --now` would break. This gives up after 8 s."""
-    return holders.select(holders.before_move(cluster, active(cluster.nodes())), _predict_cuts(cluster))
+    found = holders.before_move(cluster, active(cluster.nodes()))
+    return to_answer(holders.select(found, _predict_cuts(cluster)))
 
 
-def _predict_cuts(cluster: Cluster) -> Callable[[Holder], bool]:
+def _predict_cuts(cluster: Cluster) -> Callable[[holders.HeldFile], bool]:
     """A test for holders: their client is forwarded, or their address is to return to another node."""
     places = {(each.node, each.address) for each in forwarded.collect(cluster) if not each.is_draining}
     healthy = {each.pnn for each in cluster.nodes() if not each.flags}
@@ -393,7 +395,7 @@ def _predict_cuts(cluster: Cluster) -> Callable[[Holder], bool]:
     return lambda holder: (holder.node, holder.address) in places
 
 
-def _fail_back_now(cluster: Cluster) -> tuple[holders.HolderList, str | None]:
+def _fail_back_now(cluster: Cluster) -> tuple[holders.HeldFiles, str | None]:
     """Make a takeover run in which no failback waits. Returns what has broken, and a warning about it."""
     leader = cluster.until("there is a leader", lambda: cluster.leader(0.0))
     profile = profiles_of(cluster.connection).get(leader)
@@ -410,7 +412,7 @@ def _fail_back_now(cluster: Cluster) -> tuple[holders.HolderList, str | None]:
     ended = forwarded.cut(cluster, lambda each: not each.is_draining, "'ctdbctl ip distribute --now'")
     cut |= {(each.node, each.address) for each in ended}
     broken = (
-        holders.select(found, lambda each: (each.node, each.address) in cut) if cut else holders.HolderList()
+        holders.select(found, lambda each: (each.node, each.address) in cut) if cut else holders.HeldFiles()
     )
     return broken, None if is_announced and broken.holders == expected.holders else holders.describe(broken)
 

@@ -8,6 +8,7 @@ from functools import partial
 
 from ctdbpy.admin.commands.answers import Done, Holder
 from ctdbpy.admin.commands.definition import Role, command
+from ctdbpy.admin.commands.holders import to_answer
 from ctdbpy.admin.commands.nodes import show_drain_progress
 from ctdbpy.admin.commands.targets import resolve_node
 from ctdbpy.admin.configuration import edits
@@ -56,7 +57,7 @@ def remove(
         # Without a reason: the node keeps its copy of the record, also if it joins again later.
         if losses := tool.run(clients_limit_s, give_up=give_up, force=force, by=cluster.requester):
             warnings.append(losses)
-        broken = tool.broken.holders
+        broken = to_answer(tool.broken).holders
         # A drain can take hours, in which the file may have changed.
         file = edits.read_file(cluster)
         plan = edits.plan(

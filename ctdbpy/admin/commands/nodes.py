@@ -13,6 +13,7 @@ from typing import Final
 from ctdbpy.admin.commands.answers import Answer, Done, pnn_or_none
 from ctdbpy.admin.commands.confirmation import predict, warned
 from ctdbpy.admin.commands.definition import Command, Role, command
+from ctdbpy.admin.commands.holders import to_answer
 from ctdbpy.admin.commands.states import NodeState, node_states
 from ctdbpy.admin.commands.targets import nodes_of, reasons_of, resolve_node, short_timeout_s
 from ctdbpy.admin.health.snapshot import find_outage
@@ -313,7 +314,10 @@ def drain(
         )
     warning = "; ".join(filter(None, [warning, losses])) or None
     return Done(
-        f"node {target_pnn} is out of service", target_pnn, warning=warning, holders=tool.broken.holders
+        f"node {target_pnn} is out of service",
+        target_pnn,
+        warning=warning,
+        holders=to_answer(tool.broken).holders,
     )
 
 

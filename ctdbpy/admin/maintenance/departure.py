@@ -15,8 +15,8 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
-from ctdbpy.admin.commands import holders
-from ctdbpy.admin.commands.holders import HolderList
+from ctdbpy.admin.maintenance import holders
+from ctdbpy.admin.maintenance.holders import HeldFiles
 from ctdbpy.client import forwarding
 from ctdbpy.client.addresses import addresses_of, forwarding_nodes
 from ctdbpy.client.connection import Connection
@@ -71,11 +71,11 @@ class Departure:
         #: The node's release can keep clients.
         self.can_keep = pnn in forwarding_nodes(connection)
         #: The locks and writers that the drain has broken.
-        self.broken = HolderList()
+        self.broken = HeldFiles()
         #: Why clients were cut off.
         self._causes: list[str] = []
         #: The last list of the node's open files.
-        self._open = HolderList()
+        self._open = HeldFiles()
         self._problem = ""
         self._named = ""
 
@@ -98,7 +98,7 @@ class Departure:
         """Wait until no client is left, or cut them off at the deadline. Raises GaveUp and DrainEnded."""
         if not self.can_keep:
             self._note_broken(self._open, f"node {self._pnn} runs an older release")
-            self._open = HolderList()
+            self._open = HeldFiles()
         self._note_cuts()
         served = self._connections(UNKNOWN_COUNT)
         if served is None:
@@ -178,7 +178,7 @@ class Departure:
         if cause not in self._causes:
             self._causes.append(cause)
 
-    def _note_broken(self, found: HolderList, cause: str) -> None:
+    def _note_broken(self, found: HeldFiles, cause: str) -> None:
         lost = holders.select(found, lambda each: bool(each.holds))
         self.broken = holders.join(self.broken, lost)
         if lost.total or lost.warnings:
@@ -197,7 +197,7 @@ class Departure:
         if found.warnings and self._open.total:
             # smbstatus is slow on a busy cluster. An older list says more than none.
             stale = (*found.warnings, "the files are those of an earlier list")
-            found = HolderList(self._open.holders, self._open.total, stale)
+            found = HeldFiles(self._open.holders, self._open.total, stale)
         self._open = found
 
     def _name_clients(self, served: ServedConnections) -> str:

@@ -26,10 +26,10 @@ from itertools import count
 from typing import Final
 
 from ctdbpy.admin.checks.findings import Finding
-from ctdbpy.admin.commands.holders import HolderList
 from ctdbpy.admin.health import snapshot, verdict
 from ctdbpy.admin.maintenance import records, witness
 from ctdbpy.admin.maintenance.departure import UNKNOWN_COUNT, Departure, GaveUp, new_terms
+from ctdbpy.admin.maintenance.holders import HeldFiles
 from ctdbpy.client.connection import Connection, TimeUp, answer_of
 from ctdbpy.client.maintenance import find_record
 from ctdbpy.client.names import node_texts
@@ -160,7 +160,7 @@ class Drain:
         self._pnn = pnn
         self._on_progress = on_progress
         #: After `run`: the SMB locks and writers that it has broken.
-        self.broken = HolderList()
+        self.broken = HeldFiles()
 
     # -- drain ----------------------------------------------------------------------------------------
 

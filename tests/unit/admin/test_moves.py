@@ -8,14 +8,16 @@ from unittest.mock import Mock
 
 import pytest
 
-from ctdbpy.admin.commands import addresses, forwarded, holders
+from ctdbpy.admin.commands import addresses, forwarded
 from ctdbpy.admin.commands.answers import Holder
 from ctdbpy.admin.commands.forwarded import ForwardedClients
+from ctdbpy.admin.maintenance import holders
 from ctdbpy.wire.addresses import PublicIp, SockAddr
 from ctdbpy.wire.forwarding import KeptClients
 
 ADDRESS, OTHER, CLIENT = "192.0.2.1", "192.0.2.2", "192.0.2.99"
-LOCKED = Holder("/fs/locked", "docs", "anna", CLIENT, 0, ADDRESS, ("lock",))
+FIELDS = ("/fs/locked", "docs", "anna", CLIENT, 0, ADDRESS, ("lock",))
+LOCKED = Holder(*FIELDS)
 
 
 class Site:
@@ -41,7 +43,9 @@ class Site:
             monkeypatch.setattr(addresses, name, function)
         monkeypatch.setattr(addresses.addresses, "addresses_of", lambda *_: [PublicIp(0, SockAddr(ADDRESS))])
         monkeypatch.setattr(addresses.addresses, "move", self._move)
-        monkeypatch.setattr(holders, "before_move", lambda *_: holders.HolderList((LOCKED,), 1))
+        monkeypatch.setattr(
+            holders, "before_move", lambda *_: holders.HeldFiles((holders.HeldFile(*FIELDS),), 1)
+        )
         monkeypatch.setattr(forwarded, "collect", lambda _: self.stays)
         monkeypatch.setattr(forwarded, "cut", lambda *_: self.stays.clear())
 

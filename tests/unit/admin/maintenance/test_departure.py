@@ -9,11 +9,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from ctdbpy.admin.commands import holders
-from ctdbpy.admin.commands.answers import Holder
-from ctdbpy.admin.commands.holders import HolderList
-from ctdbpy.admin.maintenance import departure
+from ctdbpy.admin.maintenance import departure, holders
 from ctdbpy.admin.maintenance.departure import Departure, DrainEnded, GaveUp, new_terms
+from ctdbpy.admin.maintenance.holders import HeldFile, HeldFiles
 from ctdbpy.errors import ProtocolError
 from ctdbpy.services.runtime import node_actions
 from ctdbpy.wire.addresses import Connection, PublicIp, SockAddr
@@ -24,7 +22,7 @@ from ctdbpy.wire.forwarding import KeptAddress, KeptClients
 from ctdbpy.wire.maintenance import DrainTerms, Maintenance
 
 PUBLIC, OTHER, OWN, CLIENT = "192.0.2.1", "192.0.2.2", "192.0.2.50", "192.0.2.99"
-LOCKED = Holder("/fs/locked", "docs", "anna", CLIENT, 1, PUBLIC, ("lock",))
+LOCKED = HeldFile("/fs/locked", "docs", "anna", CLIENT, 1, PUBLIC, ("lock",))
 
 
 class Node:
@@ -74,7 +72,7 @@ class Node:
 
     def _list(self, *_arguments):
         self.lists += 1
-        return HolderList(tuple(self.files), len(self.files))
+        return HeldFiles(tuple(self.files), len(self.files))
 
     def _find_busy(self, *_arguments):
         return ({}, {1: self.action_error}) if self.action_error else ({1: [7] * bool(self.files)}, {})
@@ -102,13 +100,13 @@ def test_the_deadline_cuts_and_names_the_files_that_are_open_then(node):
     later = replace(LOCKED, path="/fs/later")
     node.changes[3599] = {"files": [later, replace(LOCKED, path="/fs/read", holds=())]}
     tool = node.drain(3600)
-    assert node.cuts == [3600] and tool.broken == HolderList((later,), 1)
+    assert node.cuts == [3600] and tool.broken == HeldFiles((later,), 1)
     assert "cut off at the deadline; this breaks" in tool.describe_cuts()
     assert node.lists < 3600 / 25
 
 
 def test_the_deadline_names_the_files_of_an_earlier_list_if_samba_does_not_answer(node, monkeypatch):
-    monkeypatch.setattr(holders, "open_files", lambda *_: HolderList(warnings=("no answer",)))
+    monkeypatch.setattr(holders, "open_files", lambda *_: HeldFiles(warnings=("no answer",)))
     tool = node.drain(20)
     assert tool.broken.holders == (LOCKED,) and tool.describe_cuts().count("earlier list") == 1
 
