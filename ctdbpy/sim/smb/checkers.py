@@ -7,6 +7,7 @@ from collections.abc import Hashable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
+from ctdbpy.sim.checkers.connections import UNSEEN_S
 from ctdbpy.sim.checkers.history import Generation, RunHistory
 from ctdbpy.sim.checkers.invariants import Checker
 from ctdbpy.sim.machine.node import SimNode
@@ -168,8 +169,17 @@ class NoNeedlessLoss(SmbChecker):
             return
         if not node.is_up or node.node.state.is_inactive or self.history.is_excluded(node):
             self.excused.add(node.pnn)
+        if self._has_failed_alone(node):
+            return
         if self.excused.isdisjoint((node.pnn, *(each.address for each in smbd.sockets))):
             raise self.fail(f"the session of {smbd.sockets[0]} ends with an open file")
+
+    def _has_failed_alone(self, node: SimNode) -> bool:
+        """A shared fault has ended so soon that only this node may have seen it."""
+        services = self.scene.services
+        failed_s = services.failed_s.get(node.pnn, 0.0)
+        is_unhealthy = bool(node.node.state.own.flags & NodeFlag.UNHEALTHY)
+        return is_unhealthy and any(failed_s <= end_s <= failed_s + UNSEEN_S for end_s in services.ends_s)
 
 
 class SickBackendLosesClients(SmbChecker):
