@@ -70,6 +70,8 @@ def test_a_lock_outlasts_moves_through_all_nodes_and_the_way_back(move):
         move.assert_held()
 
     assert not move.keeps(move.backend)
+    asked = len(watch.answers())
+    wait_until("it answers again", lambda: len(watch.answers()) > asked + 5, timeout_s=10)
     answers = watch.answers()
     assert len({each.card for each in answers}) == 3
     assert len({each.question for each in answers}) == len(answers)

@@ -185,6 +185,8 @@ def test_code_waits_for_events_or_polls_with_the_one_helper() -> None:
             "ctdbpy/cli/ctdbctl/top/",
             "ctdbpy/cli/ctdbctl/framework/watch.py",
         ),
+        # It needs a connection that has been idle by the kernel's own clock.
+        "tests/unit/host/ip/test_forwarding.py",
     )
     found = [
         line
