@@ -99,8 +99,8 @@ def test_moves_and_failbacks_cost_no_error_and_no_lock(spec):
             report = work.finish()
         affected.run("cd; touch end")
         wait_until("the copies end", lambda: "ended" in copies.read_text(), timeout_s=TIMEOUT_S)
+        lines = copies.read_text().splitlines()
 
-    lines = copies.read_text().splitlines()
     print(f"{lines.count('copied')} copies; a writer's longest wait: {race.longest_wait_s:.2f} s")
     print(f"without moves: {calm.longest_wait_s:.2f} s; steps: {[each.steps for each in report.outcomes]}")
     assert set(lines) == {"copied", "ended"}
