@@ -114,7 +114,12 @@ LATE_WRITE = (INTERRUPTED, SECOND, replace(THIRD, found=3))
 OK = Verdict(100, 101, "n0", Level.OK, "OK", unusable=(A,))
 ERROR = Verdict(100, 101, "n0", Level.ERROR, "ERROR: no node serves")
 
+MOVED = History(writers={A: f"the writer at {A}"}, planned_moves=[(10, 20)])
 WRONG = {
+    "a reset in a planned move": (
+        "errors in planned moves",
+        replace(MOVED, errors=[(15, f"the contender for 'lock' at {A}", "reset")]),
+    ),
     "no failover": ("blocked failovers", History(failovers=[Failover(0, "cable", "hang", (), 11, None)])),
     "a node that was left out serves": ("stale nodes", absent(50, A, "n1", stale_s=30)),
     "a takeover before the fence": ("skipped fences", absent(50, B, "n0", unfenced_s=60)),
@@ -165,6 +170,8 @@ WRONG = {
     "an exit": ("exits and tracebacks", History(crashes=[Crash(0, "n0", "the daemon ended with status 75")])),
 }
 RIGHT = {
+    "a reset before a planned move": replace(MOVED, errors=[(9, f"the writer at {A}", "reset")]),
+    "a reset of NFS in a planned move": replace(MOVED, errors=[(15, f"the NFSv3 waiter at {A}", "reset")]),
     "a cut-off holder that is reset": taken_over(30),
     "a holder whose node is dead": taken_over(60, hits_only_wan=False),
     "a lock of the lost remote site": stolen(35, B),
@@ -283,12 +290,3 @@ def test_a_removed_member_is_refused_at_once_or_soon(protocol, at_s, is_allowed,
     attempt = Attempt(at_s, 0, protocol, "ada on 'team'", is_due=False, is_allowed=is_allowed)
     history = History(attempts=[attempt], controller_returns_s=returns_s)
     assert complaints(history) == ({"wrong rights"} if is_violation else set())
-
-
-def test_a_planned_move_may_give_no_smb_client_an_error():
-    history = History(writers={"a": "the writer at a"}, planned_moves=[(10, 20)])
-    history.errors += [(9, "the writer at a", "reset"), (15, "the iSCSI writer", "reset")]
-    assert not list(checkers.noticed_moves(history))
-
-    history.errors.append((15, "the contender for 'lock' at a", "reset"))
-    assert [each.at_s for each in checkers.noticed_moves(history)] == [15]
