@@ -21,14 +21,14 @@ from ctdbpy.conditions import codes, encoding
 from ctdbpy.conditions.condition import Condition
 from ctdbpy.config.paths import Paths
 from ctdbpy.errors import CtdbpyError
+from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.jobs import Outcome
+from ctdbpy.runtime.node_actions import run_on_nodes
+from ctdbpy.runtime.state import StateFile
+from ctdbpy.servers import stored_needs
 from ctdbpy.services.nas import store
 from ctdbpy.services.nas.entries import Export
 from ctdbpy.services.nfs import default_acls
-from ctdbpy.services.runtime import stored_needs
-from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.runtime.jobs import Outcome
-from ctdbpy.services.runtime.node_actions import run_on_nodes
-from ctdbpy.services.runtime.state import StateFile
 from ctdbpy.services.smb import agreement, configuration_cache
 from ctdbpy.services.storage import location_agreement
 from ctdbpy.services.system import risks

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """`python -m ctdbpy.agent SOCKET LOCK`: be the agent of the daemon at SOCKET, unless one answers.
 
-`services.runtime.agent_files.ensure_agent` starts this. LOCK is an open file that keeps it from starting
+`runtime.agent_files.ensure_agent` starts this. LOCK is an open file that keeps it from starting
 another agent meanwhile.
 """
 
@@ -18,8 +18,8 @@ from pathlib import Path
 from typing import Final
 
 from ctdbpy.agent import calls, children, modules
-from ctdbpy.services.runtime import log as node_log
-from ctdbpy.services.runtime.agent_files import AgentFiles
+from ctdbpy.runtime import log as node_log
+from ctdbpy.runtime.agent_files import AgentFiles
 from ctdbpy.waiting import attempts
 
 log = logging.getLogger("ctdbpy.agent")

@@ -15,7 +15,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.services.runtime import log as node_log
+from ctdbpy.runtime import log as node_log
 
 log = logging.getLogger(__name__)
 

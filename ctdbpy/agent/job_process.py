@@ -19,11 +19,11 @@ from ctdbpy.agent import children
 from ctdbpy.agent.core.scheduler import Crashed, Finished
 from ctdbpy.conditions import codes, encoding
 from ctdbpy.errors import CtdbpyError
-from ctdbpy.services.runtime import checks
-from ctdbpy.services.runtime import log as node_log
-from ctdbpy.services.runtime.agent_files import AgentFiles
-from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.runtime.jobs import Job, JobRequest, Outcome
+from ctdbpy.runtime import checks
+from ctdbpy.runtime import log as node_log
+from ctdbpy.runtime.agent_files import AgentFiles
+from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.jobs import Job, JobRequest, Outcome
 
 log = logging.getLogger(__name__)
 

@@ -27,10 +27,10 @@ from ctdbpy.agent.core.scheduler import (
 )
 from ctdbpy.agent.job_process import JobFunction
 from ctdbpy.conditions.condition import Level
-from ctdbpy.services.runtime.agent_files import AgentFiles
-from ctdbpy.services.runtime.jobs import Job, JobRequest
-from ctdbpy.services.runtime.log import NOTICE
-from ctdbpy.services.runtime.service_control import identify, open_pidfd
+from ctdbpy.runtime.agent_files import AgentFiles
+from ctdbpy.runtime.jobs import Job, JobRequest
+from ctdbpy.runtime.log import NOTICE
+from ctdbpy.runtime.service_control import identify, open_pidfd
 
 log = logging.getLogger(__name__)
 

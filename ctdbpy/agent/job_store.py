@@ -13,8 +13,8 @@ from typing import Any
 from ctdbpy.agent.core.scheduler import JobState, Phase, Schedule, Scheduler
 from ctdbpy.conditions import encoding
 from ctdbpy.errors import ProtocolError
-from ctdbpy.services.runtime.agent_files import AgentFiles
-from ctdbpy.services.runtime.jobs import JobRequest
+from ctdbpy.runtime.agent_files import AgentFiles
+from ctdbpy.runtime.jobs import JobRequest
 
 log = logging.getLogger(__name__)
 

@@ -9,15 +9,15 @@ from ctdbpy.admin import risk_survey
 from ctdbpy.admin.alerts import watcher
 from ctdbpy.agent.job_process import JobFunction
 from ctdbpy.client.connection import Connection
+from ctdbpy.runtime import configured, supervisor
+from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.jobs import Job, Outcome
 from ctdbpy.services.alerts import node as alerts
 from ctdbpy.services.domain import health, keytabs, user_groups
 from ctdbpy.services.nas import domain_names, node, previous_versions
 from ctdbpy.services.nas.access import walker, walks
 from ctdbpy.services.network import address_conflict, natgw
 from ctdbpy.services.nfs import kerberos
-from ctdbpy.services.runtime import configured, supervisor
-from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.runtime.jobs import Job, Outcome
 from ctdbpy.services.smb import configuration_cache
 from ctdbpy.services.storage import mount_watcher
 from ctdbpy.services.system import api_server, backup, maintenance, nightly_backup, risks

@@ -18,12 +18,12 @@ from ctdbpy.agent.job_process import JobFunction
 from ctdbpy.agent.job_runner import JobRunner
 from ctdbpy.errors import CtdbpyError
 from ctdbpy.host.files.inotify import Inotify
-from ctdbpy.services.runtime import supervisor
-from ctdbpy.services.runtime.agent_files import AgentFiles
-from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.runtime.jobs import Job
-from ctdbpy.services.runtime.log import NOTICE
-from ctdbpy.services.runtime.service_control import identify
+from ctdbpy.runtime import supervisor
+from ctdbpy.runtime.agent_files import AgentFiles
+from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.jobs import Job
+from ctdbpy.runtime.log import NOTICE
+from ctdbpy.runtime.service_control import identify
 from ctdbpy.waiting import readable
 
 log = logging.getLogger(__name__)

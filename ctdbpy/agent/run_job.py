@@ -10,7 +10,7 @@ from contextlib import suppress
 
 from ctdbpy.agent import job_process
 from ctdbpy.agent.job_table import JOBS
-from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.runtime.event import ScriptEvent
 
 log = logging.getLogger("ctdbpy.agent")
 

@@ -22,9 +22,9 @@ from typing import Final
 from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition, condition_of
 from ctdbpy.errors import CtdbpyError, ServiceError
-from ctdbpy.services.runtime import checks, log
-from ctdbpy.services.runtime.agent_files import AgentFiles, ensure_agent
-from ctdbpy.services.runtime.event import SERVICES, ScriptEvent
+from ctdbpy.runtime import checks, log
+from ctdbpy.runtime.agent_files import AgentFiles, ensure_agent
+from ctdbpy.runtime.event import SERVICES, ScriptEvent
 from ctdbpy.wire.script_reports import CONDITIONS_VARIABLE, TROUBLE_PREFIX, format_data, format_report
 
 #: The `monitor` of these services is a health check. The others also configure the node there, so any error

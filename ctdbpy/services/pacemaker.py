@@ -33,7 +33,7 @@ from ctdbpy.client.connection import Connection
 from ctdbpy.client.names import node_names
 from ctdbpy.config.paths import Paths
 from ctdbpy.errors import CtdbpyError, ServiceError
-from ctdbpy.services.runtime import commands
+from ctdbpy.runtime import commands
 from ctdbpy.waiting import attempts
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.controls import Control, decode_reply

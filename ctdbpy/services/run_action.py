@@ -18,8 +18,8 @@ from typing import Any, Final
 
 from ctdbpy.client.authors import Author
 from ctdbpy.errors import CtdbpyError, ServiceError
-from ctdbpy.services.runtime import log
-from ctdbpy.services.runtime.actions import REGISTRY, script_options
+from ctdbpy.runtime import log
+from ctdbpy.runtime.actions import REGISTRY, script_options
 from ctdbpy.wire.text import valid_utf8
 
 #: The first word of an action's name, and the module that defines such actions.
@@ -50,7 +50,7 @@ SUBJECTS: Final = {
     "reach": "ctdbpy.services.nas.access.reach",
     "risks": "ctdbpy.services.system.risks",
     "samba": "ctdbpy.services.smb.setup",
-    "script": "ctdbpy.services.runtime.script_setup",
+    "script": "ctdbpy.runtime.script_setup",
     "settings": "ctdbpy.services.system.settings",
     "shares": "ctdbpy.services.smb.share_list",
     "api": "ctdbpy.services.system.api_database",

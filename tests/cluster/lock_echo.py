@@ -23,11 +23,11 @@ from contextlib import suppress
 from dataclasses import replace
 
 from ctdbpy.host.ip import nftables
+from ctdbpy.runtime import commands
 from ctdbpy.services.nfs.handover import notices
 from ctdbpy.services.nfs.locking import nlm_forwarding
 from ctdbpy.services.nfs.locking.forwarding import rules
 from ctdbpy.services.nfs.locking.nlm_forwarding import LockRouting
-from ctdbpy.services.runtime import commands
 
 PORT = 599
 _LIMIT_S = 0.5

@@ -34,7 +34,7 @@ from ctdbpy.client.databases import attach
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.client.transactions import Transaction
 from ctdbpy.errors import ClientError, InvalidArgument
-from ctdbpy.services.runtime.node_actions import run_on_nodes
+from ctdbpy.runtime.node_actions import run_on_nodes
 from ctdbpy.services.system.api_database import DATABASE, GRANT_PREFIX
 from ctdbpy.services.system.host import names_and_addresses
 from ctdbpy.wire.constants import DbFlag, NodeFlag

@@ -21,7 +21,7 @@ from ctdbpy.admin.remote.channels import PORT
 from ctdbpy.client.nodes import Cluster, absent, active, connected
 from ctdbpy.client.transactions import Transaction
 from ctdbpy.errors import ClientError
-from ctdbpy.services.runtime.node_actions import run_on_node, run_on_nodes
+from ctdbpy.runtime.node_actions import run_on_node, run_on_nodes
 from ctdbpy.services.system import api_server
 from ctdbpy.services.system.api_database import PORT_KEY, PortSetting, parse_port_setting, read_local_copy
 from ctdbpy.services.system.host import names_and_addresses

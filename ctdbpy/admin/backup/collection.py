@@ -26,9 +26,10 @@ from ctdbpy.config.schema.mounts import mount_of
 from ctdbpy.config.schema.settings import Settings
 from ctdbpy.config.yaml.reader import read_cluster_leniently
 from ctdbpy.errors import ConfigError, StoreError
+from ctdbpy.runtime import state
+from ctdbpy.servers import stored_needs
+from ctdbpy.servers.stored_needs import StoredNeeds
 from ctdbpy.services.iscsi.events import MANAGED_FILE
-from ctdbpy.services.runtime import state, stored_needs
-from ctdbpy.services.runtime.stored_needs import StoredNeeds
 from ctdbpy.services.smb.smb_conf import programs_of
 from ctdbpy.store.tdb import Tdb
 

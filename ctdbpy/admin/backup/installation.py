@@ -29,8 +29,8 @@ from ctdbpy.config.paths import Paths
 from ctdbpy.config.schema.mounts import mount_of
 from ctdbpy.errors import ClientError, ConfigError
 from ctdbpy.host.files.atomic import rename_durably, replace_file
-from ctdbpy.services.runtime import script_setup
-from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.runtime import script_setup
+from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.store.databases import HASH_SIZE, DatabaseKind, file_name, open_flags
 from ctdbpy.store.tdb import NOSYNC, Tdb
 from ctdbpy.wire import maintenance

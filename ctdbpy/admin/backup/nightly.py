@@ -27,12 +27,12 @@ from ctdbpy.client.nodes import Cluster, active
 from ctdbpy.conditions import codes
 from ctdbpy.config.paths import Paths
 from ctdbpy.errors import ClientError, CtdbpyError
+from ctdbpy.runtime import configured
+from ctdbpy.runtime.actions import script_options
+from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.jobs import Outcome
+from ctdbpy.runtime.script_database import Record
 from ctdbpy.services.nfs.servers.selection import configured_server
-from ctdbpy.services.runtime import configured
-from ctdbpy.services.runtime.actions import script_options
-from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.runtime.jobs import Outcome
-from ctdbpy.services.runtime.script_database import Record
 from ctdbpy.services.smb import configuration_cache
 from ctdbpy.services.system.nightly_backup import NightlyOptions, read_options
 

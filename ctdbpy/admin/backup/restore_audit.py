@@ -14,10 +14,10 @@ from typing import Final
 from ctdbpy.client import local_copies
 from ctdbpy.client.connection import Connection
 from ctdbpy.errors import CheckError, ClientError
+from ctdbpy.runtime import log
 from ctdbpy.services.audit import trail
 from ctdbpy.services.audit.model import REMOVED, RESTORED, Change
 from ctdbpy.services.nas import history, store
-from ctdbpy.services.runtime import log
 from ctdbpy.services.storage import share_database
 
 RESTORE: Final = Change(f"database/{share_database.DATABASE}", RESTORED)

@@ -13,13 +13,13 @@ from pathlib import Path
 from typing import Final, TypedDict
 
 from ctdbpy.errors import CtdbpyError
+from ctdbpy.runtime import event_scripts
 from ctdbpy.services.facts import compare
 from ctdbpy.services.facts.published import NO_ACCOUNT
 from ctdbpy.services.nas.document import Document
 from ctdbpy.services.nas.entries import SAMBA, WINBIND, Account, Fields, decode_changes, select
 from ctdbpy.services.nas.hosts import account_files
 from ctdbpy.services.nas.kinds.account.model import Group, User
-from ctdbpy.services.runtime import event_scripts
 from ctdbpy.services.smb import accounts, file_ids, setup
 from ctdbpy.services.smb.installation import build_option
 from ctdbpy.services.smb.smb_conf import MODULES, SambaConfiguration, split_list

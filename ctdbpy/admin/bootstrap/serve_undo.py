@@ -22,12 +22,12 @@ from ctdbpy.admin.commands.answers import Done
 from ctdbpy.config.paths import Paths
 from ctdbpy.errors import ClientError, ConfigError, CtdbpyError
 from ctdbpy.host.process.file_users import end_users
+from ctdbpy.runtime import event_scripts
+from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.services.nas import continuous, entries, give_back, samba_daemons
 from ctdbpy.services.nas import node as reconciler
 from ctdbpy.services.nas.document import Document
 from ctdbpy.services.nas.entries import SambaSetup
-from ctdbpy.services.runtime import event_scripts
-from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.smb import dcerpcd, setup, smbd, standalone
 from ctdbpy.services.smb.smb_conf import SambaConfiguration
 from ctdbpy.services.system import api_server

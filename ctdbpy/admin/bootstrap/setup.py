@@ -37,7 +37,7 @@ from ctdbpy.config.schema.cluster_file import ClusterFile, ClusterNode, RawSetti
 from ctdbpy.config.yaml.reader import read_cluster
 from ctdbpy.config.yaml.writer import format_cluster
 from ctdbpy.errors import ClientError, ConfigError
-from ctdbpy.services.runtime.actions import Action
+from ctdbpy.runtime.actions import Action
 from ctdbpy.wire.cluster_keys import ClusterKey, keys_text
 from ctdbpy.wire.link_security import LinkSecurity
 

@@ -29,15 +29,15 @@ from ctdbpy.config.paths import Paths
 from ctdbpy.daemon.files.own_address import LOOPBACK
 from ctdbpy.errors import CheckError, ClientError, CtdbpyError, ServiceError
 from ctdbpy.host.files.atomic import replace_file
+from ctdbpy.runtime import checks
+from ctdbpy.runtime.actions import script_options
+from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.services.facts.directories import overlaps
 from ctdbpy.services.nas import adoption, give_back, samba_daemons, survey
 from ctdbpy.services.nas.access import reach
 from ctdbpy.services.nas.document import Document
 from ctdbpy.services.nas.entries import SAMBA, Share, User, select
 from ctdbpy.services.nas.kinds.share.model import HOMES
-from ctdbpy.services.runtime import checks
-from ctdbpy.services.runtime.actions import script_options
-from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.smb import direct_shares, password_sync, smbd
 from ctdbpy.services.smb import setup as samba
 from ctdbpy.services.smb.installation import main_file

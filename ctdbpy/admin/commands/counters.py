@@ -220,8 +220,8 @@ def with_paths(
 ) -> tuple[HotRecord, ...]:
     """Add `path` to a node's hot records, and for this node `rsn`. Starts a process only for another node."""
     # Imported here because they load libtdb.
+    from ctdbpy.runtime.node_actions import run_on_nodes
     from ctdbpy.services.clients import actions, hot_files
-    from ctdbpy.services.runtime.node_actions import run_on_nodes
 
     keys = [each.key for each in records if each.database in hot_files.FILE_DATABASES]
     if pnn is None or pnn == connection.pnn:

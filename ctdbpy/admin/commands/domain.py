@@ -13,10 +13,10 @@ from ctdbpy.admin.domain.change import INCOMPLETE, MembershipChange
 from ctdbpy.admin.nas.change import read
 from ctdbpy.client.nodes import Cluster, active
 from ctdbpy.errors import ClientError, InvalidArgument, ServiceError
+from ctdbpy.runtime.node_actions import run_on_nodes
 from ctdbpy.services.domain import ads, membership, steps
 from ctdbpy.services.domain.membership import Membership
 from ctdbpy.services.nas.entries import Export
-from ctdbpy.services.runtime.node_actions import run_on_nodes
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,9 +11,9 @@ from ctdbpy.admin.commands.targets import nodes_of
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.nodes import connected
 from ctdbpy.client.presence import may_exist
+from ctdbpy.runtime.node_actions import run_on_nodes
 from ctdbpy.services.nfs import holders
 from ctdbpy.services.nfs.handover import database
-from ctdbpy.services.runtime.node_actions import run_on_nodes
 from ctdbpy.wire.controls import Control
 
 

@@ -13,7 +13,7 @@ from ctdbpy.admin.commands.targets import require_active
 from ctdbpy.client.nodes import Cluster, active
 from ctdbpy.client.risks import RiskFiles
 from ctdbpy.errors import InvalidArgument, NotFound
-from ctdbpy.services.runtime.node_actions import require_all, run_on_node, run_on_nodes
+from ctdbpy.runtime.node_actions import require_all, run_on_node, run_on_nodes
 from ctdbpy.services.system import risks
 
 _REASON_MAX: Final = 200

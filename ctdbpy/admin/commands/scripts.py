@@ -18,7 +18,7 @@ from ctdbpy.client.connection import answer_of
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.core.events.events import EVENTS
 from ctdbpy.errors import ClientError, InvalidArgument, NotFound
-from ctdbpy.services.runtime.event_scripts import COMPONENT, event_paths, format_script_status
+from ctdbpy.runtime.event_scripts import COMPONENT, event_paths, format_script_status
 from ctdbpy.wire.controls import Control, decode_reply
 from ctdbpy.wire.events import EventStatus, RunRequest, StatusRequest
 from ctdbpy.wire.extensions import CheckResult

@@ -30,6 +30,7 @@ from ctdbpy.admin.nas.share_change import ShareChange
 from ctdbpy.admin.nas.usage import Usage, measure, parse_quota
 from ctdbpy.client.nodes import Cluster, absent, active
 from ctdbpy.errors import ClientError, InvalidArgument, NotFound
+from ctdbpy.runtime.node_actions import require_all, run_on_node, run_on_nodes
 from ctdbpy.services.access.model.clients import why_no_hosts
 from ctdbpy.services.access.model.user_lists import has_name
 from ctdbpy.services.facts.directories import normalize
@@ -48,7 +49,6 @@ from ctdbpy.services.nas.entries import (
 )
 from ctdbpy.services.nas.kinds.share import lists
 from ctdbpy.services.nas.kinds.share.model import DEFAULT, HOMES, inherit_options, option_name
-from ctdbpy.services.runtime.node_actions import require_all, run_on_node, run_on_nodes
 from ctdbpy.services.smb.smb_conf import SYNCED_WRITES, split_list
 from ctdbpy.services.storage import snapshot_schedule
 from ctdbpy.services.storage.acls import Access

@@ -9,7 +9,7 @@ from typing import Final
 from ctdbpy.admin.commands.answers import Answer
 from ctdbpy.admin.commands.definition import Role, command
 from ctdbpy.client.nodes import Cluster
-from ctdbpy.services.runtime.node_actions import ask_nodes
+from ctdbpy.runtime.node_actions import ask_nodes
 
 #: That of `services.nas.overview`. To import it would slow down the status.
 _ACTION: Final = "overview.read"

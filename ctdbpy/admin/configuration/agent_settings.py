@@ -15,7 +15,7 @@ from ctdbpy.client.names import format_pnns
 from ctdbpy.client.nodes import Cluster, connected
 from ctdbpy.config import facts
 from ctdbpy.errors import ClientError
-from ctdbpy.services.runtime.node_actions import run_on_nodes
+from ctdbpy.runtime.node_actions import run_on_nodes
 from ctdbpy.services.system import settings
 from ctdbpy.services.system.settings import Change, verb_for
 from ctdbpy.wire.constants import NodeFlag

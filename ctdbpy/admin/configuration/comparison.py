@@ -21,7 +21,7 @@ from ctdbpy.conditions import codes
 from ctdbpy.config.facts import ADDRESS, NODE, TUNABLE, changes, is_shared, parse_facts
 from ctdbpy.config.parsing.notes import Ignored
 from ctdbpy.config.schema.nodes import PORT_DEFAULT
-from ctdbpy.services.runtime.node_actions import ask_nodes
+from ctdbpy.runtime.node_actions import ask_nodes
 from ctdbpy.wire.constants import UNKNOWN_PNN, NodeFlag
 from ctdbpy.wire.controls import Control, decode_reply
 from ctdbpy.wire.extensions import (

@@ -40,7 +40,7 @@ from ctdbpy.config.validation.secrets import has_secrets
 from ctdbpy.config.yaml.reader import read_cluster
 from ctdbpy.core.quorum import Quorum, QuorumRule
 from ctdbpy.errors import ClientError
-from ctdbpy.services.runtime.node_actions import run_on_nodes
+from ctdbpy.runtime.node_actions import run_on_nodes
 from ctdbpy.services.system import host
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.controls import Control

@@ -17,13 +17,13 @@ from ctdbpy.admin.nas import change
 from ctdbpy.client.connection import TimeUp
 from ctdbpy.client.nodes import Cluster, absent, active, connected
 from ctdbpy.errors import ClientError
+from ctdbpy.runtime.actions import Action
+from ctdbpy.runtime.node_actions import require_all, run_on_node, run_on_nodes
 from ctdbpy.services.domain import health, node, steps
 from ctdbpy.services.domain.ads import Login
 from ctdbpy.services.domain.membership import Membership, completed, dns_name
 from ctdbpy.services.nas import domain
 from ctdbpy.services.nas.entries import WINBIND, SambaSetup, Service, select
-from ctdbpy.services.runtime.actions import Action
-from ctdbpy.services.runtime.node_actions import require_all, run_on_node, run_on_nodes
 
 _P = ParamSpec("_P")
 _R = TypeVar("_R")

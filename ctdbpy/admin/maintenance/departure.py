@@ -155,8 +155,8 @@ class Departure:
     def _has_open_files(self) -> bool:
         """Whether an smbd has an open file; also if that is unknown. Only this shows own addresses."""
         # Imported here because the other commands about nodes have to start fast.
+        from ctdbpy.runtime.node_actions import ask_nodes
         from ctdbpy.services.clients.actions import list_busy_processes
-        from ctdbpy.services.runtime.node_actions import ask_nodes
 
         if not self.can_keep or not holders.has_samba(self._connection, self._pnn):
             return False

@@ -114,7 +114,7 @@ def _collect(
     connection: Connection, pnns: list[int], action: str, arguments: Mapping[str, object], timeout_s: float
 ) -> HeldFiles:
     # Imported here because the other commands about nodes and addresses have to start fast.
-    from ctdbpy.services.runtime.node_actions import ask_nodes
+    from ctdbpy.runtime.node_actions import ask_nodes
 
     if not pnns or not has_samba(connection, connection.pnn if connection.pnn in pnns else pnns[0]):
         return HeldFiles()

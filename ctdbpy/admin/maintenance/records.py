@@ -26,7 +26,7 @@ def begin(connection: Connection, pnn: int, reason: str, by: str, terms: DrainTe
     The terms are recorded only if an active node's release knows them.
     """
     # Imported here because they load libtdb, which most commands do not need.
-    from ctdbpy.services.runtime.node_actions import run_on_node
+    from ctdbpy.runtime.node_actions import run_on_node
     from ctdbpy.services.system import maintenance
 
     by = by or _user_name()
@@ -46,7 +46,7 @@ def begin(connection: Connection, pnn: int, reason: str, by: str, terms: DrainTe
 @contextmanager
 def draining(connection: Connection, pnn: int, *, force: bool) -> Iterator[None]:
     """If this process is interrupted or dies within the block, a node that it has disabled drains itself."""
-    from ctdbpy.services.runtime.node_actions import run_on_nodes
+    from ctdbpy.runtime.node_actions import run_on_nodes
     from ctdbpy.services.system import maintenance
 
     def expect(process: list[int] | None) -> bool:
@@ -85,7 +85,7 @@ def end(connection: Connection, pnn: int) -> None:
 
 def delete(connection: Connection, pnn: int) -> None:
     """Delete a node's record, whatever its state. Raises ClientError."""
-    from ctdbpy.services.runtime.node_actions import run_on_node
+    from ctdbpy.runtime.node_actions import run_on_node
     from ctdbpy.services.system import maintenance
 
     if may_exist(connection, DATABASE):

@@ -10,7 +10,7 @@ from ctdbpy.client.nodes import Cluster
 from ctdbpy.config.parsing.quantities import parse_quantity
 from ctdbpy.config.parsing.values import InvalidValue
 from ctdbpy.errors import ClientError, InvalidArgument
-from ctdbpy.services.runtime.node_actions import run_on_node
+from ctdbpy.runtime.node_actions import run_on_node
 from ctdbpy.services.storage import space
 
 

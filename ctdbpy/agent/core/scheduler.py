@@ -28,7 +28,7 @@ _STABLE_AFTER_S: Final = 10.0
 
 @dataclass(frozen=True, slots=True)
 class Schedule:
-    """When a job runs, and for how long. `services.runtime.jobs.Job` explains the fields."""
+    """When a job runs, and for how long. `runtime.jobs.Job` explains the fields."""
 
     timeout_s: float | None
     interval_s: float | None = None

@@ -18,7 +18,7 @@ from ctdbpy.cli.ctdbctl.framework.commands import CtlCommand, yes_option
 from ctdbpy.cli.ctdbctl.framework.session import Session, print_note
 from ctdbpy.client.tasks import until_one_ends
 from ctdbpy.errors import ClientError, ServiceError
-from ctdbpy.services.runtime import commands
+from ctdbpy.runtime import commands
 from ctdbpy.services.system.api_server import PAGE_SOCKET, START_TIMEOUT_S, UNIT
 from ctdbpy.waiting import attempts
 

@@ -24,7 +24,7 @@ from ctdbpy.cli.ctdbctl.framework.remote import supports_api
 from ctdbpy.cli.ctdbctl.framework.session import Session, colourize, terminal_width
 from ctdbpy.core.events.events import EVENTS
 from ctdbpy.errors import CtdbpyError
-from ctdbpy.services.runtime import event_scripts
+from ctdbpy.runtime import event_scripts
 
 #: The scripts without which clients lose their service at the node's next restart.
 _SERVERS: Final = {

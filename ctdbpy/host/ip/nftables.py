@@ -46,7 +46,7 @@ class _Completed(Protocol):
 
 
 class CommandRunner(Protocol):
-    """Runs a program, like `services.runtime.commands.run`. Its exceptions pass through to the caller."""
+    """Runs a program, like `runtime.commands.run`. Its exceptions pass through to the caller."""
 
     def __call__(
         self, argv: Sequence[str], *, timeout_s: float, check: bool = ..., input: str = ...

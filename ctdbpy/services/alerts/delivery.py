@@ -17,7 +17,7 @@ from typing import Final, Literal, TypedDict
 from urllib.parse import unquote
 
 from ctdbpy.errors import ServiceError
-from ctdbpy.services.runtime import commands
+from ctdbpy.runtime import commands
 
 TIMEOUT_S: Final = 40
 #: Apprise's own 4 s would take a slow receiver for a failed one, which then gets the message again and again.

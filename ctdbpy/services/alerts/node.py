@@ -8,10 +8,10 @@ from pathlib import Path
 from typing import Any, Final
 
 from ctdbpy.conditions import codes
-from ctdbpy.services.runtime import configured, jobs
-from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.runtime.jobs import Job
-from ctdbpy.services.runtime.state import Lifetime, StateFile
+from ctdbpy.runtime import configured, jobs
+from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.jobs import Job
+from ctdbpy.runtime.state import Lifetime, StateFile
 
 DATABASE: Final = "ctdbpy_alerts.tdb"
 #: `admin.alerts.watcher`.

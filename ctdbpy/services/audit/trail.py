@@ -19,10 +19,10 @@ from ctdbpy.client.connection import Connection, TimeUp
 from ctdbpy.client.databases import TDB_LOCK
 from ctdbpy.errors import CtdbpyError
 from ctdbpy.host.logging.lines import NOTICE
+from ctdbpy.runtime import configured
+from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.services.audit import model
 from ctdbpy.services.audit.model import Change, Record
-from ctdbpy.services.runtime import configured
-from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.storage import share_database
 
 log = logging.getLogger("ctdbpy.audit")

@@ -14,12 +14,12 @@ from ctdbpy.errors import ServiceError
 from ctdbpy.host.ip import connections
 from ctdbpy.host.ip.announcements import format_address
 from ctdbpy.host.ip.netlink import Netlink
+from ctdbpy.runtime import addresses, configured
+from ctdbpy.runtime.actions import action
+from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.services.clients import descriptors, holders, hot_files, locking, open_files, traffic
 from ctdbpy.services.clients.names import is_guess, matches_name, matches_path
 from ctdbpy.services.clients.smbstatus import SmbOpen, SmbStatus, join_path
-from ctdbpy.services.runtime import addresses, configured
-from ctdbpy.services.runtime.actions import action
-from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.smb import configuration_cache
 from ctdbpy.services.system import api_server
 from ctdbpy.wire.records import db_id_of

@@ -23,7 +23,7 @@ from typing import Any, Final
 
 from ctdbpy.errors import ServiceError
 from ctdbpy.programs import ProgramResult
-from ctdbpy.services.runtime import commands
+from ctdbpy.runtime import commands
 from ctdbpy.services.smb import testparm
 
 #: For all programs of one action together.

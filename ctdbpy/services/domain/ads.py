@@ -13,7 +13,7 @@ from typing import Final, TypedDict
 
 from ctdbpy.errors import ServiceError
 from ctdbpy.programs import ProgramResult
-from ctdbpy.services.runtime import commands
+from ctdbpy.runtime import commands
 from ctdbpy.services.smb import testparm
 
 TIMEOUT_S: Final = 12.0

@@ -17,9 +17,9 @@ from pathlib import Path
 from typing import Final
 
 from ctdbpy.errors import ServiceError
+from ctdbpy.runtime import commands
 from ctdbpy.services.domain import ads
 from ctdbpy.services.facts.domain_accounts import DOMAIN_SID, KnownAccounts
-from ctdbpy.services.runtime import commands
 from ctdbpy.services.smb import accounts
 from ctdbpy.services.smb.smb_conf import SambaConfiguration
 

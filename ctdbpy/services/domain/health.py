@@ -19,12 +19,12 @@ from ctdbpy.client.nodes import Cluster, connected
 from ctdbpy.conditions import codes, encoding
 from ctdbpy.conditions.condition import Condition, Level
 from ctdbpy.errors import CheckError, CtdbpyError, ServiceError
+from ctdbpy.runtime import checks, jobs
+from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.jobs import Job, Outcome
+from ctdbpy.runtime.state import StateFile
 from ctdbpy.services.domain import ads, directory, host_files, membership
 from ctdbpy.services.domain.membership import Membership
-from ctdbpy.services.runtime import checks, jobs
-from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.runtime.jobs import Job, Outcome
-from ctdbpy.services.runtime.state import StateFile
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.script_reports import format_advice
 

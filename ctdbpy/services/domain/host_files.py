@@ -15,7 +15,7 @@ from typing import Final
 
 from ctdbpy.errors import ServiceError
 from ctdbpy.host.files.atomic import replace_file, rewrite_file
-from ctdbpy.services.runtime import commands
+from ctdbpy.runtime import commands
 
 _ETC: Final = Path("/etc")
 _BEGIN: Final = "# begin: ctdbctl domain join"

@@ -15,10 +15,10 @@ from typing import Final
 from ctdbpy.client import databases
 from ctdbpy.conditions import codes
 from ctdbpy.errors import CtdbpyError, ServiceError
+from ctdbpy.runtime import checks, jobs
+from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.jobs import Job, Outcome
 from ctdbpy.services.domain import ads, membership
-from ctdbpy.services.runtime import checks, jobs
-from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.runtime.jobs import Job, Outcome
 from ctdbpy.wire.controls import Control
 
 #: Samba has these parameters since 4.21.

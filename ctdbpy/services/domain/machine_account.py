@@ -8,8 +8,8 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from ctdbpy.errors import ServiceError
+from ctdbpy.runtime import commands
 from ctdbpy.services.domain import ads
-from ctdbpy.services.runtime import commands
 from ctdbpy.services.smb import testparm
 
 #: An encryption type, the length of its key, and the key as a hex dump.

@@ -13,8 +13,8 @@ from ctdbpy.client.connection import Connection
 from ctdbpy.client.presence import local_path
 from ctdbpy.client.transactions import Transaction
 from ctdbpy.errors import ServiceError
-from ctdbpy.services.runtime import configured
-from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.runtime import configured
+from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.wire.constants import DbFlag
 from ctdbpy.wire.records import RecordHeader
 

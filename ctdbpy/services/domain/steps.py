@@ -9,14 +9,14 @@ from typing import Final, TypedDict
 
 from ctdbpy.client.addresses import parse_address
 from ctdbpy.errors import ServiceError
+from ctdbpy.runtime import commands
+from ctdbpy.runtime.actions import action
+from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.services.domain import ads, health, host_files, membership, node, settings, winbind
 from ctdbpy.services.domain.ads import Login
 from ctdbpy.services.domain.health import Report
 from ctdbpy.services.domain.membership import Membership
 from ctdbpy.services.domain.node import WINBIND
-from ctdbpy.services.runtime import commands
-from ctdbpy.services.runtime.actions import action
-from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.smb import setup, testparm
 from ctdbpy.wire.extensions import ACTION_TIMEOUT_S
 

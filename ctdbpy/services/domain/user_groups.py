@@ -25,14 +25,14 @@ from typing import Final
 
 from ctdbpy.conditions import codes
 from ctdbpy.errors import CtdbpyError, ServiceError
+from ctdbpy.runtime import commands, supervisor
+from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.jobs import Job, Outcome
+from ctdbpy.runtime.state import StateFile
+from ctdbpy.servers.smb.domain_state import GROUPS_CHANGED_S
 from ctdbpy.services.domain import directory
 from ctdbpy.services.domain.directory import domain_of
 from ctdbpy.services.facts.domain_accounts import DOMAIN_SID
-from ctdbpy.services.runtime import commands, supervisor
-from ctdbpy.services.runtime.domain_state import GROUPS_CHANGED_S
-from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.runtime.jobs import Job, Outcome
-from ctdbpy.services.runtime.state import StateFile
 from ctdbpy.services.smb import configuration_cache
 from ctdbpy.services.smb.smb_conf import SambaConfiguration
 from ctdbpy.store.tdb import Tdb

@@ -10,11 +10,11 @@ from typing import Final
 
 from ctdbpy.conditions import codes
 from ctdbpy.errors import ServiceError
+from ctdbpy.runtime import checks, commands, jobs, service_control, supervisor
+from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.service_control import Daemon
+from ctdbpy.runtime.supervisor import SupervisedService
 from ctdbpy.services.domain import ads, directory, health, user_groups
-from ctdbpy.services.runtime import checks, commands, jobs, service_control, supervisor
-from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.runtime.service_control import Daemon
-from ctdbpy.services.runtime.supervisor import SupervisedService
 from ctdbpy.services.smb import configuration_cache
 
 WINBINDD: Final = Daemon(("winbind",), ("winbindd", "-D"), "winbindd", Path("/run/samba/winbindd.pid"))

@@ -15,11 +15,12 @@ from ctdbpy.conditions import codes
 from ctdbpy.config.paths import ISCSI_FILE
 from ctdbpy.config.services.iscsi_model import IscsiConfig, Target
 from ctdbpy.errors import ConfigError, ServiceError
+from ctdbpy.runtime import addresses, configured, state
+from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.servers.storage import directories
 from ctdbpy.services.facts.portals import WILDCARDS
 from ctdbpy.services.iscsi import health, launch, portal_addresses, supervisor_client
 from ctdbpy.services.iscsi.stgt import PORT
-from ctdbpy.services.runtime import addresses, configured, directories, state
-from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.waiting import attempts
 
 if TYPE_CHECKING:

@@ -13,8 +13,9 @@ from typing import Final
 
 from ctdbpy.conditions import codes
 from ctdbpy.config.schema import mounts
-from ctdbpy.services.runtime import checks, directories
-from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.runtime import checks
+from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.servers.storage import directories
 from ctdbpy.services.storage import availability, expected_mounts, mount_watcher
 from ctdbpy.services.storage.availability import Fault
 from ctdbpy.services.storage.expected_mounts import OF_LUNS, MountPoints

@@ -21,9 +21,9 @@ from ctdbpy.config.schema import mounts
 from ctdbpy.config.services.iscsi_model import Target
 from ctdbpy.errors import HostError, ServiceError
 from ctdbpy.host.process.children import Child, Children
+from ctdbpy.runtime import log
+from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.services.iscsi import launch, stgt
-from ctdbpy.services.runtime import log
-from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.storage import expected_mounts
 
 _log = logging.getLogger(__name__)

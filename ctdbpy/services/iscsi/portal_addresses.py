@@ -7,9 +7,9 @@ node of a cluster may also use an address of its host, or a wildcard, which outl
 
 from __future__ import annotations
 
+from ctdbpy.runtime import addresses, configured
+from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.services.facts.portals import WILDCARDS
-from ctdbpy.services.runtime import addresses, configured
-from ctdbpy.services.runtime.event import ScriptEvent
 
 
 def is_only_node(event: ScriptEvent) -> bool:

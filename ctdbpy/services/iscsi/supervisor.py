@@ -46,12 +46,12 @@ from ctdbpy.host.ip.connections import FAMILY as SOCKET_FAMILY
 from ctdbpy.host.ip.connections import list_sockets
 from ctdbpy.host.ip.netlink import Netlink
 from ctdbpy.host.process.children import Children
+from ctdbpy.runtime import log
+from ctdbpy.runtime.connections import to_connection
 from ctdbpy.services.facts.portals import WILDCARDS
 from ctdbpy.services.iscsi.portal import Phase, Portal
 from ctdbpy.services.iscsi.stgt import PORT
 from ctdbpy.services.iscsi.supervisor_client import FAILURES_MAX
-from ctdbpy.services.runtime import log
-from ctdbpy.services.runtime.connections import to_connection
 from ctdbpy.wire import controls, packets
 from ctdbpy.wire.addresses import Connection
 from ctdbpy.wire.constants import CURRENT_NODE, HEADER_SIZE, ControlFlag

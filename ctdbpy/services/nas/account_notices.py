@@ -9,9 +9,9 @@ from typing import Final, TypedDict
 
 from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition
+from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.state import StateFile
 from ctdbpy.services.nas.core.ports import Drift
-from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.runtime.state import StateFile
 
 LIFETIME_S: Final = 3600
 _NOTICES_MAX: Final = 5

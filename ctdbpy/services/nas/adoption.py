@@ -12,14 +12,14 @@ from typing import TypedDict
 
 from ctdbpy.client.nodes import Cluster, active
 from ctdbpy.errors import InvalidArgument
+from ctdbpy.runtime.actions import action
+from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node_actions import require_all, run_on_nodes
 from ctdbpy.services.nas import compat, entries, store
 from ctdbpy.services.nas.document import Document
 from ctdbpy.services.nas.entries import SAMBA, Continuous, Fields, Share
 from ctdbpy.services.nas.kinds.share.model import canonical, check_share_name
 from ctdbpy.services.nas.kinds.share.registry import RegistryShares
-from ctdbpy.services.runtime.actions import action
-from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.runtime.node_actions import require_all, run_on_nodes
 from ctdbpy.services.smb import setup
 from ctdbpy.services.smb.installation import main_file
 from ctdbpy.services.smb.section_files import SectionFiles

@@ -15,6 +15,9 @@ from ctdbpy.client.connection import TimeUp
 from ctdbpy.client.nodes import Cluster, active
 from ctdbpy.client.transactions import Transaction
 from ctdbpy.errors import CtdbpyError
+from ctdbpy.runtime import typed_json
+from ctdbpy.runtime.actions import action
+from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.services.audit.model import CHANGED, Change, Difference
 from ctdbpy.services.nas import store
 from ctdbpy.services.nas.access import walk_queue
@@ -24,9 +27,6 @@ from ctdbpy.services.nas.core.refusal import Refusal, to_refusal
 from ctdbpy.services.nas.core.steps import Step
 from ctdbpy.services.nas.document import Document
 from ctdbpy.services.nas.entries import Fields, Share, Value, decode_changes
-from ctdbpy.services.runtime import typed_json
-from ctdbpy.services.runtime.actions import action
-from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.storage import share_database, shared_directory
 from ctdbpy.services.storage.acls import Access
 from ctdbpy.wire.controls import Control

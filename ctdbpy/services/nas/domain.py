@@ -9,13 +9,13 @@ goes on to its end.
 from __future__ import annotations
 
 from ctdbpy.client.nodes import Cluster, active, process_exists
+from ctdbpy.runtime.actions import action
+from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node_actions import run_on_nodes
 from ctdbpy.services.domain import membership, settings, steps
 from ctdbpy.services.domain.membership import Membership
 from ctdbpy.services.nas import store
 from ctdbpy.services.nas.entries import WINBIND, Service
-from ctdbpy.services.runtime.actions import action
-from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.runtime.node_actions import run_on_nodes
 
 _KEY = Service(WINBIND).key
 

@@ -18,16 +18,16 @@ from ctdbpy.client.nodes import Cluster, active, connected
 from ctdbpy.client.quorum import profiles_of
 from ctdbpy.conditions import codes
 from ctdbpy.errors import ClientError, CtdbpyError
+from ctdbpy.runtime import jobs
+from ctdbpy.runtime.actions import script_options
+from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.jobs import Job, Outcome
 from ctdbpy.services.domain import directory
 from ctdbpy.services.facts.domain_accounts import KnownAccounts
 from ctdbpy.services.nas import store
 from ctdbpy.services.nas.entries import SAMBA, WINBIND, Share
 from ctdbpy.services.nas.hosts.local import local_host
 from ctdbpy.services.nas.kinds.share import identities, writing
-from ctdbpy.services.runtime import jobs
-from ctdbpy.services.runtime.actions import script_options
-from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.runtime.jobs import Job, Outcome
 from ctdbpy.services.smb import setup
 from ctdbpy.services.smb.smb_conf import SambaConfiguration
 from ctdbpy.wire.profiles import ACCOUNT_SIDS

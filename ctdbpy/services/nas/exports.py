@@ -3,11 +3,11 @@
 
 from __future__ import annotations
 
+from ctdbpy.runtime.actions import action
+from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.services.nas import reconciler
 from ctdbpy.services.nas.core.value import NFS
 from ctdbpy.services.nfs import managed_exports
-from ctdbpy.services.runtime.actions import action
-from ctdbpy.services.runtime.event import ScriptEvent
 
 
 @action("exports.apply", script=NFS, needs_trust=False)

@@ -18,6 +18,8 @@ from ctdbpy.conditions import codes
 from ctdbpy.config.paths import Paths
 from ctdbpy.errors import CheckError, CtdbpyError, ServiceError, StoreError
 from ctdbpy.host.files.atomic import replace_file
+from ctdbpy.runtime import configured
+from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.services.nas import store
 from ctdbpy.services.nas.core.run import Run
 from ctdbpy.services.nas.document import Document
@@ -28,8 +30,6 @@ from ctdbpy.services.nas.kinds.account import logins
 from ctdbpy.services.nas.kinds.account.kind import removed_users, write_accounts
 from ctdbpy.services.nas.kinds.account.model import User
 from ctdbpy.services.nas.kinds.share.registry import RegistryShares
-from ctdbpy.services.runtime import configured
-from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.smb import conf_files, passwords, registry, setup, standalone, testparm
 from ctdbpy.services.smb.installation import main_file
 from ctdbpy.services.smb.section_files import SectionFiles

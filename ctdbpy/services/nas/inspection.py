@@ -16,6 +16,10 @@ from typing import Any, Final, NotRequired, TypedDict
 
 from ctdbpy.config.schema import mounts
 from ctdbpy.errors import CtdbpyError, InvalidArgument, ServiceError
+from ctdbpy.runtime import addresses
+from ctdbpy.runtime.actions import action, script_options
+from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.servers.storage.directories import probe_in_child
 from ctdbpy.services.access.model import user_lists
 from ctdbpy.services.domain import directory as domain_directory
 from ctdbpy.services.facts.directories import DirectoryView
@@ -44,10 +48,6 @@ from ctdbpy.services.nas.kinds.share.model import DEFAULT
 from ctdbpy.services.nas.kinds.share.registry import RegistryShares
 from ctdbpy.services.nfs import kerberos, managed_exports
 from ctdbpy.services.nfs.servers.selection import configured_server
-from ctdbpy.services.runtime import addresses
-from ctdbpy.services.runtime.actions import action, script_options
-from ctdbpy.services.runtime.directories import probe_in_child
-from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.smb import accounts, file_ids, setup, share_options
 from ctdbpy.services.smb.smb_conf import SambaConfiguration
 from ctdbpy.services.storage import direct_directory, mount_options, shared_directory

@@ -12,14 +12,14 @@ from typing import Final
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.nodes import Cluster, active
 from ctdbpy.errors import ServiceError
+from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node_actions import require_all, run_on_nodes
 from ctdbpy.services.nas import accounts
 from ctdbpy.services.nas.core.refusal import blaming
 from ctdbpy.services.nas.document import Document
 from ctdbpy.services.nas.entries import Account, Changes, User, encode_changes, select
 from ctdbpy.services.nas.hosts.accounts import smb_users
 from ctdbpy.services.nas.kinds.account.kind import new_accounts, with_ids
-from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.runtime.node_actions import require_all, run_on_nodes
 
 _OBSTACLES_MAX: Final = 20
 

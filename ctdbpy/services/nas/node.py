@@ -14,13 +14,13 @@ from ctdbpy.client.connection import Connection
 from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition
 from ctdbpy.errors import CtdbpyError
+from ctdbpy.runtime import checks, configured, jobs, supervisor
+from ctdbpy.runtime.actions import action
+from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.jobs import Job, Outcome
 from ctdbpy.services.alerts import node as alerts_node
 from ctdbpy.services.nas import account_notices, domain_names, previous_versions, reconciler, store
 from ctdbpy.services.nas.access import walks
-from ctdbpy.services.runtime import checks, configured, jobs, supervisor
-from ctdbpy.services.runtime.actions import action
-from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.runtime.jobs import Job, Outcome
 from ctdbpy.services.smb import configuration_cache
 from ctdbpy.services.system import risks
 from ctdbpy.wire.constants import RunState

@@ -17,9 +17,9 @@ from typing import Final, NotRequired, TypedDict
 from ctdbpy.config.schema import mounts
 from ctdbpy.host.ip import connections
 from ctdbpy.host.ip.netlink import Netlink
-from ctdbpy.services.runtime import directories
-from ctdbpy.services.runtime.actions import action, script_options
-from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.runtime.actions import action, script_options
+from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.servers.storage import directories
 from ctdbpy.services.storage import expected_mounts, space
 
 _ROWS_MAX: Final = 20

@@ -11,13 +11,13 @@ from ctdbpy.client.nodes import Cluster, connected
 from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition
 from ctdbpy.errors import CtdbpyError, ServiceError
+from ctdbpy.runtime import jobs
+from ctdbpy.runtime.actions import action
+from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.jobs import Job, Outcome
 from ctdbpy.services.nas import store
 from ctdbpy.services.nas.core.value import ServedDirectory
 from ctdbpy.services.nas.entries import Export, Share
-from ctdbpy.services.runtime import jobs
-from ctdbpy.services.runtime.actions import action
-from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.runtime.jobs import Job, Outcome
 from ctdbpy.services.storage import snapshot_schedule, snapshots
 from ctdbpy.wire.controls import Control
 

@@ -6,10 +6,10 @@ from __future__ import annotations
 from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition
 from ctdbpy.errors import CheckError, ServiceError
+from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.services.nas import convergence, domain, give_back, previous_versions, store
 from ctdbpy.services.nas.hosts.local import local_host
 from ctdbpy.services.nas.kinds.export.kind import hand_over
-from ctdbpy.services.runtime.event import ScriptEvent
 
 
 def start(event: ScriptEvent) -> None:

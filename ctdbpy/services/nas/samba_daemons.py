@@ -11,11 +11,11 @@ from dataclasses import replace
 from typing import Final
 
 from ctdbpy.errors import ServiceError
+from ctdbpy.runtime import event_scripts, script_setup, service_control
+from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.service_control import Daemon
 from ctdbpy.services.domain import winbind
 from ctdbpy.services.nas.entries import SAMBA, WINBIND
-from ctdbpy.services.runtime import event_scripts, script_setup, service_control
-from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.runtime.service_control import Daemon
 from ctdbpy.services.smb import dcerpcd, nmbd, smbd
 
 _NETBIOS: Final = "48.netbios"

@@ -16,6 +16,11 @@ from ctdbpy.client.connection import Connection
 from ctdbpy.client.nodes import Cluster, active
 from ctdbpy.client.transactions import ClusterMutex, Transaction
 from ctdbpy.errors import CheckError
+from ctdbpy.runtime import configured
+from ctdbpy.runtime.actions import action
+from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node_actions import start_on_nodes
+from ctdbpy.runtime.state import Lifetime, StateFile
 from ctdbpy.services.audit import trail
 from ctdbpy.services.audit.model import RESTORED, Change
 from ctdbpy.services.nas import compat, history
@@ -24,11 +29,6 @@ from ctdbpy.services.nas.core.state import Entry
 from ctdbpy.services.nas.document import SALVAGE, Document
 from ctdbpy.services.nas.entries import Export
 from ctdbpy.services.nfs import export_table
-from ctdbpy.services.runtime import configured
-from ctdbpy.services.runtime.actions import action
-from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.runtime.node_actions import start_on_nodes
-from ctdbpy.services.runtime.state import Lifetime, StateFile
 from ctdbpy.services.storage import share_database
 
 #: What this node has applied, by key.

@@ -21,9 +21,9 @@ from typing import Final
 from ctdbpy.config.parsing.addresses import is_local_address
 from ctdbpy.errors import ClientError
 from ctdbpy.host.ip.table_watch import RulesetEvents
-from ctdbpy.services.runtime import checks, commands, configured, jobs, state
-from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.runtime.jobs import Job
+from ctdbpy.runtime import checks, commands, configured, jobs, state
+from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.jobs import Job
 from ctdbpy.waiting import readable
 
 #: Its arguments are those of `ensure_watcher`.

@@ -8,9 +8,9 @@ from typing import Final
 
 from ctdbpy.config.services.lists import GroupMember
 from ctdbpy.errors import ServiceError
-from ctdbpy.services.runtime import ctdb_tool
-from ctdbpy.services.runtime.ctdb_tool import NodeStatus
-from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.runtime import ctdb_tool
+from ctdbpy.runtime.ctdb_tool import NodeStatus
+from ctdbpy.runtime.event import ScriptEvent
 
 #: The minimum lifetime of the group's address. Each `monitor` event renews it.
 LIFETIME_S: Final = 60

@@ -7,7 +7,7 @@ import json
 from typing import Any, Final
 
 from ctdbpy.errors import ServiceError
-from ctdbpy.services.runtime import commands
+from ctdbpy.runtime import commands
 from ctdbpy.waiting import attempts
 
 #: For each route and rule. systemd-networkd removes those of other programs unless they have this protocol.

@@ -18,11 +18,11 @@ from typing import Final
 from ctdbpy.config.parsing.addresses import is_local_address
 from ctdbpy.config.services.lists import read_members
 from ctdbpy.errors import ServiceError
+from ctdbpy.runtime import commands, connections, ctdb_tool
+from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.state import StateFile
 from ctdbpy.services.network import address_conflict, groups, iproute
 from ctdbpy.services.network.iproute import ip, try_ip
-from ctdbpy.services.runtime import commands, connections, ctdb_tool
-from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.runtime.state import StateFile
 
 #: A client stays with its node for this time, close to the kernel's maximum.
 PERSISTENCE_S: Final = "1999999"

@@ -20,11 +20,11 @@ from typing import Final
 from ctdbpy.config.services.lists import GroupMember, read_members
 from ctdbpy.errors import ServiceError
 from ctdbpy.host.ip import nftables, table_watch
+from ctdbpy.runtime import commands, configured, ctdb_tool
+from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.state import Lifetime, StateFile
 from ctdbpy.services.network import address_conflict, groups, iproute
 from ctdbpy.services.network.iproute import ip, try_ip
-from ctdbpy.services.runtime import commands, configured, ctdb_tool
-from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.runtime.state import Lifetime, StateFile
 
 #: Other routes to the same destination usually have a lower metric, and are then preferred.
 METRIC: Final = "10"

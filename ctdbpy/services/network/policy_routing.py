@@ -20,10 +20,10 @@ from ctdbpy.client.connection import Connection
 from ctdbpy.config.services.lists import AUTO, Route, read_routes
 from ctdbpy.errors import ClientError, ServiceError
 from ctdbpy.host.files.atomic import replace_file
+from ctdbpy.runtime import configured, ctdb_tool
+from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.services.network import iproute
 from ctdbpy.services.network.iproute import ip, query_ip, try_ip
-from ctdbpy.services.runtime import configured, ctdb_tool
-from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.forwarding import KeptClients
 

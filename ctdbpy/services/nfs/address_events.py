@@ -3,8 +3,8 @@
 
 from __future__ import annotations
 
+from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.services.nfs import handover_client
-from ctdbpy.services.runtime.event import ScriptEvent
 
 
 def run(event: ScriptEvent) -> None:

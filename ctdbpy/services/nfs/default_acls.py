@@ -8,8 +8,8 @@ from typing import Final
 
 from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition
-from ctdbpy.services.runtime.directories import probe_in_child
-from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.servers.storage.directories import probe_in_child
 from ctdbpy.services.storage import acls
 from ctdbpy.services.storage.shared_directory import attribute
 

@@ -14,10 +14,10 @@ import sys
 from functools import partial
 
 from ctdbpy.errors import ServiceError
+from ctdbpy.runtime.actions import script_options
 from ctdbpy.services.nfs.servers import hand_made
 from ctdbpy.services.nfs.servers.base import edit_files
 from ctdbpy.services.nfs.servers.ganesha import Ganesha
-from ctdbpy.services.runtime.actions import script_options
 
 
 def prepare(server: Ganesha) -> None:

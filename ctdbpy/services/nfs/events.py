@@ -9,6 +9,9 @@ from typing import Final
 from ctdbpy.conditions import codes
 from ctdbpy.config.services.nfs_checks import NfsCheck
 from ctdbpy.errors import ServiceError
+from ctdbpy.runtime import addresses, supervisor
+from ctdbpy.runtime.checks import tolerate_check_errors
+from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.services.nfs import address_events, handover_client, rpc_checks
 from ctdbpy.services.nfs.export_gate import file_server_of
 from ctdbpy.services.nfs.local_state import is_forwarding
@@ -16,9 +19,6 @@ from ctdbpy.services.nfs.servers import ganesha_waiters
 from ctdbpy.services.nfs.servers.base import NfsServer, ServerProfile
 from ctdbpy.services.nfs.servers.ganesha import Ganesha
 from ctdbpy.services.nfs.servers.selection import configured_server, custom_callout
-from ctdbpy.services.runtime import addresses, supervisor
-from ctdbpy.services.runtime.checks import tolerate_check_errors
-from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.storage import mount_guard, shares
 from ctdbpy.wire.script_reports import format_advice
 
@@ -185,7 +185,7 @@ def _monitor(event: ScriptEvent, server: NfsServer) -> None:
 
 def _check_handover(event: ScriptEvent) -> None:
     """Restart its process if that has ended, and report what would cost clients their locks."""
-    from ctdbpy.services.runtime import connections
+    from ctdbpy.runtime import connections
 
     try:
         problems = handover_client.ask(event, handover_client.CHECK).get("problems", [])
@@ -200,7 +200,8 @@ def _check_handover(event: ScriptEvent) -> None:
 def _wait_for_remote_storage(event: ScriptEvent, profile: ServerProfile) -> bool:
     """Wait until the storage behind the FSALs answers on this host's mounts. False if they cannot tell."""
     from ctdbpy.daemon.helpers.storage_drivers import driver
-    from ctdbpy.services.runtime import checks, directories
+    from ctdbpy.runtime import checks
+    from ctdbpy.servers.storage import directories
     from ctdbpy.services.storage import locations
 
     kinds = {path: path and locations.kind_of(path) for path in profile.remote_exports}

@@ -16,8 +16,8 @@ from pathlib import Path
 from typing import Any, Final
 
 from ctdbpy.errors import CheckError, ServiceError
-from ctdbpy.services.runtime import configured
-from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.runtime import configured
+from ctdbpy.runtime.event import ScriptEvent
 
 #: Requests that restore what a firewall has removed. They return "problems", and the fields of `LockRouting`.
 CHECK: Final = "check"
@@ -79,7 +79,7 @@ def ask(event: ScriptEvent, action: str, address: str = "") -> dict[str, Any]:
 
 def _start_and_connect(connection: socket.socket, home: Path, deadline_s: float) -> None:
     from ctdbpy.host.files.inotify import Inotify
-    from ctdbpy.services.runtime import commands
+    from ctdbpy.runtime import commands
 
     home.mkdir(mode=0o700, exist_ok=True)
     with closing(Inotify()) as changes:

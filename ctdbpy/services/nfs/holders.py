@@ -6,12 +6,12 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import Final
 
+from ctdbpy.runtime import addresses
+from ctdbpy.runtime.actions import action
+from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.services.nfs.handover.client_watch import resolve
 from ctdbpy.services.nfs.servers.base import Holder, NfsServer
 from ctdbpy.services.nfs.servers.selection import configured_server
-from ctdbpy.services.runtime import addresses
-from ctdbpy.services.runtime.actions import action
-from ctdbpy.services.runtime.event import ScriptEvent
 
 _SCRIPT: Final = "60.nfs"
 _FILES_MAX: Final = 20

@@ -16,16 +16,16 @@ from typing import Final
 
 from ctdbpy.conditions import codes
 from ctdbpy.errors import CtdbpyError, ServiceError
+from ctdbpy.runtime import checks, configured, jobs, service_control
+from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.jobs import Job
+from ctdbpy.runtime.service_control import Daemon
+from ctdbpy.runtime.state import Lifetime, StateFile
 from ctdbpy.services.domain import keytab_file
 from ctdbpy.services.nfs.export_table import Export, rules_of
 from ctdbpy.services.nfs.local_state import state_dir
 from ctdbpy.services.nfs.servers.base import NfsServer, read_optional, write_if_changed
 from ctdbpy.services.nfs.servers.kernel import KernelServer
-from ctdbpy.services.runtime import checks, configured, jobs, service_control
-from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.runtime.jobs import Job
-from ctdbpy.services.runtime.service_control import Daemon
-from ctdbpy.services.runtime.state import Lifetime, StateFile
 from ctdbpy.waiting import readable
 
 _SERVICE: Final = "nfs"

@@ -7,7 +7,7 @@ import os
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.runtime.event import ScriptEvent
 
 FORWARDING_SCRIPT: Final = "61.nlm-forward.script"
 

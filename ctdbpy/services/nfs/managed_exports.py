@@ -15,6 +15,11 @@ from typing import Final
 
 from ctdbpy.conditions import codes
 from ctdbpy.errors import CtdbpyError, ServiceError
+from ctdbpy.runtime import addresses, checks, script_setup, supervisor
+from ctdbpy.runtime.actions import action
+from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.state import StateFile
+from ctdbpy.servers.smb.domain_state import GROUPS_CHANGED_S
 from ctdbpy.services.facts.nfs_servers import NfsState
 from ctdbpy.services.nfs import kerberos, setup
 from ctdbpy.services.nfs.export_gate import file_server_of
@@ -26,11 +31,6 @@ from ctdbpy.services.nfs.servers.base import NfsServer
 from ctdbpy.services.nfs.servers.ganesha import Ganesha
 from ctdbpy.services.nfs.servers.kernel import KernelServer
 from ctdbpy.services.nfs.servers.selection import configured_server
-from ctdbpy.services.runtime import addresses, checks, script_setup, supervisor
-from ctdbpy.services.runtime.actions import action
-from ctdbpy.services.runtime.domain_state import GROUPS_CHANGED_S
-from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.runtime.state import StateFile
 from ctdbpy.services.storage import mount_guard
 
 SCRIPT: Final = "60.nfs"

@@ -10,11 +10,11 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final
 
+from ctdbpy.runtime import commands, service_control
+from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.state import Lifetime, StateFile
 from ctdbpy.services.nfs import managed_exports, setup
 from ctdbpy.services.nfs.servers.selection import configured_server
-from ctdbpy.services.runtime import commands, service_control
-from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.runtime.state import Lifetime, StateFile
 
 _TIMEOUT_S: Final = 30
 

@@ -19,11 +19,11 @@ from ctdbpy.config.services.nfs_checks import NfsCheck, list_check_files, read_c
 from ctdbpy.errors import CheckError, ConfigError, ServiceError
 from ctdbpy.net.rpc import oncrpc
 from ctdbpy.net.rpc.oncrpc import RpcService
+from ctdbpy.runtime import commands
+from ctdbpy.runtime.checks import report_long_wait, tolerate_check_errors
+from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.state import StateFile
 from ctdbpy.services.nfs.servers.base import LOCALHOST, ServerProfile
-from ctdbpy.services.runtime import commands
-from ctdbpy.services.runtime.checks import report_long_wait, tolerate_check_errors
-from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.runtime.state import StateFile
 
 _PROGRAMS: Final = {
     "portmapper": RpcService("portmapper", oncrpc.PORTMAPPER, 2, oncrpc.PORTMAPPER_PORT),

@@ -12,6 +12,8 @@ from collections.abc import Iterator
 from typing import Protocol
 
 from ctdbpy.errors import InvalidArgument
+from ctdbpy.runtime.actions import script_options
+from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.services.facts.locations import Location
 from ctdbpy.services.facts.nfs_servers import ConfiguredExport
 from ctdbpy.services.nfs.client_rules import NOBODY, Rule, ServedExport
@@ -21,8 +23,6 @@ from ctdbpy.services.nfs.servers.ganesha import Ganesha
 from ctdbpy.services.nfs.servers.ganesha_syntax import export_id, parse
 from ctdbpy.services.nfs.servers.kernel import KernelServer
 from ctdbpy.services.nfs.servers.selection import configured_server
-from ctdbpy.services.runtime.actions import script_options
-from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.storage import locations
 
 

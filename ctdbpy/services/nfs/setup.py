@@ -11,13 +11,13 @@ from pathlib import Path
 from typing import Final
 
 from ctdbpy.host.files.atomic import replace_file, rewrite_file
+from ctdbpy.runtime import commands, service_control
+from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.services.nfs.servers.base import NfsServer, read_optional, write_if_changed
 from ctdbpy.services.nfs.servers.ganesha import Ganesha
 from ctdbpy.services.nfs.servers.ganesha_risks import WITHOUT_NFSACL
 from ctdbpy.services.nfs.servers.kernel import KernelServer
 from ctdbpy.services.nfs.servers.selection import configured_server
-from ctdbpy.services.runtime import commands, service_control
-from ctdbpy.services.runtime.event import ScriptEvent
 
 #: These units would tell clients to reclaim their locks, in the name of the node's own address.
 NOTIFYING_UNITS: Final = ("rpc-statd-notify", "nfs-ganesha-lock")

@@ -4,8 +4,8 @@
 from __future__ import annotations
 
 from ctdbpy.errors import ServiceError
-from ctdbpy.services.runtime import configured
-from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.runtime import configured
+from ctdbpy.runtime.event import ScriptEvent
 
 
 def run(event: ScriptEvent) -> None:

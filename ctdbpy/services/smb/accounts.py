@@ -16,8 +16,8 @@ from pathlib import Path
 from typing import Final
 
 from ctdbpy.errors import ServiceError
+from ctdbpy.runtime import commands
 from ctdbpy.services.facts.published import NO_ACCOUNT
-from ctdbpy.services.runtime import commands
 from ctdbpy.services.smb.smb_conf import SambaConfiguration
 from ctdbpy.services.storage.acls import Account, Trustee
 

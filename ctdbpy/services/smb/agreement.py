@@ -20,13 +20,13 @@ from ctdbpy.client.nodes import Cluster, active
 from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition
 from ctdbpy.errors import CheckError, ClientError, ServiceError, StoreError
+from ctdbpy.runtime import addresses, checks, configured, script_database
+from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.script_database import Topic
+from ctdbpy.runtime.state import StateFile
 from ctdbpy.services.facts import compare
 from ctdbpy.services.facts.file_ids import DEVICE, FileIds
 from ctdbpy.services.facts.published import DOMAIN_USERS, SambaFacts
-from ctdbpy.services.runtime import addresses, checks, configured, script_database
-from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.runtime.script_database import Topic
-from ctdbpy.services.runtime.state import StateFile
 from ctdbpy.services.smb import accounts, configuration_cache, file_ids, testparm
 from ctdbpy.services.smb.file_ids import ExposedShares
 from ctdbpy.services.smb.smb_conf import MANAGED, MODULES, SambaConfiguration

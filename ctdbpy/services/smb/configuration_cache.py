@@ -28,11 +28,11 @@ from ctdbpy.client.connection import Connection
 from ctdbpy.conditions import codes
 from ctdbpy.config.schema import mounts
 from ctdbpy.errors import CheckError, ClientError, ServiceError
-from ctdbpy.services.runtime import checks, configured, jobs
-from ctdbpy.services.runtime.agent_files import AgentFiles
-from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.runtime.jobs import Job, Outcome
-from ctdbpy.services.runtime.state import StateFile
+from ctdbpy.runtime import checks, configured, jobs
+from ctdbpy.runtime.agent_files import AgentFiles
+from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.jobs import Job, Outcome
+from ctdbpy.runtime.state import StateFile
 from ctdbpy.services.smb import testparm
 from ctdbpy.services.smb.smb_conf import SambaConfiguration
 from ctdbpy.wire.controls import Control

@@ -12,10 +12,10 @@ from typing import Final
 
 from ctdbpy.conditions import codes
 from ctdbpy.errors import CheckError, ServiceError
-from ctdbpy.services.runtime import checks, commands, service_control, supervisor
-from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.runtime.service_control import Daemon
-from ctdbpy.services.runtime.state import StateFile
+from ctdbpy.runtime import checks, commands, service_control, supervisor
+from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.service_control import Daemon
+from ctdbpy.runtime.state import StateFile
 
 SCRIPT: Final = "47.samba-dcerpcd"
 _DCERPCD: Final = Daemon(

@@ -26,8 +26,8 @@ from pathlib import Path
 from typing import Final
 
 from ctdbpy.host.files.atomic import replace_file
-from ctdbpy.services.runtime import addresses, configured
-from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.runtime import addresses, configured
+from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.services.smb import installation
 from ctdbpy.services.smb.conf_files import CHANNELS_DIRECTORY, DEFAULTS_FILE
 from ctdbpy.services.smb.smb_conf import SambaConfiguration, split_list

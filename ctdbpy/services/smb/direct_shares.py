@@ -19,11 +19,12 @@ from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition
 from ctdbpy.config.schema.storage import CEPHFS
 from ctdbpy.errors import ServiceError
+from ctdbpy.runtime import checks
+from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.state import StateFile
+from ctdbpy.servers.storage import directories
 from ctdbpy.services.facts.locations import CEPH_NEW, DirectLocation, Location
 from ctdbpy.services.facts.samba import CRASHING_SAMBA, find_colliding, find_twins
-from ctdbpy.services.runtime import checks, directories
-from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.runtime.state import StateFile
 from ctdbpy.services.smb import installation
 from ctdbpy.services.smb.smb_conf import SambaConfiguration
 from ctdbpy.services.storage import locations

@@ -20,13 +20,14 @@ from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition
 from ctdbpy.config.schema import mounts
 from ctdbpy.errors import CheckError, ClientError, StoreError
+from ctdbpy.runtime import configured, node_actions, script_database
+from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.script_database import Topic
+from ctdbpy.runtime.state import StateFile
+from ctdbpy.servers.storage import directories
 from ctdbpy.services.facts import compare
 from ctdbpy.services.facts.file_ids import FileIds
 from ctdbpy.services.facts.published import Claim
-from ctdbpy.services.runtime import configured, directories, node_actions, script_database
-from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.runtime.script_database import Topic
-from ctdbpy.services.runtime.state import StateFile
 from ctdbpy.services.smb import configuration_cache, file_ids
 from ctdbpy.services.smb.smb_conf import SambaConfiguration
 from ctdbpy.wire.constants import NodeFlag

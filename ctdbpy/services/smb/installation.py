@@ -9,9 +9,9 @@ from pathlib import Path
 from typing import Final
 
 from ctdbpy.errors import CheckError, ServiceError
-from ctdbpy.services.runtime import commands
-from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.runtime.state import StateFile
+from ctdbpy.runtime import commands
+from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.state import StateFile
 
 _TIMEOUT_S: Final = 20
 #: The output of `smbd -b`, with the time at which that smbd was installed.

@@ -8,9 +8,9 @@ from pathlib import Path
 from typing import Final
 
 from ctdbpy.conditions import codes
-from ctdbpy.services.runtime import checks, commands, service_control
-from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.runtime.service_control import Daemon
+from ctdbpy.runtime import checks, commands, service_control
+from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.service_control import Daemon
 
 NMBD: Final = Daemon(("nmbd", "nmb"), ("nmbd", "-D"), "nmbd", Path("/run/samba/nmbd.pid"))
 #: smbcontrol has to have a timeout. This one is longer than an event.

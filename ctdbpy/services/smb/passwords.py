@@ -8,7 +8,7 @@ import re
 from typing import Final
 
 from ctdbpy.errors import InvalidArgument, ServiceError
-from ctdbpy.services.runtime import commands
+from ctdbpy.runtime import commands
 from ctdbpy.services.smb.smb_conf import clustering_option
 
 #: Samba's tools read a password into 256 bytes, and drop the rest without an error.

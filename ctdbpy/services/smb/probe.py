@@ -14,7 +14,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import ExitStack
 from typing import Final
 
-from ctdbpy.services.runtime import addresses
+from ctdbpy.runtime import addresses
 
 #: Each connection costs the server a process.
 _CONNECTIONS_MAX: Final = 16

@@ -16,7 +16,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from ctdbpy.errors import ServiceError
-from ctdbpy.services.runtime import commands
+from ctdbpy.runtime import commands
 from ctdbpy.services.smb.smb_conf import SambaConfiguration, clustering_option
 
 _KEY: Final = r"HKLM\SOFTWARE\Samba\smbconf"

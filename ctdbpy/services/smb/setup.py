@@ -16,10 +16,10 @@ from pathlib import Path
 from typing import Final
 
 from ctdbpy.errors import CheckError, ServiceError
+from ctdbpy.runtime import checks
+from ctdbpy.runtime.actions import action
+from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.services.facts.samba import SambaState
-from ctdbpy.services.runtime import checks
-from ctdbpy.services.runtime.actions import action
-from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.smb import (
     accounts,
     conf_files,

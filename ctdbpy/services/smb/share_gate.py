@@ -21,9 +21,9 @@ from typing import Final
 from ctdbpy.config.schema import mounts
 from ctdbpy.errors import ServiceError
 from ctdbpy.host.files.atomic import replace_file
-from ctdbpy.services.runtime import commands, configured, service_control
-from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.runtime.service_control import Daemon
+from ctdbpy.runtime import commands, configured, service_control
+from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.service_control import Daemon
 from ctdbpy.services.smb import conf_files, configuration_cache
 from ctdbpy.services.smb.smb_conf import SambaConfiguration
 

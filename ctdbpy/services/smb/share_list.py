@@ -9,10 +9,10 @@ from typing import NotRequired, TypedDict
 
 from ctdbpy.config.schema.storage import CEPHFS
 from ctdbpy.errors import ServiceError
-from ctdbpy.services.runtime import addresses
-from ctdbpy.services.runtime.actions import action
-from ctdbpy.services.runtime.domain_state import member_name
-from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.runtime import addresses
+from ctdbpy.runtime.actions import action
+from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.servers.smb.domain_state import member_name
 from ctdbpy.services.smb import configuration_cache, direct_shares, smbd
 from ctdbpy.services.smb.setup import SCRIPT, current_configuration
 from ctdbpy.services.smb.smb_conf import (

@@ -30,7 +30,7 @@ from pathlib import Path
 from typing import Final
 
 from ctdbpy.errors import ServiceError
-from ctdbpy.services.runtime import commands
+from ctdbpy.runtime import commands
 from ctdbpy.services.smb import passwords, setup, testparm
 from ctdbpy.services.smb.section_files import SectionFiles, folded
 from ctdbpy.services.smb.smb_conf import MANAGED, SambaConfiguration

@@ -18,21 +18,13 @@ from ctdbpy.conditions.condition import Condition
 from ctdbpy.config.parsing.addresses import parse_address
 from ctdbpy.errors import CheckError, ProgramTimeout, ServiceError
 from ctdbpy.programs import run_program
-from ctdbpy.services.runtime import (
-    addresses,
-    checks,
-    commands,
-    configured,
-    ctdb_tool,
-    service_control,
-    stored_needs,
-    supervisor,
-)
-from ctdbpy.services.runtime.actions import action
-from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.runtime.service_control import Daemon
-from ctdbpy.services.runtime.state import StateFile
-from ctdbpy.services.runtime.supervisor import SupervisedService
+from ctdbpy.runtime import addresses, checks, commands, configured, ctdb_tool, service_control, supervisor
+from ctdbpy.runtime.actions import action
+from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.service_control import Daemon
+from ctdbpy.runtime.state import StateFile
+from ctdbpy.runtime.supervisor import SupervisedService
+from ctdbpy.servers import stored_needs
 from ctdbpy.services.smb import (
     agreement,
     configuration_cache,

@@ -20,8 +20,8 @@ from ctdbpy.client.presence import local_path
 from ctdbpy.client.transactions import Transaction
 from ctdbpy.errors import ServiceError
 from ctdbpy.host.files.atomic import rename_durably
-from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.runtime.state import Lifetime, StateFile
+from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.state import Lifetime, StateFile
 from ctdbpy.services.smb.smb_conf import SambaConfiguration
 from ctdbpy.store.tdb import Tdb
 from ctdbpy.wire.constants import DbFlag

@@ -18,7 +18,7 @@ from typing import Final
 
 from ctdbpy.errors import ServiceError
 from ctdbpy.programs import ProgramResult
-from ctdbpy.services.runtime import commands
+from ctdbpy.runtime import commands
 from ctdbpy.services.smb.installation import main_file
 from ctdbpy.services.smb.smb_conf import SambaConfiguration
 

@@ -24,12 +24,12 @@ from ctdbpy.conditions.condition import Condition
 from ctdbpy.config.schema import mounts
 from ctdbpy.errors import CheckError, ClientError, ServiceError, StoreError
 from ctdbpy.policy import actions, comparison
+from ctdbpy.runtime import addresses, configured, node_actions, supervisor
+from ctdbpy.runtime.actions import action
+from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.script_database import Topic
+from ctdbpy.runtime.state import Lifetime, Marker, StateFile
 from ctdbpy.services.facts.published import NodeFacts
-from ctdbpy.services.runtime import addresses, configured, node_actions, supervisor
-from ctdbpy.services.runtime.actions import action
-from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.runtime.script_database import Topic
-from ctdbpy.services.runtime.state import Lifetime, Marker, StateFile
 from ctdbpy.services.storage import mount_watcher, space
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.profiles import Profile

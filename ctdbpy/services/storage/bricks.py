@@ -15,9 +15,9 @@ from xml.etree import ElementTree
 from xml.etree.ElementTree import Element
 
 from ctdbpy.errors import ServiceError
-from ctdbpy.services.runtime import commands, service_control
-from ctdbpy.services.runtime.actions import action
-from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.runtime import commands, service_control
+from ctdbpy.runtime.actions import action
+from ctdbpy.runtime.event import ScriptEvent
 
 TIMEOUT_S: Final = 20.0
 _HOST_INFO: Final = Path("/var/lib/glusterd/glusterd.info")

@@ -17,9 +17,9 @@ from typing import Final
 
 from ctdbpy.config.schema import mounts
 from ctdbpy.errors import ServiceError
-from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.runtime.log import NOTICE
-from ctdbpy.services.runtime.state import StateFile
+from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.log import NOTICE
+from ctdbpy.runtime.state import StateFile
 from ctdbpy.services.storage import availability, expected_mounts, mount_watcher
 from ctdbpy.services.storage.expected_mounts import Unmounted
 from ctdbpy.services.storage.file_server import FileServer

@@ -16,9 +16,9 @@ from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition
 from ctdbpy.config.schema import mounts
 from ctdbpy.errors import CheckError, ServiceError
+from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.state import Lifetime, Marker, StateFile
 from ctdbpy.services.facts.locations import is_within
-from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.runtime.state import Lifetime, Marker, StateFile
 from ctdbpy.services.storage.file_server import FileServer
 
 #: By mount point, `Mount.is_local`.

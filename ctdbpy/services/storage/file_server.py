@@ -11,9 +11,9 @@ from typing import Final, Protocol
 
 from ctdbpy.conditions.condition import Condition
 from ctdbpy.errors import CtdbpyError
+from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.state import Lifetime, StateFile
 from ctdbpy.services.facts.locations import Share
-from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.runtime.state import Lifetime, StateFile
 
 
 @dataclass(frozen=True, slots=True)

@@ -14,9 +14,9 @@ from ctdbpy.client.connection import Connection
 from ctdbpy.conditions.condition import Condition
 from ctdbpy.config.schema import mounts
 from ctdbpy.errors import ServiceError
+from ctdbpy.runtime.script_database import Topic
 from ctdbpy.services.facts import compare
 from ctdbpy.services.facts.published import LOCAL, MountFacts, MountSource
-from ctdbpy.services.runtime.script_database import Topic
 from ctdbpy.services.storage import locations
 
 _MOUNTS: Final = Topic("ctdbpy mounts", MountFacts)

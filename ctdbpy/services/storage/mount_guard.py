@@ -18,9 +18,9 @@ from typing import Final
 from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition, condition_of
 from ctdbpy.errors import ServiceError
-from ctdbpy.services.runtime import checks, supervisor
-from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.runtime.state import Marker
+from ctdbpy.runtime import checks, supervisor
+from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.state import Marker
 from ctdbpy.services.storage import availability, closing, expected_mounts, mount_watcher
 from ctdbpy.services.storage.expected_mounts import Unmounted
 from ctdbpy.services.storage.file_server import FileServer

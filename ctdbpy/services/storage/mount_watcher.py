@@ -19,10 +19,10 @@ from typing import Final, NoReturn
 
 from ctdbpy.config.schema import mounts
 from ctdbpy.errors import CheckError, CtdbpyError
-from ctdbpy.services.runtime import configured, jobs
-from ctdbpy.services.runtime.event import SERVICES, ScriptEvent
-from ctdbpy.services.runtime.jobs import Job
-from ctdbpy.services.runtime.state import Marker, StateFile
+from ctdbpy.runtime import configured, jobs
+from ctdbpy.runtime.event import SERVICES, ScriptEvent
+from ctdbpy.runtime.jobs import Job
+from ctdbpy.runtime.state import Marker, StateFile
 
 log = logging.getLogger(__name__)
 

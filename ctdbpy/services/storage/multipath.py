@@ -7,8 +7,8 @@ import re
 from typing import Final
 
 from ctdbpy.errors import ServiceError
-from ctdbpy.services.runtime import commands
-from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.runtime import commands
+from ctdbpy.runtime.event import ScriptEvent
 
 #: For all devices together: `multipath` waits for disks that do not answer.
 _TIMEOUT_S: Final = 10.0

@@ -16,7 +16,7 @@ from typing import Final
 from ctdbpy.config.schema.storage import CEPHFS, GLUSTERFS
 from ctdbpy.errors import ServiceError
 from ctdbpy.programs import ProgramResult
-from ctdbpy.services.runtime import commands
+from ctdbpy.runtime import commands
 from ctdbpy.services.storage import locations
 
 MAX_BYTES: Final = "ceph.quota.max_bytes"

@@ -7,8 +7,8 @@ from pathlib import Path
 from typing import Final
 
 from ctdbpy.errors import ServiceError
-from ctdbpy.services.runtime import configured
-from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.runtime import configured
+from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.services.storage.acls import ACCESS_XATTR
 from ctdbpy.services.storage.shared_directory import attribute
 

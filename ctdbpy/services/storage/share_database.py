@@ -10,8 +10,8 @@ from ctdbpy.client.connection import Connection, NoDaemon
 from ctdbpy.client.databases import attach, read_locked
 from ctdbpy.client.presence import local_path
 from ctdbpy.client.transactions import Transaction
-from ctdbpy.services.runtime import configured
-from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.runtime import configured
+from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.wire.constants import DbFlag
 from ctdbpy.wire.records import RecordHeader
 

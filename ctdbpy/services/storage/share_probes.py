@@ -14,10 +14,11 @@ from typing import Final
 from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition
 from ctdbpy.config.schema import mounts
+from ctdbpy.runtime import checks, typed_json
+from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.state import StateFile
+from ctdbpy.servers.storage import directories
 from ctdbpy.services.facts.locations import Share
-from ctdbpy.services.runtime import checks, directories, typed_json
-from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.runtime.state import StateFile
 from ctdbpy.services.storage import space
 from ctdbpy.services.storage.file_server import FileServer
 from ctdbpy.services.storage.space import Space

@@ -24,13 +24,13 @@ from typing import Final, NamedTuple, Protocol
 
 from ctdbpy.config.schema import mounts
 from ctdbpy.errors import ServiceError
+from ctdbpy.runtime.actions import action
+from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.services.facts.directories import (
     DirectoryView,
     normalize,
     overlaps,
 )
-from ctdbpy.services.runtime.actions import action
-from ctdbpy.services.runtime.event import ScriptEvent
 
 #: A share of these would let its users take over the node, unless a cluster file system is mounted there.
 _SYSTEM_IF_LOCAL: Final = re.compile(r"/(home|opt|run|tmp|var)(/.*)?")

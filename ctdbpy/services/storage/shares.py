@@ -19,10 +19,11 @@ from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition
 from ctdbpy.config.schema import mounts
 from ctdbpy.errors import CheckError, ServiceError
+from ctdbpy.runtime import checks
+from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.state import Lifetime, StateFile
+from ctdbpy.servers.storage import directories
 from ctdbpy.services.facts.locations import Share
-from ctdbpy.services.runtime import checks, directories
-from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.runtime.state import Lifetime, StateFile
 from ctdbpy.services.storage import (
     availability,
     expected_mounts,

@@ -11,10 +11,11 @@ from typing import Final, NotRequired, TypedDict
 
 from ctdbpy.config.schema import mounts
 from ctdbpy.errors import ClientError, ServiceError
-from ctdbpy.services.runtime import configured, directories
-from ctdbpy.services.runtime.actions import action
-from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.runtime.state import StateFile
+from ctdbpy.runtime import configured
+from ctdbpy.runtime.actions import action
+from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.state import StateFile
+from ctdbpy.servers.storage import directories
 from ctdbpy.services.storage import expected_mounts, quotas
 
 _TIMEOUT_S: Final = 5.0
@@ -128,7 +129,7 @@ def _measure_on_peers(
     # Imported here, because few health checks need them.
     from ctdbpy.client.connection import Connection
     from ctdbpy.client.nodes import Cluster, active
-    from ctdbpy.services.runtime.node_actions import ask_nodes
+    from ctdbpy.runtime.node_actions import ask_nodes
 
     try:
         with Connection(configured.daemon_socket(event), timeout_s=_TIMEOUT_S) as connection:

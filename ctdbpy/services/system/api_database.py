@@ -12,8 +12,8 @@ from typing import Final
 from ctdbpy.client import local_copies
 from ctdbpy.client.connection import Connection
 from ctdbpy.config.paths import Paths
-from ctdbpy.services.runtime.actions import action
-from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.runtime.actions import action
+from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.wire.records import SEQNUM_KEY
 
 DATABASE: Final = "ctdbpy_api.tdb"

@@ -23,10 +23,10 @@ from ctdbpy.client.nodes import Cluster, active
 from ctdbpy.conditions import codes
 from ctdbpy.errors import ClientError, ServiceError
 from ctdbpy.host.unix_socket import peer_credentials
-from ctdbpy.services.runtime import addresses, commands, configured, jobs, service_control
-from ctdbpy.services.runtime.actions import action
-from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.runtime.jobs import Job, Outcome
+from ctdbpy.runtime import addresses, commands, configured, jobs, service_control
+from ctdbpy.runtime.actions import action
+from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.jobs import Job, Outcome
 from ctdbpy.services.system.api_database import DATABASE, parse_port_setting, read_local_copy
 from ctdbpy.waiting import attempts
 from ctdbpy.wire.constants import RecoveryMode, RunState

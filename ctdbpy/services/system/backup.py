@@ -18,9 +18,9 @@ from typing import Final
 
 from ctdbpy.conditions import codes
 from ctdbpy.errors import ServiceError
-from ctdbpy.services.runtime import ctdb_tool, jobs
-from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.runtime.jobs import Job, Outcome
+from ctdbpy.runtime import ctdb_tool, jobs
+from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.jobs import Job, Outcome
 from ctdbpy.services.system.backup_series import CLOCK_SKEW_S, BackupSeries, create_backup_file
 
 _PREFIX: Final = "persistent-databases."

@@ -21,8 +21,8 @@ from typing import Final
 from ctdbpy.errors import ProgramTimeout, ServiceError, StoreError
 from ctdbpy.host.files.atomic import replace_file
 from ctdbpy.programs import run_forked
-from ctdbpy.services.runtime import configured, state
-from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.runtime import configured, state
+from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.services.system import maintenance
 from ctdbpy.store import tdb, volatile_copies
 

@@ -8,10 +8,10 @@ from typing import Final, TypedDict
 
 from ctdbpy.config.parsing.files import read_text
 from ctdbpy.config.paths import Paths
+from ctdbpy.runtime import commands, service_control
+from ctdbpy.runtime.actions import action
+from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.services.network.iproute import query_ip
-from ctdbpy.services.runtime import commands, service_control
-from ctdbpy.services.runtime.actions import action
-from ctdbpy.services.runtime.event import ScriptEvent
 
 #: The units that run on each node.
 UNITS: Final = ("ctdbpyd", "ctdbpy-exporter")

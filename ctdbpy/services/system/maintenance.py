@@ -20,11 +20,11 @@ from ctdbpy.client.nodes import Cluster, process_exists
 from ctdbpy.client.transactions import Transaction
 from ctdbpy.conditions import codes
 from ctdbpy.errors import ClientError, ServiceError
-from ctdbpy.services.runtime import configured, jobs
-from ctdbpy.services.runtime.actions import action
-from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.runtime.jobs import Job
-from ctdbpy.services.runtime.state import Marker, StateFile
+from ctdbpy.runtime import configured, jobs
+from ctdbpy.runtime.actions import action
+from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.jobs import Job
+from ctdbpy.runtime.state import Marker, StateFile
 from ctdbpy.store.maintenance import read_maintenance
 from ctdbpy.wire.constants import DbFlag, NodeFlag
 from ctdbpy.wire.controls import Control

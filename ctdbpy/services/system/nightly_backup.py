@@ -16,9 +16,9 @@ from typing import Final
 from ctdbpy.client.connection import Connection
 from ctdbpy.config.paths import Paths
 from ctdbpy.config.schema.script_variables import read_time_of_day
-from ctdbpy.services.runtime import configured, jobs, script_database
-from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.runtime.jobs import Job
+from ctdbpy.runtime import configured, jobs, script_database
+from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.jobs import Job
 
 #: A backup that takes longer is killed.
 TIMEOUT_S: Final = 50 * 60

@@ -19,9 +19,10 @@ from ctdbpy.conditions import codes
 from ctdbpy.config.schema import script_variables
 from ctdbpy.config.schema.script_variables import LOAD_MAX, PERCENT_MAX, read_directory_limits
 from ctdbpy.errors import ServiceError
-from ctdbpy.services.runtime import checks, configured, directories
-from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.runtime.state import StateFile
+from ctdbpy.runtime import checks, configured
+from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.state import StateFile
+from ctdbpy.servers.storage import directories
 from ctdbpy.store.disk_errors import usable_bytes
 
 FILE_SYSTEMS: Final = "CTDB_MONITOR_FILESYSTEM_USAGE"

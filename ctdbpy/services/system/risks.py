@@ -17,11 +17,12 @@ from ctdbpy.client.risks import Mute, RiskFiles
 from ctdbpy.conditions import encoding
 from ctdbpy.config.paths import Paths
 from ctdbpy.config.schema import mounts
-from ctdbpy.services.runtime import configured, jobs, stored_needs
-from ctdbpy.services.runtime.actions import action
-from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.runtime.jobs import Job
-from ctdbpy.services.runtime.script_database import Record
+from ctdbpy.runtime import configured, jobs
+from ctdbpy.runtime.actions import action
+from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.jobs import Job
+from ctdbpy.runtime.script_database import Record
+from ctdbpy.servers import stored_needs
 from ctdbpy.services.smb import configuration_cache
 from ctdbpy.services.system import api_server
 from ctdbpy.wire.controls import Control

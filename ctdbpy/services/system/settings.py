@@ -26,8 +26,8 @@ from ctdbpy.config.validation.privileged_changes import needs_administrator
 from ctdbpy.config.yaml.edits import HEADINGS
 from ctdbpy.errors import ConfigError
 from ctdbpy.host.files.atomic import replace_file, rewrite_file
-from ctdbpy.services.runtime.actions import action
-from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.runtime.actions import action
+from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.wire.tunables import Tunables
 
 #: The settings that the agent writes, and its parameter for each.

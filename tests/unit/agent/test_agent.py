@@ -17,9 +17,9 @@ import pytest
 
 from ctdbpy.host.process.agent_calls import through_agent, working_groups
 from ctdbpy.lab import wait_until
-from ctdbpy.services.runtime import checks
-from ctdbpy.services.runtime.agent_files import AgentFiles
-from tests.unit.services.stand import LIMIT_S, ROOT, Ended, Stand
+from ctdbpy.runtime import checks
+from ctdbpy.runtime.agent_files import AgentFiles
+from tests.unit.runtime.stand import LIMIT_S, ROOT, Ended, Stand
 
 ACTIVE = "echo prio=1 status=active"
 DEVICES = {"CTDB_MONITOR_MPDEVICES": "disk"}

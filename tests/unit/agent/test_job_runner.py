@@ -14,11 +14,11 @@ import pytest
 
 from ctdbpy.agent.job_runner import JobRunner
 from ctdbpy.conditions import codes
-from ctdbpy.services.runtime import checks, jobs
-from ctdbpy.services.runtime.agent_files import AgentFiles
-from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.runtime.jobs import Job, Outcome
-from ctdbpy.services.runtime.service_control import identify
+from ctdbpy.runtime import checks, jobs
+from ctdbpy.runtime.agent_files import AgentFiles
+from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.jobs import Job, Outcome
+from ctdbpy.runtime.service_control import identify
 from ctdbpy.waiting import readable
 
 # pytest has threads, but the jobs take none of their locks.

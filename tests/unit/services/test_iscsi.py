@@ -29,11 +29,11 @@ from ctdbpy.config.services.iscsi_targets import parse
 from ctdbpy.errors import ProtocolError, ServiceError
 from ctdbpy.host.process.children import Children
 from ctdbpy.lab import waiting
+from ctdbpy.runtime import checks
 from ctdbpy.services.iscsi import events, health, launch, stgt, supervisor_client
 from ctdbpy.services.iscsi.portal import Portal
-from ctdbpy.services.runtime import checks
 from ctdbpy.wire import packets
-from tests.unit.services.stand import Ended, Stand
+from tests.unit.runtime.stand import Ended, Stand
 
 pytestmark = pytest.mark.release
 

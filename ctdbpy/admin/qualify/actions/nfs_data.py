@@ -24,10 +24,10 @@ def nfs_exports(_state: AgentState, *, path: str) -> list[tuple[str, str, str]]:
     For each: the path that clients mount, a directory relative to that, and the same directory on this node.
     """
     # Imported here, because they would slow down the start of each worker.
+    from ctdbpy.runtime.actions import script_options
     from ctdbpy.services.nfs import overlap
     from ctdbpy.services.nfs.servers.ganesha import Ganesha
     from ctdbpy.services.nfs.servers.selection import configured_server
-    from ctdbpy.services.runtime.actions import script_options
 
     os.environ["CTDB_BASE"] = str(Paths.from_environment(os.environ).etc)
     found = []

@@ -16,14 +16,14 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from ctdbpy.config.schema import mounts
+from ctdbpy.runtime import configured
+from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.services.access.model import closed_files
 from ctdbpy.services.access.model.sessions import Parts, format_path, is_within, split_path
 from ctdbpy.services.access.model.smb import SmbShare
 from ctdbpy.services.access.tree_permissions import Borders, Place, read_permissions
 from ctdbpy.services.nas.access.snapshot import Snapshot
 from ctdbpy.services.nas.entries import Target
-from ctdbpy.services.runtime import configured
-from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.storage.acls import Trustee
 from ctdbpy.services.storage.shared_directory import MountedDirectory
 

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from ctdbpy.errors import ServiceError
+from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.services.access.model.permissions import Permissions
 from ctdbpy.services.access.model.sessions import Parts, format_path
 from ctdbpy.services.access.tree_permissions import read_permissions
@@ -18,7 +19,6 @@ from ctdbpy.services.facts.locations import DirectLocation
 from ctdbpy.services.nas.core.steps import Operation, Step
 from ctdbpy.services.nas.entries import Share
 from ctdbpy.services.nas.hosts import share_storage
-from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.storage import acls, direct_directory, expected_mounts, shared_directory
 from ctdbpy.services.storage.cephfs_sessions import Sessions
 from ctdbpy.services.storage.shared_directory import MountedDirectory, OpenDirectory, Status

@@ -6,6 +6,7 @@ from __future__ import annotations
 import shlex
 from collections.abc import Iterator
 
+from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.services.access.model.comparison import Comparison, Pair
 from ctdbpy.services.access.model.decisions import Right, Verdict
 from ctdbpy.services.access.model.people import OTHERS
@@ -19,7 +20,6 @@ from ctdbpy.services.nas.document import Document
 from ctdbpy.services.nas.entries import Export, Group, Share, User
 from ctdbpy.services.nas.kinds import acl_leaks
 from ctdbpy.services.nfs.servers import ganesha_acls
-from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.smb.smb_conf import join_list
 from ctdbpy.services.storage.acls import WRITE, Access, Trustee, effective_rights
 

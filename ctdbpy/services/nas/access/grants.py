@@ -10,6 +10,9 @@ from functools import lru_cache, partial
 from typing import Any, Final, NotRequired, TypedDict
 
 from ctdbpy.errors import ServiceError
+from ctdbpy.runtime import typed_json
+from ctdbpy.runtime.actions import action
+from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.services.access import connections, share_permissions
 from ctdbpy.services.access.model.decisions import Verdict
 from ctdbpy.services.access.model.file_changes import TreeChange
@@ -25,9 +28,6 @@ from ctdbpy.services.nas.access.borders import Surroundings
 from ctdbpy.services.nas.access.messages import Grant, Loser
 from ctdbpy.services.nas.access.snapshot import Snapshot
 from ctdbpy.services.nas.entries import SAMBA, Share
-from ctdbpy.services.runtime import typed_json
-from ctdbpy.services.runtime.actions import action
-from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.smb import accounts, setup, smbd
 from ctdbpy.services.storage.acls import Access, Account, Trustee
 

@@ -13,6 +13,9 @@ from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
 from ctdbpy.errors import CtdbpyError
+from ctdbpy.runtime import typed_json
+from ctdbpy.runtime.actions import action
+from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.services.access import tree_permissions
 from ctdbpy.services.access.model.comparison import Pair
 from ctdbpy.services.access.model.effects import Paths
@@ -25,9 +28,6 @@ from ctdbpy.services.nas.access.messages import Cursor, Grant, PreviewBatch, Pro
 from ctdbpy.services.nas.access.snapshot import Snapshot
 from ctdbpy.services.nas.access.tree_review import Tree, TreeReview, changed_accounts
 from ctdbpy.services.nas.entries import SAMBA, Export, Share, decode_changes
-from ctdbpy.services.runtime import typed_json
-from ctdbpy.services.runtime.actions import action
-from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.storage.acls import Access
 from ctdbpy.services.storage.shared_directory import OpenDirectory
 

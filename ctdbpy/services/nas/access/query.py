@@ -15,6 +15,9 @@ from itertools import product
 from typing import Any, Final
 
 from ctdbpy.errors import CtdbpyError, InvalidArgument, NotFound, ServiceError
+from ctdbpy.runtime import typed_json
+from ctdbpy.runtime.actions import action
+from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.services.access import tree_permissions
 from ctdbpy.services.access.connections import client_at
 from ctdbpy.services.access.model import share_acl
@@ -33,9 +36,6 @@ from ctdbpy.services.nas.access.messages import Row, Rows
 from ctdbpy.services.nas.access.snapshot import Snapshot
 from ctdbpy.services.nas.entries import SAMBA
 from ctdbpy.services.nas.kinds.share.model import HOMES
-from ctdbpy.services.runtime import typed_json
-from ctdbpy.services.runtime.actions import action
-from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.smb.accounts import by_id, name_of_sid
 from ctdbpy.services.storage.shared_directory import OpenDirectory
 

@@ -12,6 +12,8 @@ from typing import Final, Self
 
 from ctdbpy.config.schema.storage import CEPHFS, GLUSTERFS
 from ctdbpy.errors import NotFound
+from ctdbpy.runtime.actions import script_options
+from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.services.access.model import share_acl
 from ctdbpy.services.access.model.nfs import NfsExport
 from ctdbpy.services.access.model.people import Login
@@ -34,8 +36,6 @@ from ctdbpy.services.nfs.servers import ganesha_acls
 from ctdbpy.services.nfs.servers.base import NfsServer
 from ctdbpy.services.nfs.servers.ganesha import Ganesha
 from ctdbpy.services.nfs.servers.selection import configured_server
-from ctdbpy.services.runtime.actions import script_options
-from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.smb import setup
 from ctdbpy.services.smb.installation import main_file
 from ctdbpy.services.smb.section_files import SectionFiles

@@ -21,10 +21,10 @@ from typing import Final
 
 from ctdbpy.client.transactions import Transaction
 from ctdbpy.errors import InvalidArgument
+from ctdbpy.runtime import typed_json
+from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.services.nas import store
 from ctdbpy.services.nas.access.messages import Stage, Walk
-from ctdbpy.services.runtime import typed_json
-from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.storage import share_database
 
 log = logging.getLogger(__name__)

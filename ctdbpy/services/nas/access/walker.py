@@ -14,6 +14,11 @@ from typing import Final
 
 from ctdbpy.client.nodes import Cluster, active
 from ctdbpy.errors import ClientError, CtdbpyError
+from ctdbpy.runtime import jobs, typed_json
+from ctdbpy.runtime.actions import script_options
+from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.log import NOTICE
+from ctdbpy.runtime.node_actions import run_on_nodes, start_on_nodes
 from ctdbpy.services.access import tree_passes
 from ctdbpy.services.access.model.effects import Miss, Paths
 from ctdbpy.services.access.model.sessions import format_path
@@ -26,11 +31,6 @@ from ctdbpy.services.nas.access.snapshot import Snapshot
 from ctdbpy.services.nas.access.tree_review import Tree, TreeReview
 from ctdbpy.services.nas.document import Document
 from ctdbpy.services.nas.entries import SAMBA, Share
-from ctdbpy.services.runtime import jobs, typed_json
-from ctdbpy.services.runtime.actions import script_options
-from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.runtime.log import NOTICE
-from ctdbpy.services.runtime.node_actions import run_on_nodes, start_on_nodes
 from ctdbpy.services.storage.shared_directory import OpenDirectory
 from ctdbpy.waiting import attempts
 

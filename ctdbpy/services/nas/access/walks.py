@@ -13,15 +13,15 @@ from ctdbpy.client.nodes import Cluster, active
 from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition
 from ctdbpy.errors import ClientError, NotFound
+from ctdbpy.runtime import checks, jobs, typed_json
+from ctdbpy.runtime.actions import action
+from ctdbpy.runtime.agent_files import AgentFiles
+from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.jobs import Job, Outcome
 from ctdbpy.services.nas import store
 from ctdbpy.services.nas.access import walk_queue
 from ctdbpy.services.nas.access.messages import Stage, Walk, WalkState
 from ctdbpy.services.nas.entries import NODE, Share
-from ctdbpy.services.runtime import checks, jobs, typed_json
-from ctdbpy.services.runtime.actions import action
-from ctdbpy.services.runtime.agent_files import AgentFiles
-from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.runtime.jobs import Job, Outcome
 from ctdbpy.services.storage import share_database
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.records import db_id_of

@@ -16,10 +16,10 @@ from typing import Any, Final
 
 from ctdbpy.errors import CheckError, ServiceError
 from ctdbpy.host.files.atomic import rewrite_file
+from ctdbpy.runtime import commands
+from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.services.nas.kinds.account.model import Account, Group, User
 from ctdbpy.services.nas.kinds.account.tables import FILES, AccountTables
-from ctdbpy.services.runtime import commands
-from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.smb import setup
 
 _ETC: Final = Path("/etc")

@@ -12,6 +12,10 @@ from typing import Final
 
 from ctdbpy.client.nodes import Cluster, absent, active, connected
 from ctdbpy.client.quorum import profiles_of
+from ctdbpy.runtime import log
+from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.servers import stored_needs
+from ctdbpy.servers.stored_needs import StoredNeeds
 from ctdbpy.services.alerts import receivers
 from ctdbpy.services.nas import store
 from ctdbpy.services.nas.core.needs import Needs
@@ -23,9 +27,6 @@ from ctdbpy.services.nas.hosts.samba import ClusterRegistry, SambaClustering, Sa
 from ctdbpy.services.nas.hosts.scripts import EventScripts, ScriptOptions
 from ctdbpy.services.nas.hosts.servers import NfsServer, Tgtds
 from ctdbpy.services.nas.hosts.storage import SharedStorage
-from ctdbpy.services.runtime import log, stored_needs
-from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.runtime.stored_needs import StoredNeeds
 from ctdbpy.services.storage.cephfs_sessions import Sessions
 from ctdbpy.wire.controls import Control
 

@@ -12,6 +12,8 @@ from dataclasses import dataclass, field
 from functools import cached_property
 
 from ctdbpy.errors import ServiceError
+from ctdbpy.runtime.actions import script_options
+from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.services.facts.locations import DirectLocation, Location
 from ctdbpy.services.facts.nfs_servers import NfsState
 from ctdbpy.services.nas.core.facts import DirectoryFacts, FileFacts
@@ -19,8 +21,6 @@ from ctdbpy.services.nas.core.value import NFS
 from ctdbpy.services.nas.hosts import lun_files, share_storage
 from ctdbpy.services.nfs import managed_exports, overlap
 from ctdbpy.services.nfs.servers import ganesha_acls
-from ctdbpy.services.runtime.actions import script_options
-from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.smb import installation
 from ctdbpy.services.storage import (
     cephfs_sessions,

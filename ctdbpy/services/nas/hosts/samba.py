@@ -14,6 +14,8 @@ from functools import partial
 from typing import Final
 
 from ctdbpy.errors import CheckError
+from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.state import StateFile
 from ctdbpy.services.access import connections, share_permissions
 from ctdbpy.services.access.model.smb import SmbShare
 from ctdbpy.services.domain import winbind
@@ -21,8 +23,6 @@ from ctdbpy.services.nas import continuous, samba_daemons, store
 from ctdbpy.services.nas.core.ports import Sections, Unloadable, Unstorable
 from ctdbpy.services.nas.core.value import SAMBA, WINBIND
 from ctdbpy.services.nas.hosts.scripts import ScriptOptions
-from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.runtime.state import StateFile
 from ctdbpy.services.smb import (
     conf_files,
     configuration_cache,

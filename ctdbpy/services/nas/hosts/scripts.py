@@ -12,6 +12,9 @@ from functools import cached_property
 from typing import Final
 
 from ctdbpy.errors import CtdbpyError
+from ctdbpy.runtime import configured, event_scripts, script_setup
+from ctdbpy.runtime.actions import script_options
+from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.services.domain import membership
 from ctdbpy.services.domain import node as domain
 from ctdbpy.services.nas.core.state import DesiredState
@@ -20,9 +23,6 @@ from ctdbpy.services.nas.kinds.service import SKIP_OPTION
 from ctdbpy.services.nfs import rollback as nfs_rollback
 from ctdbpy.services.nfs import setup as nfs_setup
 from ctdbpy.services.nfs.locking import nlm_forwarding
-from ctdbpy.services.runtime import configured, event_scripts, script_setup
-from ctdbpy.services.runtime.actions import script_options
-from ctdbpy.services.runtime.event import ScriptEvent
 
 #: By script: the packages of its server, and programs of which one has to be installed.
 _SERVERS: Final = {

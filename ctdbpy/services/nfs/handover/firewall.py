@@ -22,6 +22,8 @@ from typing import Final
 from ctdbpy.errors import CtdbpyError, ServiceError
 from ctdbpy.host.ip import netlink, nftables, table_watch, xfrm
 from ctdbpy.host.ip.table_watch import RulesetEvents, Stamp
+from ctdbpy.runtime import addresses, commands, log
+from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.services.nfs.handover import notices
 from ctdbpy.services.nfs.handover.core.effects import BlockPorts, RouteLocks
 from ctdbpy.services.nfs.handover.daemon_link import DaemonLink
@@ -31,8 +33,6 @@ from ctdbpy.services.nfs.locking import nlm_forwarding
 from ctdbpy.services.nfs.locking.forwarding import routes
 from ctdbpy.services.nfs.locking.forwarding.routing import PROBE_CLIENTS, LockRouting
 from ctdbpy.services.nfs.locking.refusal import RefusingLockManager
-from ctdbpy.services.runtime import addresses, commands, log
-from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.waiting import readable
 
 _log = logging.getLogger(__name__)

@@ -20,6 +20,9 @@ from ctdbpy.errors import CtdbpyError
 from ctdbpy.host.ip import connections
 from ctdbpy.host.ip.netlink import Netlink
 from ctdbpy.net.rpc import oncrpc
+from ctdbpy.runtime import commands, configured, log, service_control
+from ctdbpy.runtime.connections import to_connection
+from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.services.nfs.client_names import owner_of
 from ctdbpy.services.nfs.handover import ceph_connections, dlm_waits, notices
 from ctdbpy.services.nfs.handover.client_watch import ClientWatch
@@ -33,9 +36,6 @@ from ctdbpy.services.nfs.servers.base import LOCALHOST
 from ctdbpy.services.nfs.servers.counters import ReclaimCounts, StateCounts
 from ctdbpy.services.nfs.servers.ganesha import Ganesha
 from ctdbpy.services.nfs.servers.selection import configured_server
-from ctdbpy.services.runtime import commands, configured, log, service_control
-from ctdbpy.services.runtime.connections import to_connection
-from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.wire.addresses import Connection
 
 _log = logging.getLogger(__name__)

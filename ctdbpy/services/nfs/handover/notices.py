@@ -13,11 +13,11 @@ from ctdbpy.errors import ServiceError
 from ctdbpy.host.ip import raw_packets
 from ctdbpy.host.ip.announcements import pack_address
 from ctdbpy.host.ip.connections import RawSender
+from ctdbpy.runtime import addresses, log
+from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.servers.smb.domain_state import member_name
 from ctdbpy.services.nfs import nsm
 from ctdbpy.services.nfs.handover.core.effects import Notify
-from ctdbpy.services.runtime import addresses, log
-from ctdbpy.services.runtime.domain_state import member_name
-from ctdbpy.services.runtime.event import ScriptEvent
 
 TIMEOUT_S: Final = 60.0
 

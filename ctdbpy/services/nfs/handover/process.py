@@ -29,6 +29,8 @@ from typing import Any, Final
 from ctdbpy.client.nfs_grace import GraceFile
 from ctdbpy.config.schema.script_variables import VARIABLES
 from ctdbpy.errors import CtdbpyError
+from ctdbpy.runtime import checks, configured, log
+from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.services.nfs import handover_client
 from ctdbpy.services.nfs.client_names import host_of
 from ctdbpy.services.nfs.handover import database, firewall, notices, sentinels
@@ -40,8 +42,6 @@ from ctdbpy.services.nfs.handover.local_server import LocalServer
 from ctdbpy.services.nfs.locking.status_relay import StatusRelay
 from ctdbpy.services.nfs.locking.waker import Waker
 from ctdbpy.services.nfs.sentinel_locks import Sentinel
-from ctdbpy.services.runtime import checks, configured, log
-from ctdbpy.services.runtime.event import ScriptEvent
 
 _log = logging.getLogger(__name__)
 

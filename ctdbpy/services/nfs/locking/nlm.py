@@ -14,13 +14,13 @@ from typing import Final
 from ctdbpy.errors import ServiceError
 from ctdbpy.net.rpc import oncrpc
 from ctdbpy.net.rpc.oncrpc import RpcService
+from ctdbpy.runtime.checks import tolerate_check_errors
+from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.services.nfs import address_events, handover_client
 from ctdbpy.services.nfs.locking import nlm_forwarding
 from ctdbpy.services.nfs.locking.nlm_forwarding import LockRouting
 from ctdbpy.services.nfs.servers.base import LOCALHOST, NfsServer
 from ctdbpy.services.nfs.servers.selection import configured_server
-from ctdbpy.services.runtime.checks import tolerate_check_errors
-from ctdbpy.services.runtime.event import ScriptEvent
 
 _PORT_TIMEOUT_S: Final = 2.0
 

@@ -28,10 +28,10 @@ from ctdbpy.config.paths import Paths
 from ctdbpy.errors import ServiceError
 from ctdbpy.host.ip import nftables, table_watch
 from ctdbpy.host.ip.table_watch import Stamp
+from ctdbpy.runtime import addresses, commands, state
 from ctdbpy.services.nfs.locking.forwarding import probe, routes, rules, sysctls, upgrade
 from ctdbpy.services.nfs.locking.forwarding.routing import NODES_MAX
 from ctdbpy.services.nfs.locking.forwarding.routing import LockRouting as LockRouting
-from ctdbpy.services.runtime import addresses, commands, state
 
 #: What a router between two sites means for clients.
 REFUSAL_NOTE: Final = "the remote site refuses NFSv3 locks; its clients can lock by NFSv4 and SMB"

@@ -17,10 +17,10 @@ from typing import Final
 from ctdbpy.errors import ServiceError
 from ctdbpy.net.rpc import oncrpc
 from ctdbpy.net.rpc.oncrpc import RpcService
+from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.services.nfs.servers.base import LOCALHOST, NLM_SM_NOTIFY
 from ctdbpy.services.nfs.servers.ganesha import Ganesha
 from ctdbpy.services.nfs.servers.selection import configured_server
-from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.wire.xdr import XdrReader
 
 #: Interval of checks that the port is registered: an NFS server that starts makes the port mapper forget it.

@@ -26,14 +26,14 @@ from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition
 from ctdbpy.errors import CtdbpyError
 from ctdbpy.net.rpc import oncrpc
+from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.state import StateFile
 from ctdbpy.services.nfs.locking import waiters
 from ctdbpy.services.nfs.locking.capture import Capture
 from ctdbpy.services.nfs.locking.waiters import BLOCKED, GRACE, GRANTED, RANGE, Waiter, Waiters
 from ctdbpy.services.nfs.servers.base import LOCALHOST, NfsServer
 from ctdbpy.services.nfs.servers.ganesha import Ganesha
 from ctdbpy.services.nfs.servers.ganesha_waiters import QUEUEING_RELEASE
-from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.runtime.state import StateFile
 from ctdbpy.waiting import attempts, sleep_until
 from ctdbpy.wire.xdr import XdrReader, opaque, uint
 

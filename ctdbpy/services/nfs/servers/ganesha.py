@@ -19,6 +19,10 @@ from ctdbpy.errors import InvalidArgument, ServiceError
 from ctdbpy.host.files.atomic import rewrite_file
 from ctdbpy.net.rpc import oncrpc
 from ctdbpy.net.rpc.oncrpc import RpcService
+from ctdbpy.runtime import addresses, commands, service_control
+from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.service_control import Daemon
+from ctdbpy.runtime.state import StateFile
 from ctdbpy.services.facts.locations import Share
 from ctdbpy.services.facts.nfs_servers import ConfiguredExport
 from ctdbpy.services.nfs import host_names
@@ -41,10 +45,6 @@ from ctdbpy.services.nfs.servers.ganesha_configuration import GaneshaConfigurati
 from ctdbpy.services.nfs.servers.ganesha_dbus import CallRefused, GaneshaBus
 from ctdbpy.services.nfs.servers.ganesha_loader import ExportLoader
 from ctdbpy.services.nfs.servers.ganesha_syntax import FALSE_WORDS
-from ctdbpy.services.runtime import addresses, commands, service_control
-from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.runtime.service_control import Daemon
-from ctdbpy.services.runtime.state import StateFile
 from ctdbpy.waiting import attempts
 from ctdbpy.wire.xdr import opaque, uint
 

@@ -18,12 +18,12 @@ from pathlib import Path
 from typing import Final
 
 from ctdbpy.conditions.condition import Condition
+from ctdbpy.runtime.state import StateFile
+from ctdbpy.servers.storage.directories import probe_in_child
 from ctdbpy.services.facts.nfs_servers import LEAKING, AclFault, describe
 from ctdbpy.services.nfs.export_table import Export
 from ctdbpy.services.nfs.servers.base import read_optional
 from ctdbpy.services.nfs.servers.ganesha import Ganesha
-from ctdbpy.services.runtime.directories import probe_in_child
-from ctdbpy.services.runtime.state import StateFile
 from ctdbpy.services.storage import acls
 from ctdbpy.services.storage.shared_directory import attribute, nearest_existing, walk
 

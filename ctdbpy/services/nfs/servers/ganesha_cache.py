@@ -13,8 +13,8 @@ from typing import Final
 
 from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition
+from ctdbpy.runtime.state import StateFile
 from ctdbpy.services.nfs.servers.ganesha import Ganesha
-from ctdbpy.services.runtime.state import StateFile
 
 _CACHING_PROCESS: Final = StateFile("60.nfs/caching-process", str)
 

@@ -17,10 +17,10 @@ from typing import Final
 
 from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition
+from ctdbpy.runtime.state import StateFile
 from ctdbpy.services.nfs.servers.base import edit_files
 from ctdbpy.services.nfs.servers.ganesha import Ganesha
 from ctdbpy.services.nfs.servers.ganesha_syntax import parse
-from ctdbpy.services.runtime.state import StateFile
 
 #: The first release that leaves waiters in its queue.
 QUEUEING_RELEASE: Final = 6

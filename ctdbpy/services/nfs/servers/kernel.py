@@ -17,6 +17,10 @@ from ctdbpy.conditions.condition import Condition
 from ctdbpy.config.schema import mounts
 from ctdbpy.errors import InvalidArgument, ServiceError
 from ctdbpy.programs import ProgramResult
+from ctdbpy.runtime import checks, commands, service_control
+from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.service_control import Daemon
+from ctdbpy.runtime.state import Lifetime, StateFile
 from ctdbpy.services.facts.locations import Share
 from ctdbpy.services.facts.nfs_servers import ConfiguredExport
 from ctdbpy.services.nfs.client_rules import Rule
@@ -32,10 +36,6 @@ from ctdbpy.services.nfs.servers.base import (
     read_optional,
     write_if_changed,
 )
-from ctdbpy.services.runtime import checks, commands, service_control
-from ctdbpy.services.runtime.event import ScriptEvent
-from ctdbpy.services.runtime.service_control import Daemon
-from ctdbpy.services.runtime.state import Lifetime, StateFile
 from ctdbpy.services.storage.mount_guard import is_stopped
 
 _LOCKD: Final = Daemon((), (), "lockd")

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Final
 
 from ctdbpy.config.schema import mounts
-from ctdbpy.services.runtime import commands
+from ctdbpy.runtime import commands
 
 _SOURCE: Final = "ctdbpy-nfs"
 _TIMEOUT_S: Final = 5.0

@@ -7,10 +7,10 @@ import shutil
 from pathlib import Path
 from typing import Final
 
+from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.services.nfs.servers.base import NfsServer
 from ctdbpy.services.nfs.servers.ganesha import Ganesha
 from ctdbpy.services.nfs.servers.kernel import KernelServer
-from ctdbpy.services.runtime.event import ScriptEvent
 
 #: Names of upstream's callouts. This package does their work itself.
 _CALLOUTS: Final = ("", "nfs-linux-kernel-callout", "nfs-ganesha-callout")

@@ -16,9 +16,9 @@ from ctdbpy.admin.backup.creation import NodePart
 from ctdbpy.admin.backup.extraction import read_manifest, verify
 from ctdbpy.admin.backup.manifest import NodeEntry
 from ctdbpy.admin.backup.nightly_schedule import SAME_NODE_RETRY_S, Series
+from ctdbpy.runtime import typed_json
+from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.services.facts.locations import Share
-from ctdbpy.services.runtime import typed_json
-from ctdbpy.services.runtime.event import ScriptEvent
 
 DAY_S = 24 * 3600
 

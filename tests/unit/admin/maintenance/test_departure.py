@@ -13,7 +13,7 @@ from ctdbpy.admin.maintenance import departure, holders
 from ctdbpy.admin.maintenance.departure import Departure, DrainEnded, GaveUp, new_terms
 from ctdbpy.admin.maintenance.holders import HeldFile, HeldFiles
 from ctdbpy.errors import ProtocolError
-from ctdbpy.services.runtime import node_actions
+from ctdbpy.runtime import node_actions
 from ctdbpy.wire.addresses import Connection, PublicIp, SockAddr
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.controls import Control

@@ -23,8 +23,8 @@ from ctdbpy.core.inputs import EventEnded, MonitorDelayed, ShutdownRequested
 from ctdbpy.core.model.parts import Part
 from ctdbpy.errors import CheckError
 from ctdbpy.policy.comparison import Faults
-from ctdbpy.services.runtime.checks import tolerate_check_errors
-from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.runtime.checks import tolerate_check_errors
+from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import NodeFlag, RecoveryMode, RunState
 from ctdbpy.wire.controls import Control

@@ -17,9 +17,9 @@ from ctdbpy.core.effects import RunAction
 from ctdbpy.daemon.events.actions import ActionRunner
 from ctdbpy.errors import ClientError, ServiceError
 from ctdbpy.host.process.children import Children
+from ctdbpy.runtime.actions import REGISTRY
+from ctdbpy.runtime.node_actions import run_on_node, run_on_nodes
 from ctdbpy.services import run_action
-from ctdbpy.services.runtime.actions import REGISTRY
-from ctdbpy.services.runtime.node_actions import run_on_node, run_on_nodes
 from ctdbpy.services.storage import space
 from ctdbpy.wire.controls import Control
 

@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from ctdbpy.errors import CheckError
+from ctdbpy.runtime.script_database import Record, Topic, seqnum
 from ctdbpy.services.facts.published import MountFacts, MountSource
-from ctdbpy.services.runtime.script_database import Record, Topic, seqnum
 
 TOPIC = Topic("mounts", MountFacts)
 STORED = Record("mounts", Any)

@@ -12,10 +12,10 @@ import pytest
 
 from ctdbpy.core.failover.failback import HOLD_TIMEOUT_S
 from ctdbpy.errors import ServiceError
+from ctdbpy.runtime import commands
 from ctdbpy.services.clients import actions, descriptors
 from ctdbpy.services.clients.holders import held_by
 from ctdbpy.services.clients.smbstatus import SmbOpen
-from ctdbpy.services.runtime import commands
 
 READ, WRITE, DELETE, ATTRIBUTES = 0x120089, 0x12019F, 0x10080, 0x80
 

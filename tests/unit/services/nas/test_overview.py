@@ -5,8 +5,8 @@ from __future__ import annotations
 
 import socket
 
+from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.services.nas import overview
-from ctdbpy.services.runtime.event import ScriptEvent
 
 
 def test_only_file_shares_and_other_hosts_are_shown(tmp_path):

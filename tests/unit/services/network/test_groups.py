@@ -9,8 +9,8 @@ import pytest
 
 from ctdbpy.config.services.lists import GroupMember, read_members
 from ctdbpy.errors import ServiceError
+from ctdbpy.runtime.ctdb_tool import NodeStatus
 from ctdbpy.services.network.groups import choose_gateway, usable_nodes
-from ctdbpy.services.runtime.ctdb_tool import NodeStatus
 
 MEMBERS = [GroupMember("10.0.0.1", True), GroupMember("10.0.0.2", True), GroupMember("10.0.0.3", False)]
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit.services.stand import Ended, Stand
+from tests.unit.runtime.stand import Ended, Stand
 
 _IP = """
 case $* in

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.unit.runtime.stand import Ended
 from tests.unit.services.network.test_natgw import Natgw
-from tests.unit.services.stand import Ended
 
 IP = "192.0.2.201"
 

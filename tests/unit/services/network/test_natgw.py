@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit.services.stand import Ended, Stand
+from tests.unit.runtime.stand import Ended, Stand
 
 pytestmark = pytest.mark.release
 

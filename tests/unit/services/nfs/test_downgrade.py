@@ -5,10 +5,10 @@ from __future__ import annotations
 
 import pytest
 
+from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.services.nfs import downgrade
 from ctdbpy.services.nfs.servers import hand_made
 from ctdbpy.services.nfs.servers.ganesha import Ganesha
-from ctdbpy.services.runtime.event import ScriptEvent
 
 MANAGED = {"path": "/m", "export_id": 1000, "clients": ["*"], "read_only": False, "root_squash": True}
 DEFAULTS = [

@@ -15,14 +15,14 @@ from ctdbpy.config.services.nfs_checks import NfsCheck
 from ctdbpy.errors import ServiceError
 from ctdbpy.net.rpc import oncrpc
 from ctdbpy.net.rpc.oncrpc import RpcService
+from ctdbpy.runtime import commands, configured
+from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.services.facts.locations import Share
 from ctdbpy.services.nfs import events, handover_client, rpc_checks
 from ctdbpy.services.nfs.servers import ganesha_dbus
 from ctdbpy.services.nfs.servers.ganesha import Ganesha
 from ctdbpy.services.nfs.servers.kernel import KernelServer
-from ctdbpy.services.runtime import commands, configured
-from ctdbpy.services.runtime.event import ScriptEvent
-from tests.unit.services.stand import Ended, Stand
+from tests.unit.runtime.stand import Ended, Stand
 
 pytestmark = [pytest.mark.programs("dbus-daemon"), pytest.mark.usefixtures("bus")]
 

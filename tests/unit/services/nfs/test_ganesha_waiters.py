@@ -5,9 +5,9 @@ from __future__ import annotations
 
 import pytest
 
+from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.services.nfs.servers import ganesha_waiters
 from ctdbpy.services.nfs.servers.ganesha import Ganesha
-from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.wire.script_reports import format_advice
 
 MANAGED = "\n%include ctdbpy-exports.conf\n"

@@ -5,9 +5,9 @@ from __future__ import annotations
 
 import pytest
 
+from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.services.nfs import managed_exports
 from ctdbpy.services.nfs.servers.ganesha import Ganesha
-from ctdbpy.services.runtime.event import ScriptEvent
 
 pytestmark = pytest.mark.programs("dbus-daemon")
 

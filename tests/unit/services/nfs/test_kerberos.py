@@ -5,11 +5,11 @@ from __future__ import annotations
 
 import socket
 
+from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.services.domain import keytabs, machine_account
 from ctdbpy.services.domain.machine_account import MachineAccount
 from ctdbpy.services.nfs import kerberos
 from ctdbpy.services.nfs.servers.kernel import KernelServer
-from ctdbpy.services.runtime.event import ScriptEvent
 
 EXPORT = {"path": "/a", "export_id": 1000, "clients": ["*(sec=krb5)"], "read_only": True, "root_squash": True}
 

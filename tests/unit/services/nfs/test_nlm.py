@@ -16,7 +16,7 @@ from ctdbpy.errors import ServiceError
 from ctdbpy.services.nfs import nsm
 from ctdbpy.services.nfs.locking import nlm_forwarding
 from ctdbpy.services.nfs.locking.nlm_forwarding import LockRouting
-from tests.unit.services.stand import ROOT, Ended, Stand
+from tests.unit.runtime.stand import ROOT, Ended, Stand
 
 NODES = {0: "198.51.100.1", 1: "198.51.100.2", 2: "198.51.100.3"}
 PUBLIC = ("192.0.2.1", "192.0.2.2", "2001:db8::1")

@@ -5,13 +5,13 @@ from __future__ import annotations
 
 import pytest
 
+from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.services.nas.document import Document
 from ctdbpy.services.nas.entries import Export
 from ctdbpy.services.nfs import served_rules
 from ctdbpy.services.nfs.client_rules import Rule
 from ctdbpy.services.nfs.servers.ganesha import Ganesha
 from ctdbpy.services.nfs.servers.kernel import KernelServer
-from ctdbpy.services.runtime.event import ScriptEvent
 
 MANAGED = [Export("/srv/a", ["*", "one(ro)"], id=1000).to_row()]
 

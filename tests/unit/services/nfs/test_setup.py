@@ -7,8 +7,8 @@ import subprocess
 
 import pytest
 
+from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.services.nfs import setup
-from ctdbpy.services.runtime.event import ScriptEvent
 
 STOCK = "[mountd]\nmanage-gids=y\n# port=0\n"
 

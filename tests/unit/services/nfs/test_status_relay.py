@@ -15,9 +15,9 @@ import pytest
 from ctdbpy.errors import ServiceError
 from ctdbpy.net.rpc import oncrpc
 from ctdbpy.net.rpc.oncrpc import RpcService
+from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.services.nfs.locking.status_relay import StatusRelay
 from ctdbpy.services.nfs.servers.base import NLM_SM_NOTIFY
-from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.wire.xdr import opaque, uint
 
 LIMIT_S = 10.0

@@ -14,12 +14,12 @@ import pytest
 
 from ctdbpy.errors import ServiceError
 from ctdbpy.net.rpc import oncrpc
+from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.services.nfs.locking import waiters, waker
 from ctdbpy.services.nfs.locking.capture import Message
 from ctdbpy.services.nfs.locking.waiters import BLOCKED, GRACE, GRANTED, NM_LOCK, UNLOCK, Waiters
 from ctdbpy.services.nfs.rpc_packets import HEAD
 from ctdbpy.services.nfs.servers.ganesha import Ganesha
-from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.wire.xdr import opaque, uint
 
 CLIENT, SERVER = bytes([10, 0, 0, 1]), bytes([10, 0, 0, 2])

@@ -12,8 +12,8 @@ import pytest
 
 from ctdbpy.conditions import codes
 from ctdbpy.config.schema import mounts
-from ctdbpy.services.runtime import jobs
-from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.runtime import jobs
+from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.services.smb import configuration_cache, testparm
 
 pytestmark = pytest.mark.programs("testparm")

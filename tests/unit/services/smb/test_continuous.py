@@ -7,7 +7,7 @@ import shutil
 
 import pytest
 
-from tests.unit.services.stage import Stage
+from tests.unit.runtime.stage import Stage
 
 SMB_CONF = "[global]\n[Machines]\npath = /srv/machines\nposix locking = yes"
 

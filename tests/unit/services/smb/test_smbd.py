@@ -14,7 +14,7 @@ import pytest
 from ctdbpy.config.schema.mounts import mount_of
 from ctdbpy.services.facts.locations import Share
 from ctdbpy.services.smb.smb_conf import SambaConfiguration
-from tests.unit.services.stage import Stage
+from tests.unit.runtime.stage import Stage
 
 SMB2 = b"\0\0\0\x40\xfeSMB" + bytes(60)
 

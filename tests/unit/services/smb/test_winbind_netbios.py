@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit.services.stage import Stage
+from tests.unit.runtime.stage import Stage
 
 pytestmark = pytest.mark.release
 

@@ -9,7 +9,7 @@ import pytest
 
 from ctdbpy.conditions import codes
 from ctdbpy.errors import ServiceError
-from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.services.storage import availability
 from ctdbpy.services.storage.availability import DELAY_MAX_S, DELAY_S, Fault
 

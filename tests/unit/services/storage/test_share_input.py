@@ -6,6 +6,7 @@ from __future__ import annotations
 import pytest
 
 from ctdbpy.errors import CheckError, InvalidArgument
+from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.services.facts.directories import normalize
 from ctdbpy.services.nas.entries import Share
 from ctdbpy.services.nas.kinds.export.planning import why_not_export
@@ -13,7 +14,6 @@ from ctdbpy.services.nas.kinds.share.model import check_share_name
 from ctdbpy.services.nfs import export_table
 from ctdbpy.services.nfs.servers.ganesha import Ganesha
 from ctdbpy.services.nfs.servers.kernel import KernelServer
-from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.smb import conf_files
 from ctdbpy.services.smb.conf_files import _BEGIN, _END
 from ctdbpy.services.smb.smb_conf import SambaConfiguration

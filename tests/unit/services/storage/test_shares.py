@@ -13,8 +13,8 @@ import pytest
 
 from ctdbpy.config.schema import mounts
 from ctdbpy.errors import ServiceError
+from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.services.facts.locations import Share
-from ctdbpy.services.runtime.event import ScriptEvent
 from ctdbpy.services.storage import expected_mounts, mount_guard, shares
 from ctdbpy.services.storage.file_server import FileServer
 from ctdbpy.services.storage.share_probes import PROBES_MAX

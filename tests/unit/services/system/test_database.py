@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from ctdbpy.store import tdb
-from tests.unit.services.stand import Ended, Stand
+from tests.unit.runtime.stand import Ended, Stand
 
 pytestmark = pytest.mark.release
 
@@ -95,7 +95,7 @@ def test_a_file_of_another_kind_counts_as_corrupt(stand: Stand) -> None:
 def test_a_persistent_database_that_crashes_libtdb_is_moved_before_the_daemon_opens_it(
     stand: Stand, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    from ctdbpy.services.runtime.event import ScriptEvent
+    from ctdbpy.runtime.event import ScriptEvent
     from ctdbpy.services.system import database
     from ctdbpy.store.kept_copies import kept_copies
 
@@ -128,7 +128,7 @@ def test_corrupt_volatile_databases_are_moved_away_and_the_oldest_deleted(stand:
 def test_a_locked_persistent_database_is_left_to_the_daemon(
     stand: Stand, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    from ctdbpy.services.runtime.event import ScriptEvent
+    from ctdbpy.runtime.event import ScriptEvent
     from ctdbpy.services.system import database
 
     path = stand.directory / "persistent" / "one.tdb.0"

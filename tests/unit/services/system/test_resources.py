@@ -9,8 +9,8 @@ from pathlib import Path
 import psutil
 import pytest
 
-from ctdbpy.services.runtime import checks
-from tests.unit.services.stand import Stand
+from ctdbpy.runtime import checks
+from tests.unit.runtime.stand import Stand
 
 pytestmark = pytest.mark.release
 

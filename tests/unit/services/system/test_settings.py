@@ -10,7 +10,7 @@ from ctdbpy.config.importer import import_files
 from ctdbpy.config.parsing.inifile import with_option, without_option
 from ctdbpy.config.paths import Paths
 from ctdbpy.errors import ConfigError
-from ctdbpy.services.runtime.event import ScriptEvent
+from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.services.system.settings import (
     set_unprivileged_value,
     set_value,

@@ -13,6 +13,7 @@ from ipaddress import ip_address
 from typing import Any, Final
 
 from ctdbpy.host.ip import netlink, stand_in
+from ctdbpy.runtime import commands
 from ctdbpy.services.nfs.locking.forwarding import sysctls
 from ctdbpy.services.nfs.locking.forwarding.routing import (
     CLIENTS_MARK,
@@ -22,7 +23,6 @@ from ctdbpy.services.nfs.locking.forwarding.routing import (
     LockRouting,
     mark,
 )
-from ctdbpy.services.runtime import commands
 
 #: A routing table for each forwarder, and a last one for answers that have no mark yet.
 _TABLES: Final = [str(45990000 + number) for number in range(NODES_MAX + 1)]

@@ -10,8 +10,8 @@ from typing import Final
 
 from ctdbpy.errors import HostError
 from ctdbpy.host.ip import nftables
+from ctdbpy.runtime import commands
 from ctdbpy.services.nfs.locking.forwarding import routes, rules, sysctls
-from ctdbpy.services.runtime import commands
 
 #: Where hosts are made routers at boot.
 _FILES: Final = (

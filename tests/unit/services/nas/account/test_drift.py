@@ -7,11 +7,11 @@ import time
 
 import pytest
 
+from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.services.nas import account_notices
 from ctdbpy.services.nas.kinds.account import drift
 from ctdbpy.services.nas.kinds.account.model import Group
 from ctdbpy.services.nas.kinds.account.tables import AccountTables
-from ctdbpy.services.runtime.event import ScriptEvent
 from tests.unit.services.nas.account.test_tables import CLARA, HOST, SALES, edited
 
 GROUPS = [SALES, Group("audit", 70002)]

@@ -5,9 +5,9 @@ from __future__ import annotations
 
 import pytest
 
+from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.services.nfs.handover.client_watch import ClientWatch
 from ctdbpy.services.nfs.servers.kernel import KernelServer
-from ctdbpy.services.runtime.event import ScriptEvent
 
 HOST, NAME = "192.0.2.9", "::ffff:192.0.2.9"
 
