@@ -21,7 +21,7 @@ from ctdbpy.client.quorum import profiles_of
 from ctdbpy.client.transactions import Transaction
 from ctdbpy.errors import CheckError
 from ctdbpy.runtime import typed_json
-from ctdbpy.services.facts.published import NodeFacts
+from ctdbpy.servers.facts.published import NodeFacts
 from ctdbpy.wire.constants import DbFlag
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.profiles import PLANNED_CHANGES

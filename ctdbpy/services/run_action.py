@@ -28,11 +28,11 @@ SUBJECTS: Final = {
     "accounts": "ctdbpy.services.nas.accounts",
     "adoption": "ctdbpy.services.nas.adoption",
     "alerts": "ctdbpy.services.alerts.receivers",
-    "availability": "ctdbpy.services.storage.availability",
+    "availability": "ctdbpy.servers.storage.availability",
     "maintenance": "ctdbpy.services.system.maintenance",
-    "bricks": "ctdbpy.services.storage.bricks",
+    "bricks": "ctdbpy.servers.storage.bricks",
     "clients": "ctdbpy.services.clients.actions",
-    "directory": "ctdbpy.services.storage.shared_directory",
+    "directory": "ctdbpy.servers.storage.shared_directory",
     "domain": "ctdbpy.services.domain.steps",
     "export_adoption": "ctdbpy.services.nas.export_adoption",
     "exports": "ctdbpy.services.nas.exports",
@@ -57,7 +57,7 @@ SUBJECTS: Final = {
     "api_server": "ctdbpy.services.system.api_server",
     "smbd": "ctdbpy.services.smb.smbd",
     "snapshots": "ctdbpy.services.nas.previous_versions",
-    "space": "ctdbpy.services.storage.space",
+    "space": "ctdbpy.servers.storage.space",
     "walks": "ctdbpy.services.nas.access.walks",
 }
 

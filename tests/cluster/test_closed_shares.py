@@ -15,7 +15,7 @@ from ctdbpy.lab.bed import CLIENT_NETWORK, EXPORT, TARGET, Bed
 from ctdbpy.lab.clients import smb
 from ctdbpy.lab.clients.nfs import MOUNTS, NfsHost
 from ctdbpy.lab.services import PASSWORD
-from ctdbpy.services.storage.availability import DELAY_S
+from ctdbpy.servers.storage.availability import DELAY_S
 from tests.cluster.smb_sessions import serves, session_kept, wait, write
 
 pytestmark = [pytest.mark.release, pytest.mark.timeout(900)]

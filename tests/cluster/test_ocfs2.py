@@ -22,7 +22,7 @@ from typing import Any
 import pytest
 
 from ctdbpy.lab import Lab
-from ctdbpy.services.storage.ocfs2.heartbeats import find_region, read_heartbeats
+from ctdbpy.servers.storage.ocfs2.heartbeats import find_region, read_heartbeats
 from tests.cluster.file_systems import PLACE
 from tests.cluster.guest import Guest
 

@@ -15,10 +15,10 @@ from ctdbpy.client import local_copies
 from ctdbpy.client.connection import Connection
 from ctdbpy.errors import CheckError, ClientError
 from ctdbpy.runtime import log
+from ctdbpy.servers.storage import share_database
 from ctdbpy.services.audit import trail
 from ctdbpy.services.audit.model import REMOVED, RESTORED, Change
 from ctdbpy.services.nas import history, store
-from ctdbpy.services.storage import share_database
 
 RESTORE: Final = Change(f"database/{share_database.DATABASE}", RESTORED)
 

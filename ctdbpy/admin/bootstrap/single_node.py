@@ -32,7 +32,8 @@ from ctdbpy.host.files.atomic import replace_file
 from ctdbpy.runtime import checks
 from ctdbpy.runtime.actions import script_options
 from ctdbpy.runtime.event import ScriptEvent
-from ctdbpy.services.facts.directories import overlaps
+from ctdbpy.servers.facts.directories import overlaps
+from ctdbpy.servers.storage import expected_mounts, shared_directory
 from ctdbpy.services.nas import adoption, give_back, samba_daemons, survey
 from ctdbpy.services.nas.access import reach
 from ctdbpy.services.nas.document import Document
@@ -43,7 +44,6 @@ from ctdbpy.services.smb import setup as samba
 from ctdbpy.services.smb.installation import main_file
 from ctdbpy.services.smb.section_files import SectionFiles
 from ctdbpy.services.smb.smb_conf import SambaConfiguration
-from ctdbpy.services.storage import expected_mounts, shared_directory
 
 
 @dataclass(frozen=True, slots=True)

@@ -20,7 +20,7 @@ from ctdbpy.config.schema.nodes import ConfiguredNode
 from ctdbpy.config.services import o2cb
 from ctdbpy.config.services.o2cb import StackCluster, StackNode
 from ctdbpy.errors import ConfigError
-from ctdbpy.services.storage.ocfs2 import o2cb as kernel
+from ctdbpy.servers.storage.ocfs2 import o2cb as kernel
 
 _KERNEL: Final = Path("/proc/sys/kernel")
 _FSTAB: Final = Path("/etc/fstab")

@@ -30,8 +30,9 @@ from ctdbpy.admin.nas.usage import Usage, measure, parse_quota
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.errors import ClientError, InvalidArgument, NotFound
 from ctdbpy.runtime.node_actions import run_on_node
-from ctdbpy.services.facts.directories import normalize
-from ctdbpy.services.facts.nfs_servers import ConfiguredExport
+from ctdbpy.servers.facts.directories import normalize
+from ctdbpy.servers.facts.nfs_servers import ConfiguredExport
+from ctdbpy.servers.storage import snapshot_schedule
 from ctdbpy.services.nas import export_adoption, previous_versions
 from ctdbpy.services.nas.core.refusal import EntryError
 from ctdbpy.services.nas.document import Document
@@ -39,7 +40,6 @@ from ctdbpy.services.nas.entries import NFS, Export, select
 from ctdbpy.services.nas.kinds.export import tree
 from ctdbpy.services.nfs import export_table, managed_exports
 from ctdbpy.services.nfs.client_rules import normalize_clients, normalize_sec
-from ctdbpy.services.storage import snapshot_schedule
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,8 +8,8 @@ from collections.abc import Collection, Iterator, Mapping
 from typing import Final
 
 from ctdbpy.client.connection import Connection
-from ctdbpy.services.storage import bricks
-from ctdbpy.services.storage.bricks import Report
+from ctdbpy.servers.storage import bricks
+from ctdbpy.servers.storage.bricks import Report
 from ctdbpy.wire.controls import Control
 
 _TIMEOUT_S: Final = bricks.TIMEOUT_S + 5

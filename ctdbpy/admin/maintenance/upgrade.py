@@ -31,7 +31,7 @@ from ctdbpy.config.paths import Paths
 from ctdbpy.core.quorum import ARBITER
 from ctdbpy.errors import ClientError
 from ctdbpy.runtime.node_actions import run_on_node
-from ctdbpy.services.facts.locations import CEPH_NEW, direct_module
+from ctdbpy.servers.facts.locations import CEPH_NEW, direct_module
 from ctdbpy.services.smb import share_list
 from ctdbpy.wire.arbiter import ReplyFlag, split_endpoint
 from ctdbpy.wire.cluster_keys import ClusterKey

@@ -15,8 +15,8 @@ from typing import Final
 
 from ctdbpy.admin.nas.file import require_small
 from ctdbpy.errors import InvalidArgument
-from ctdbpy.services.facts.directories import at_and_above, normalize, overlaps
-from ctdbpy.services.facts.locations import is_within
+from ctdbpy.servers.facts.directories import at_and_above, normalize, overlaps
+from ctdbpy.servers.facts.locations import is_within
 from ctdbpy.services.nas.document import Document
 from ctdbpy.services.nas.entries import Export
 from ctdbpy.services.nas.export_adoption import Surroundings

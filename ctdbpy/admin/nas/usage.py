@@ -11,7 +11,7 @@ from ctdbpy.config.parsing.quantities import parse_quantity
 from ctdbpy.config.parsing.values import InvalidValue
 from ctdbpy.errors import ClientError, InvalidArgument
 from ctdbpy.runtime.node_actions import run_on_node
-from ctdbpy.services.storage import space
+from ctdbpy.servers.storage import space
 
 
 @dataclass(frozen=True, slots=True)

@@ -12,11 +12,11 @@ from contextlib import ExitStack, suppress
 from functools import lru_cache
 from typing import Final
 
+from ctdbpy.servers.storage import acls
+from ctdbpy.servers.storage.acls import ACCESS_XATTR, DEFAULT_XATTR, WINDOWS_XATTR, PosixEntry, Trustee
+from ctdbpy.servers.storage.shared_directory import OpenDirectory, Status
 from ctdbpy.services.access.model import windows_acl
 from ctdbpy.services.access.model.permissions import GrantNotes, Permissions, VerdictNote
-from ctdbpy.services.storage import acls
-from ctdbpy.services.storage.acls import ACCESS_XATTR, DEFAULT_XATTR, WINDOWS_XATTR, PosixEntry, Trustee
-from ctdbpy.services.storage.shared_directory import OpenDirectory, Status
 
 #: Has the `GrantNotes`. Only root can write to this namespace, and clients do not see it.
 NOTES_XATTR: Final = "security.ctdbpy.grants"

@@ -11,11 +11,11 @@ import time
 from collections.abc import Iterator
 from contextlib import suppress
 
+from ctdbpy.servers.storage.acls import Trustee
+from ctdbpy.servers.storage.shared_directory import MARKER_PREFIX, OpenDirectory
 from ctdbpy.services.access.model import closed_files
 from ctdbpy.services.access.model.permissions import Permissions
 from ctdbpy.services.access.tree_permissions import Place, read_permissions
-from ctdbpy.services.storage.acls import Trustee
-from ctdbpy.services.storage.shared_directory import MARKER_PREFIX, OpenDirectory
 
 
 def search(

@@ -18,12 +18,12 @@ from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from typing import Final
 
+from ctdbpy.servers.storage.shared_directory import OpenDirectory
 from ctdbpy.services.access import tree_permissions
 from ctdbpy.services.access.model.effects import Paths
 from ctdbpy.services.access.model.file_changes import TreeChange
 from ctdbpy.services.access.model.posix_acl import PosixAcl
 from ctdbpy.services.access.tree_permissions import HARD_LINK, Borders, Mode, Place, Result, Visit
-from ctdbpy.services.storage.shared_directory import OpenDirectory
 
 _PASSES_MAX: Final = 4
 #: The names of so many files with hard links are counted, and so many of those can be left alone.

@@ -21,9 +21,9 @@ from ctdbpy.errors import CtdbpyError
 from ctdbpy.host.logging.lines import NOTICE
 from ctdbpy.runtime import configured
 from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.servers.storage import share_database
 from ctdbpy.services.audit import model
 from ctdbpy.services.audit.model import Change, Record
-from ctdbpy.services.storage import share_database
 
 log = logging.getLogger("ctdbpy.audit")
 

@@ -21,9 +21,9 @@ from contextlib import suppress
 from functools import cached_property
 from typing import Final
 
+from ctdbpy.servers.facts.locations import is_within
 from ctdbpy.services.clients import holders
 from ctdbpy.services.clients.smbstatus import SmbOpen
-from ctdbpy.services.facts.locations import is_within
 from ctdbpy.services.smb.smb_conf import CONTINUOUS, PERSISTENT, SambaConfiguration
 
 #: Never a client's file, also in a share of / or /var.

@@ -18,8 +18,8 @@ from typing import Final
 
 from ctdbpy.errors import ServiceError
 from ctdbpy.runtime import commands
+from ctdbpy.servers.facts.domain_accounts import DOMAIN_SID, KnownAccounts
 from ctdbpy.services.domain import ads
-from ctdbpy.services.facts.domain_accounts import DOMAIN_SID, KnownAccounts
 from ctdbpy.services.smb import accounts
 from ctdbpy.services.smb.smb_conf import SambaConfiguration
 

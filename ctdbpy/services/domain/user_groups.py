@@ -29,10 +29,10 @@ from ctdbpy.runtime import commands, supervisor
 from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.runtime.jobs import Job, Outcome
 from ctdbpy.runtime.state import StateFile
+from ctdbpy.servers.facts.domain_accounts import DOMAIN_SID
 from ctdbpy.servers.smb.domain_state import GROUPS_CHANGED_S
 from ctdbpy.services.domain import directory
 from ctdbpy.services.domain.directory import domain_of
-from ctdbpy.services.facts.domain_accounts import DOMAIN_SID
 from ctdbpy.services.smb import configuration_cache
 from ctdbpy.services.smb.smb_conf import SambaConfiguration
 from ctdbpy.store.tdb import Tdb

@@ -17,14 +17,14 @@ from ctdbpy.config.services.iscsi_model import IscsiConfig, Target
 from ctdbpy.errors import ConfigError, ServiceError
 from ctdbpy.runtime import addresses, configured, state
 from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.servers.facts.portals import WILDCARDS
 from ctdbpy.servers.storage import directories
-from ctdbpy.services.facts.portals import WILDCARDS
 from ctdbpy.services.iscsi import health, launch, portal_addresses, supervisor_client
 from ctdbpy.services.iscsi.stgt import PORT
 from ctdbpy.waiting import attempts
 
 if TYPE_CHECKING:
-    from ctdbpy.services.storage.availability import Fault
+    from ctdbpy.servers.storage.availability import Fault
 
 MANAGED_FILE: Final = "iscsi-targets.yaml"
 _UPSTREAM_OPTION: Final = "CTDB_START_ISCSI_SCRIPTS"

@@ -15,10 +15,9 @@ from ctdbpy.conditions import codes
 from ctdbpy.config.schema import mounts
 from ctdbpy.runtime import checks
 from ctdbpy.runtime.event import ScriptEvent
-from ctdbpy.servers.storage import directories
-from ctdbpy.services.storage import availability, expected_mounts, mount_watcher
-from ctdbpy.services.storage.availability import Fault
-from ctdbpy.services.storage.expected_mounts import OF_LUNS, MountPoints
+from ctdbpy.servers.storage import availability, directories, expected_mounts, mount_watcher
+from ctdbpy.servers.storage.availability import Fault
+from ctdbpy.servers.storage.expected_mounts import OF_LUNS, MountPoints
 
 _SERVICE: Final = "iscsi"
 _LABEL: Final = "the iSCSI directory"

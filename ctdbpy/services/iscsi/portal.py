@@ -23,8 +23,8 @@ from ctdbpy.errors import HostError, ServiceError
 from ctdbpy.host.process.children import Child, Children
 from ctdbpy.runtime import log
 from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.servers.storage import expected_mounts
 from ctdbpy.services.iscsi import launch, stgt
-from ctdbpy.services.storage import expected_mounts
 
 _log = logging.getLogger(__name__)
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from ctdbpy.runtime import addresses, configured
 from ctdbpy.runtime.event import ScriptEvent
-from ctdbpy.services.facts.portals import WILDCARDS
+from ctdbpy.servers.facts.portals import WILDCARDS
 
 
 def is_only_node(event: ScriptEvent) -> bool:

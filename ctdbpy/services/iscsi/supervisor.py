@@ -48,7 +48,7 @@ from ctdbpy.host.ip.netlink import Netlink
 from ctdbpy.host.process.children import Children
 from ctdbpy.runtime import log
 from ctdbpy.runtime.connections import to_connection
-from ctdbpy.services.facts.portals import WILDCARDS
+from ctdbpy.servers.facts.portals import WILDCARDS
 from ctdbpy.services.iscsi.portal import Phase, Portal
 from ctdbpy.services.iscsi.stgt import PORT
 from ctdbpy.services.iscsi.supervisor_client import FAILURES_MAX

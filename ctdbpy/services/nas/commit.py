@@ -18,6 +18,8 @@ from ctdbpy.errors import CtdbpyError
 from ctdbpy.runtime import typed_json
 from ctdbpy.runtime.actions import action
 from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.servers.storage import share_database, shared_directory
+from ctdbpy.servers.storage.acls import Access
 from ctdbpy.services.audit.model import CHANGED, Change, Difference
 from ctdbpy.services.nas import store
 from ctdbpy.services.nas.access import walk_queue
@@ -27,8 +29,6 @@ from ctdbpy.services.nas.core.refusal import Refusal, to_refusal
 from ctdbpy.services.nas.core.steps import Step
 from ctdbpy.services.nas.document import Document
 from ctdbpy.services.nas.entries import Fields, Share, Value, decode_changes
-from ctdbpy.services.storage import share_database, shared_directory
-from ctdbpy.services.storage.acls import Access
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.records import db_id_of
 

@@ -23,7 +23,7 @@ from ctdbpy.config.schema.storage import CEPHFS
 from ctdbpy.errors import CheckError, ServiceError
 from ctdbpy.runtime import checks, commands, configured
 from ctdbpy.runtime.event import ScriptEvent
-from ctdbpy.services.facts.locations import DirectLocation
+from ctdbpy.servers.facts.locations import DirectLocation
 from ctdbpy.services.nas.kinds.share.handles import PERSISTENT_KIND
 from ctdbpy.services.nfs import overlap
 from ctdbpy.services.nfs.servers.selection import configured_server

@@ -13,7 +13,7 @@ from dataclasses import asdict
 from typing import Any, Final, Self
 
 from ctdbpy.errors import CheckError, InvalidArgument
-from ctdbpy.services.facts.nfs_servers import ManagedExport
+from ctdbpy.servers.facts.nfs_servers import ManagedExport
 from ctdbpy.services.nas import entries
 from ctdbpy.services.nas.core.refusal import EntryError
 from ctdbpy.services.nas.core.state import DesiredState, Entry, Failure, Phase

@@ -22,8 +22,8 @@ from ctdbpy.runtime import jobs
 from ctdbpy.runtime.actions import script_options
 from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.runtime.jobs import Job, Outcome
+from ctdbpy.servers.facts.domain_accounts import KnownAccounts
 from ctdbpy.services.domain import directory
-from ctdbpy.services.facts.domain_accounts import KnownAccounts
 from ctdbpy.services.nas import store
 from ctdbpy.services.nas.entries import SAMBA, WINBIND, Share
 from ctdbpy.services.nas.hosts.local import local_host

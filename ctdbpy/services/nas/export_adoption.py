@@ -18,7 +18,8 @@ from ctdbpy.errors import InvalidArgument, NotFound, ServiceError
 from ctdbpy.runtime.actions import action
 from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.runtime.node_actions import require_all, run_on_nodes
-from ctdbpy.services.facts.nfs_servers import ConfiguredExport
+from ctdbpy.servers.facts.nfs_servers import ConfiguredExport
+from ctdbpy.servers.storage import locations
 from ctdbpy.services.nas import entries, store
 from ctdbpy.services.nas.core.refusal import EntryError
 from ctdbpy.services.nas.document import Document
@@ -29,7 +30,6 @@ from ctdbpy.services.nfs.export_table import IDS, rules_of
 from ctdbpy.services.nfs.servers.base import NfsServer
 from ctdbpy.services.nfs.servers.ganesha import Ganesha
 from ctdbpy.services.nfs.servers.selection import configured_server
-from ctdbpy.services.storage import locations
 
 _LOOKUPS_AT_ONCE: Final = 32
 

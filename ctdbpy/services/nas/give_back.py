@@ -20,6 +20,7 @@ from ctdbpy.errors import CheckError, CtdbpyError, ServiceError, StoreError
 from ctdbpy.host.files.atomic import replace_file
 from ctdbpy.runtime import configured
 from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.servers.storage import share_database
 from ctdbpy.services.nas import store
 from ctdbpy.services.nas.core.run import Run
 from ctdbpy.services.nas.document import Document
@@ -36,7 +37,6 @@ from ctdbpy.services.smb.section_files import SectionFiles
 from ctdbpy.services.smb.share_lookup import ShareLookup
 from ctdbpy.services.smb.smb_conf import SambaConfiguration, clustering_option
 from ctdbpy.services.smb.standalone import DatabaseReader
-from ctdbpy.services.storage import share_database
 
 _MARKER_TEXT: Final = (
     b"'ctdbctl serve --undo' has given Samba its databases back. ctdbpyd removes this file.\n"

@@ -19,12 +19,14 @@ from ctdbpy.errors import CtdbpyError, InvalidArgument, ServiceError
 from ctdbpy.runtime import addresses
 from ctdbpy.runtime.actions import action, script_options
 from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.servers.facts.directories import DirectoryView
+from ctdbpy.servers.facts.file_ids import ALGORITHMS
+from ctdbpy.servers.facts.locations import DirectLocation
+from ctdbpy.servers.storage import direct_directory, mount_options, shared_directory
+from ctdbpy.servers.storage.cephfs_sessions import Sessions
 from ctdbpy.servers.storage.directories import probe_in_child
 from ctdbpy.services.access.model import user_lists
 from ctdbpy.services.domain import directory as domain_directory
-from ctdbpy.services.facts.directories import DirectoryView
-from ctdbpy.services.facts.file_ids import ALGORITHMS
-from ctdbpy.services.facts.locations import DirectLocation
 from ctdbpy.services.iscsi import events as iscsi
 from ctdbpy.services.iscsi import portal_addresses
 from ctdbpy.services.nas import compat, planner, store
@@ -50,8 +52,6 @@ from ctdbpy.services.nfs import kerberos, managed_exports
 from ctdbpy.services.nfs.servers.selection import configured_server
 from ctdbpy.services.smb import accounts, file_ids, setup, share_options
 from ctdbpy.services.smb.smb_conf import SambaConfiguration
-from ctdbpy.services.storage import direct_directory, mount_options, shared_directory
-from ctdbpy.services.storage.cephfs_sessions import Sessions
 
 _CHOICES_MAX: Final = 200
 _SCAN_TIMEOUT_S: Final = 5.0

@@ -19,8 +19,7 @@ from ctdbpy.host.ip import connections
 from ctdbpy.host.ip.netlink import Netlink
 from ctdbpy.runtime.actions import action, script_options
 from ctdbpy.runtime.event import ScriptEvent
-from ctdbpy.servers.storage import directories
-from ctdbpy.services.storage import expected_mounts, space
+from ctdbpy.servers.storage import directories, expected_mounts, space
 
 _ROWS_MAX: Final = 20
 _DISK_TIMEOUT_S: Final = 1.0

@@ -15,10 +15,10 @@ from ctdbpy.runtime import jobs
 from ctdbpy.runtime.actions import action
 from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.runtime.jobs import Job, Outcome
+from ctdbpy.servers.storage import snapshot_schedule, snapshots
 from ctdbpy.services.nas import store
 from ctdbpy.services.nas.core.value import ServedDirectory
 from ctdbpy.services.nas.entries import Export, Share
-from ctdbpy.services.storage import snapshot_schedule, snapshots
 from ctdbpy.wire.controls import Control
 
 JOB: Final = Job("snapshots", timeout_s=1200, interval_s=60)

@@ -9,9 +9,9 @@ from typing import Final
 from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition
 from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.servers.storage import acls
 from ctdbpy.servers.storage.directories import probe_in_child
-from ctdbpy.services.storage import acls
-from ctdbpy.services.storage.shared_directory import attribute
+from ctdbpy.servers.storage.shared_directory import attribute
 
 _TIMEOUT_S: Final = 30.0
 #: `ganesha_acls.complete` may have added a mask.

@@ -12,6 +12,7 @@ from ctdbpy.errors import ServiceError
 from ctdbpy.runtime import addresses, supervisor
 from ctdbpy.runtime.checks import tolerate_check_errors
 from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.servers.storage import mount_guard, shares
 from ctdbpy.services.nfs import address_events, handover_client, rpc_checks
 from ctdbpy.services.nfs.export_gate import file_server_of
 from ctdbpy.services.nfs.local_state import is_forwarding
@@ -19,7 +20,6 @@ from ctdbpy.services.nfs.servers import ganesha_waiters
 from ctdbpy.services.nfs.servers.base import NfsServer, ServerProfile
 from ctdbpy.services.nfs.servers.ganesha import Ganesha
 from ctdbpy.services.nfs.servers.selection import configured_server, custom_callout
-from ctdbpy.services.storage import mount_guard, shares
 from ctdbpy.wire.script_reports import format_advice
 
 _PORT: Final = 2049
@@ -201,8 +201,7 @@ def _wait_for_remote_storage(event: ScriptEvent, profile: ServerProfile) -> bool
     """Wait until the storage behind the FSALs answers on this host's mounts. False if they cannot tell."""
     from ctdbpy.daemon.helpers.storage_drivers import driver
     from ctdbpy.runtime import checks
-    from ctdbpy.servers.storage import directories
-    from ctdbpy.services.storage import locations
+    from ctdbpy.servers.storage import directories, locations
 
     kinds = {path: path and locations.kind_of(path) for path in profile.remote_exports}
     if not all(kinds.values()):

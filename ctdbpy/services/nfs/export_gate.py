@@ -7,8 +7,8 @@ from collections.abc import Set
 from dataclasses import dataclass
 
 from ctdbpy.errors import ServiceError
+from ctdbpy.servers.storage.file_server import FileServer
 from ctdbpy.services.nfs.servers.base import DIRECTORY_LABEL, SKIP_OPTION, NfsServer
-from ctdbpy.services.storage.file_server import FileServer
 
 
 def file_server_of(server: NfsServer) -> FileServer:

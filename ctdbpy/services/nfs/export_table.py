@@ -10,8 +10,8 @@ from dataclasses import replace
 from typing import Final, TypedDict
 
 from ctdbpy.errors import CheckError, InvalidArgument
-from ctdbpy.services.facts.directories import normalize
-from ctdbpy.services.facts.nfs_servers import ManagedExport
+from ctdbpy.servers.facts.directories import normalize
+from ctdbpy.servers.facts.nfs_servers import ManagedExport
 from ctdbpy.services.nfs.client_rules import (
     KERNEL_OPTIONS,
     NOBODY,

@@ -19,8 +19,9 @@ from ctdbpy.runtime import addresses, checks, script_setup, supervisor
 from ctdbpy.runtime.actions import action
 from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.runtime.state import StateFile
+from ctdbpy.servers.facts.nfs_servers import NfsState
 from ctdbpy.servers.smb.domain_state import GROUPS_CHANGED_S
-from ctdbpy.services.facts.nfs_servers import NfsState
+from ctdbpy.servers.storage import mount_guard
 from ctdbpy.services.nfs import kerberos, setup
 from ctdbpy.services.nfs.export_gate import file_server_of
 from ctdbpy.services.nfs.export_table import Export
@@ -31,7 +32,6 @@ from ctdbpy.services.nfs.servers.base import NfsServer
 from ctdbpy.services.nfs.servers.ganesha import Ganesha
 from ctdbpy.services.nfs.servers.kernel import KernelServer
 from ctdbpy.services.nfs.servers.selection import configured_server
-from ctdbpy.services.storage import mount_guard
 
 SCRIPT: Final = "60.nfs"
 #: Such a server may have clients with locks, or listen at ports that are not forwarded.

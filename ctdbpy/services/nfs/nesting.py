@@ -11,8 +11,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 
-from ctdbpy.services.facts.directories import at_and_above
-from ctdbpy.services.facts.locations import is_within
+from ctdbpy.servers.facts.directories import at_and_above
+from ctdbpy.servers.facts.locations import is_within
 from ctdbpy.services.nfs.client_rules import Rule
 from ctdbpy.services.nfs.export_table import IDS, Export, ganesha_rules, rules_of
 

@@ -6,9 +6,9 @@ from __future__ import annotations
 import os
 from pathlib import PurePosixPath
 
-from ctdbpy.services.facts.locations import Location
-from ctdbpy.services.facts.nfs_servers import ConfiguredExport
-from ctdbpy.services.storage import locations
+from ctdbpy.servers.facts.locations import Location
+from ctdbpy.servers.facts.nfs_servers import ConfiguredExport
+from ctdbpy.servers.storage import locations
 
 
 def common_directory(export: ConfiguredExport, directory: str | Location) -> tuple[str, str] | None:

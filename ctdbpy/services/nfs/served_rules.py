@@ -14,8 +14,9 @@ from typing import Protocol
 from ctdbpy.errors import InvalidArgument
 from ctdbpy.runtime.actions import script_options
 from ctdbpy.runtime.event import ScriptEvent
-from ctdbpy.services.facts.locations import Location
-from ctdbpy.services.facts.nfs_servers import ConfiguredExport
+from ctdbpy.servers.facts.locations import Location
+from ctdbpy.servers.facts.nfs_servers import ConfiguredExport
+from ctdbpy.servers.storage import locations
 from ctdbpy.services.nfs.client_rules import NOBODY, Rule, ServedExport
 from ctdbpy.services.nfs.export_table import Export, rules_of
 from ctdbpy.services.nfs.servers import hand_made
@@ -23,7 +24,6 @@ from ctdbpy.services.nfs.servers.ganesha import Ganesha
 from ctdbpy.services.nfs.servers.ganesha_syntax import export_id, parse
 from ctdbpy.services.nfs.servers.kernel import KernelServer
 from ctdbpy.services.nfs.servers.selection import configured_server
-from ctdbpy.services.storage import locations
 
 
 class Document(Protocol):

@@ -17,9 +17,9 @@ from typing import Final
 
 from ctdbpy.errors import ServiceError
 from ctdbpy.runtime import commands
-from ctdbpy.services.facts.published import NO_ACCOUNT
+from ctdbpy.servers.facts.published import NO_ACCOUNT
+from ctdbpy.servers.storage.acls import Account, Trustee
 from ctdbpy.services.smb.smb_conf import SambaConfiguration
-from ctdbpy.services.storage.acls import Account, Trustee
 
 _TIMEOUT_S, _CHECK_TIMEOUT_S = 20, 3
 #: The names of these groups depend on the domain's language, but their numbers do not.

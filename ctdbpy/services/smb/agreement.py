@@ -24,13 +24,13 @@ from ctdbpy.runtime import addresses, checks, configured, script_database
 from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.runtime.script_database import Topic
 from ctdbpy.runtime.state import StateFile
-from ctdbpy.services.facts import compare
-from ctdbpy.services.facts.file_ids import DEVICE, FileIds
-from ctdbpy.services.facts.published import DOMAIN_USERS, SambaFacts
+from ctdbpy.servers.facts import compare
+from ctdbpy.servers.facts.file_ids import DEVICE, FileIds
+from ctdbpy.servers.facts.published import DOMAIN_USERS, SambaFacts
+from ctdbpy.servers.storage import space
 from ctdbpy.services.smb import accounts, configuration_cache, file_ids, testparm
 from ctdbpy.services.smb.file_ids import ExposedShares
 from ctdbpy.services.smb.smb_conf import MANAGED, MODULES, SambaConfiguration
-from ctdbpy.services.storage import space
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.nodes import NodeEntry
 from ctdbpy.wire.records import db_id_of

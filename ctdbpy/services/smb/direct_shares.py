@@ -22,12 +22,11 @@ from ctdbpy.errors import ServiceError
 from ctdbpy.runtime import checks
 from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.runtime.state import StateFile
-from ctdbpy.servers.storage import directories
-from ctdbpy.services.facts.locations import CEPH_NEW, DirectLocation, Location
-from ctdbpy.services.facts.samba import CRASHING_SAMBA, find_colliding, find_twins
+from ctdbpy.servers.facts.locations import CEPH_NEW, DirectLocation, Location
+from ctdbpy.servers.facts.samba import CRASHING_SAMBA, find_colliding, find_twins
+from ctdbpy.servers.storage import directories, locations
 from ctdbpy.services.smb import installation
 from ctdbpy.services.smb.smb_conf import SambaConfiguration
-from ctdbpy.services.storage import locations
 
 SKIP_OPTION: Final = "CTDB_SAMBA_SKIP_SHARE_CHECK"
 #: A health check looks at no more directories of one session.
@@ -147,7 +146,7 @@ def first_with_ceph_new(configuration: SambaConfiguration) -> str:
 def _probe(shares: Mapping[str, DirectLocation]) -> tuple[str, dict[str, Finding]]:
     """Runs in the child. Returns why Ceph has refused the session, or else the findings."""
     # Imported here, so that only the child loads Ceph's library.
-    from ctdbpy.services.storage.cephfs_sessions import Sessions
+    from ctdbpy.servers.storage.cephfs_sessions import Sessions
 
     signal.signal(signal.SIGALRM, signal.SIG_DFL)
     signal.alarm(_CHILD_TIMEOUT_S)

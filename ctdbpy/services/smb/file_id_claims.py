@@ -24,10 +24,10 @@ from ctdbpy.runtime import configured, node_actions, script_database
 from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.runtime.script_database import Topic
 from ctdbpy.runtime.state import StateFile
+from ctdbpy.servers.facts import compare
+from ctdbpy.servers.facts.file_ids import FileIds
+from ctdbpy.servers.facts.published import Claim
 from ctdbpy.servers.storage import directories
-from ctdbpy.services.facts import compare
-from ctdbpy.services.facts.file_ids import FileIds
-from ctdbpy.services.facts.published import Claim
 from ctdbpy.services.smb import configuration_cache, file_ids
 from ctdbpy.services.smb.smb_conf import SambaConfiguration
 from ctdbpy.wire.constants import NodeFlag

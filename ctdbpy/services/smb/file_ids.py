@@ -15,9 +15,9 @@ from ctdbpy.conditions.condition import Condition
 from ctdbpy.config.schema import mounts
 from ctdbpy.config.schema.storage import CEPHFS
 from ctdbpy.errors import ServiceError
-from ctdbpy.services.facts.file_ids import ALGORITHMS, DEVICE, PARAMETER, FileIds, FileSystems
+from ctdbpy.servers.facts.file_ids import ALGORITHMS, DEVICE, PARAMETER, FileIds, FileSystems
+from ctdbpy.servers.storage import locations
 from ctdbpy.services.smb.smb_conf import FILEID, MODULES, SambaConfiguration, split_list
-from ctdbpy.services.storage import locations
 
 #: Their source names servers or a device.
 _VARYING_SOURCES: Final = ("ceph", "fuse.glusterfs", "gfs2", "ocfs2")

@@ -12,8 +12,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from ctdbpy.errors import ServiceError
+from ctdbpy.servers.storage import shared_directory
 from ctdbpy.services.smb.smb_conf import CLUSTERED_OPEN_IDS, PERSISTENT, SEARCH_ASKS, SambaConfiguration
-from ctdbpy.services.storage import shared_directory
 
 
 def require_possible(configuration: SambaConfiguration) -> None:

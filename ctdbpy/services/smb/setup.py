@@ -19,7 +19,7 @@ from ctdbpy.errors import CheckError, ServiceError
 from ctdbpy.runtime import checks
 from ctdbpy.runtime.actions import action
 from ctdbpy.runtime.event import ScriptEvent
-from ctdbpy.services.facts.samba import SambaState
+from ctdbpy.servers.facts.samba import SambaState
 from ctdbpy.services.smb import (
     accounts,
     conf_files,

@@ -10,12 +10,12 @@ from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition
 from ctdbpy.config.schema.storage import CEPHFS
 from ctdbpy.errors import ServiceError
+from ctdbpy.servers.storage import locations, shared_directory, snapshots
 from ctdbpy.services.smb import direct_shares, file_ids, share_gate
 from ctdbpy.services.smb.installation import main_file
 from ctdbpy.services.smb.section_files import SectionFiles
 from ctdbpy.services.smb.share_lookup import ShareLookup
 from ctdbpy.services.smb.smb_conf import MANAGED, SambaConfiguration, programs_of
-from ctdbpy.services.storage import locations, shared_directory, snapshots
 
 
 def find(configuration: SambaConfiguration) -> Iterator[Condition]:

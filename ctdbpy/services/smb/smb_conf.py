@@ -10,8 +10,8 @@ from dataclasses import dataclass
 from typing import Final, Self
 
 from ctdbpy.config.schema.storage import CEPHFS
-from ctdbpy.services.facts import locations
-from ctdbpy.services.facts.locations import DirectLocation, Share
+from ctdbpy.servers.facts import locations
+from ctdbpy.servers.facts.locations import DirectLocation, Share
 
 #: Samba keeps other spaces, such as the ideographic one.
 _BLANKS: Final = " \t\r"

@@ -25,6 +25,8 @@ from ctdbpy.runtime.service_control import Daemon
 from ctdbpy.runtime.state import StateFile
 from ctdbpy.runtime.supervisor import SupervisedService
 from ctdbpy.servers import stored_needs
+from ctdbpy.servers.storage import closing, mount_guard, mount_watcher, shares
+from ctdbpy.servers.storage.file_server import FileServer
 from ctdbpy.services.smb import (
     agreement,
     configuration_cache,
@@ -37,8 +39,6 @@ from ctdbpy.services.smb import (
 )
 from ctdbpy.services.smb.share_gate import ShareGate
 from ctdbpy.services.smb.smb_conf import PERSISTENT, SambaConfiguration
-from ctdbpy.services.storage import closing, mount_guard, mount_watcher, shares
-from ctdbpy.services.storage.file_server import FileServer
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.controls import Control
 

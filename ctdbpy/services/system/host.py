@@ -11,7 +11,7 @@ from ctdbpy.config.paths import Paths
 from ctdbpy.runtime import commands, service_control
 from ctdbpy.runtime.actions import action
 from ctdbpy.runtime.event import ScriptEvent
-from ctdbpy.services.network.iproute import query_ip
+from ctdbpy.servers.network.iproute import query_ip
 
 #: The units that run on each node.
 UNITS: Final = ("ctdbpyd", "ctdbpy-exporter")

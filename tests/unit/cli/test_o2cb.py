@@ -17,7 +17,7 @@ from ctdbpy.cli.ctdbctl.program import main
 from ctdbpy.config.schema.mounts import Mount
 from ctdbpy.config.schema.nodes import ConfiguredNode
 from ctdbpy.config.services import o2cb
-from ctdbpy.services.storage.ocfs2 import o2cb as kernel
+from ctdbpy.servers.storage.ocfs2 import o2cb as kernel
 
 HOST = socket.gethostname().partition(".")[0]
 

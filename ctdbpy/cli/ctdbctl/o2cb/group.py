@@ -39,8 +39,8 @@ from ctdbpy.config.services import o2cb as files
 from ctdbpy.config.services.o2cb import StackCluster, StackNode
 from ctdbpy.errors import ClientError, ConfigError, HostError
 from ctdbpy.host.files.atomic import replace_file
-from ctdbpy.services.storage.ocfs2 import o2cb as kernel
-from ctdbpy.services.storage.ocfs2.heartbeats import (
+from ctdbpy.servers.storage.ocfs2 import o2cb as kernel
+from ctdbpy.servers.storage.ocfs2.heartbeats import (
     HeartbeatStatus,
     NodeLiveness,
     active_regions,

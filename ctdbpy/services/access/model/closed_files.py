@@ -21,12 +21,12 @@ from enum import Enum, auto
 from itertools import product
 from typing import Final
 
+from ctdbpy.servers.storage import acls
+from ctdbpy.servers.storage.acls import EXECUTE, READ, Trustee
 from ctdbpy.services.access.model.file_settings import FileSettings, enforced_acl
 from ctdbpy.services.access.model.permissions import Permissions, VerdictNote
 from ctdbpy.services.access.model.posix_acl import PosixAcl
 from ctdbpy.services.access.model.windows_acl import WindowsAcl
-from ctdbpy.services.storage import acls
-from ctdbpy.services.storage.acls import EXECUTE, READ, Trustee
 
 CLOSED: Final = "it is closed to some users of its folder"
 PROTECTED: Final = "its inheritance is disabled"

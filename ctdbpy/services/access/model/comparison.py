@@ -11,6 +11,7 @@ from dataclasses import dataclass, field, replace
 from itertools import chain, islice, product
 from typing import Final, Generic, NamedTuple, Protocol, TypeVar
 
+from ctdbpy.servers.storage.acls import Account, Trustee
 from ctdbpy.services.access.model import files, new_files
 from ctdbpy.services.access.model.clients import Client, samples
 from ctdbpy.services.access.model.decisions import Decision, Right, Verdict, all_of
@@ -27,7 +28,6 @@ from ctdbpy.services.access.model.sessions import (
     is_within,
 )
 from ctdbpy.services.access.model.smb import SmbShare
-from ctdbpy.services.storage.acls import Account, Trustee
 
 #: In each folder, the files that so many users could make are compared.
 _CREATORS_MAX: Final = 10

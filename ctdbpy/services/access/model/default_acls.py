@@ -13,10 +13,10 @@ from dataclasses import replace
 from itertools import product
 from typing import Final
 
+from ctdbpy.servers.storage.acls import EXECUTE, READ, Trustee
 from ctdbpy.services.access.model import file_settings, new_files
 from ctdbpy.services.access.model.permissions import Credentials, Permissions
 from ctdbpy.services.access.model.posix_acl import ALL, PosixAcl
-from ctdbpy.services.storage.acls import EXECUTE, READ, Trustee
 
 #: No account has this id.
 _UNUSED_ID: Final = 0xFFFFFFFF

@@ -14,6 +14,7 @@ from functools import reduce
 from operator import and_, or_
 from typing import NamedTuple
 
+from ctdbpy.servers.storage.acls import EXECUTE, READ, WRITE, Access, Account, Trustee
 from ctdbpy.services.access.model import closed_files, default_acls, file_settings
 from ctdbpy.services.access.model.permissions import Credentials, Permissions, VerdictNote
 from ctdbpy.services.access.model.posix_acl import ALL, PosixAcl
@@ -25,7 +26,6 @@ from ctdbpy.services.access.model.windows_acl import (
     WindowsAcl,
     unix_sid,
 )
-from ctdbpy.services.storage.acls import EXECUTE, READ, WRITE, Access, Account, Trustee
 
 
 @dataclass(frozen=True, slots=True)

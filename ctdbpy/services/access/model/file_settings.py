@@ -11,10 +11,10 @@ from dataclasses import dataclass, replace
 from functools import lru_cache
 from typing import Final
 
+from ctdbpy.servers.storage import acls
 from ctdbpy.services.access.model.permissions import Permissions
 from ctdbpy.services.access.model.posix_acl import ALL, PosixAcl
 from ctdbpy.services.access.model.windows_acl import EVERYONE, Ace, WindowsAcl, unix_sid
-from ctdbpy.services.storage import acls
 
 _DEFAULTS: Final = {
     "vfs objects": "",

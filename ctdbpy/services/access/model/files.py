@@ -17,12 +17,12 @@ import stat
 from collections.abc import Mapping
 from typing import Final, NamedTuple
 
+from ctdbpy.servers.storage.acls import EXECUTE, READ, WRITE, Trustee
 from ctdbpy.services.access.model import file_settings, windows_acl
 from ctdbpy.services.access.model.decisions import Decision, Right, Verdict, all_of, allowed, refused, unknown
 from ctdbpy.services.access.model.file_settings import FileSettings
 from ctdbpy.services.access.model.permissions import Credentials, Namer, NfsChecks, Permissions
 from ctdbpy.services.access.model.posix_acl import ALL, PosixAcl, spell
-from ctdbpy.services.storage.acls import EXECUTE, READ, WRITE, Trustee
 
 _ROOT: Final = allowed("root may do everything")
 _WITHOUT_EVERYONE: Final = unknown(

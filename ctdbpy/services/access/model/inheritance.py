@@ -10,6 +10,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import lru_cache
 
+from ctdbpy.servers.storage.acls import READ, WRITE, Account, Trustee
 from ctdbpy.services.access.model.file_settings import FileSettings
 from ctdbpy.services.access.model.permissions import Credentials, Permissions
 from ctdbpy.services.access.model.posix_acl import ALL, PosixAcl
@@ -29,7 +30,6 @@ from ctdbpy.services.access.model.windows_acl import (
     unix_sid,
     unix_trustee,
 )
-from ctdbpy.services.storage.acls import READ, WRITE, Account, Trustee
 
 #: Whom a POSIX entry is for: an account, or one of EVERYONE, CREATOR_OWNER and CREATOR_GROUP.
 _Holder = Trustee | str

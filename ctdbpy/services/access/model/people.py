@@ -8,8 +8,8 @@ from dataclasses import dataclass
 from enum import Enum, auto
 from typing import Final, Protocol
 
+from ctdbpy.servers.storage.acls import Account, Trustee
 from ctdbpy.services.access.model.permissions import Credentials
-from ctdbpy.services.storage.acls import Account, Trustee
 
 GUESTS: Final = "(guests)"
 #: Stands for each user whom no setting and no file names, neither directly nor through a group.

@@ -10,8 +10,8 @@ from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from typing import NamedTuple
 
-from ctdbpy.services.storage import acls
-from ctdbpy.services.storage.acls import Account, PosixEntry, Trustee
+from ctdbpy.servers.storage import acls
+from ctdbpy.servers.storage.acls import Account, PosixEntry, Trustee
 
 #: Gives the name of a user, of a @group or of a SID, for the cause of a decision.
 Namer = Callable[[Trustee | str], str]

@@ -7,8 +7,8 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Final, Self
 
-from ctdbpy.services.storage import acls
-from ctdbpy.services.storage.acls import EXECUTE, READ, WRITE, PosixEntry, Trustee
+from ctdbpy.servers.storage import acls
+from ctdbpy.servers.storage.acls import EXECUTE, READ, WRITE, PosixEntry, Trustee
 
 ALL: Final = READ | WRITE | EXECUTE
 

@@ -13,8 +13,8 @@ import struct
 from collections.abc import Collection, Iterator
 from typing import Final, NamedTuple
 
+from ctdbpy.servers.storage.acls import pack_sid
 from ctdbpy.services.access.model.decisions import Decision, Right, allowed, refused, unknown
-from ctdbpy.services.storage.acls import pack_sid
 
 _ALLOW, _DENY = 0, 1
 _INHERIT_ONLY: Final = 0x8

@@ -10,8 +10,8 @@ import struct
 from collections.abc import Collection, Iterable
 from typing import Final, NamedTuple, Self
 
-from ctdbpy.services.storage import acls
-from ctdbpy.services.storage.acls import Access, Trustee
+from ctdbpy.servers.storage import acls
+from ctdbpy.servers.storage.acls import Access, Trustee
 
 ALLOW, DENY = 0, 1
 OBJECT_INHERIT, CONTAINER_INHERIT, NO_PROPAGATE, INHERIT_ONLY, INHERITED = 0x1, 0x2, 0x4, 0x8, 0x10

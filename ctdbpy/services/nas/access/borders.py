@@ -18,14 +18,14 @@ from typing import Final
 from ctdbpy.config.schema import mounts
 from ctdbpy.runtime import configured
 from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.servers.storage.acls import Trustee
+from ctdbpy.servers.storage.shared_directory import MountedDirectory
 from ctdbpy.services.access.model import closed_files
 from ctdbpy.services.access.model.sessions import Parts, format_path, is_within, split_path
 from ctdbpy.services.access.model.smb import SmbShare
 from ctdbpy.services.access.tree_permissions import Borders, Place, read_permissions
 from ctdbpy.services.nas.access.snapshot import Snapshot
 from ctdbpy.services.nas.entries import Target
-from ctdbpy.services.storage.acls import Trustee
-from ctdbpy.services.storage.shared_directory import MountedDirectory
 
 OWN_FILE: Final = "it belongs to the cluster"
 

@@ -12,16 +12,16 @@ from typing import Final
 
 from ctdbpy.errors import ServiceError
 from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.servers.facts.locations import DirectLocation
+from ctdbpy.servers.storage import acls, direct_directory, expected_mounts, shared_directory
+from ctdbpy.servers.storage.cephfs_sessions import Sessions
+from ctdbpy.servers.storage.shared_directory import MountedDirectory, OpenDirectory, Status
 from ctdbpy.services.access.model.permissions import Permissions
 from ctdbpy.services.access.model.sessions import Parts, format_path
 from ctdbpy.services.access.tree_permissions import read_permissions
-from ctdbpy.services.facts.locations import DirectLocation
 from ctdbpy.services.nas.core.steps import Operation, Step
 from ctdbpy.services.nas.entries import Share
 from ctdbpy.services.nas.hosts import share_storage
-from ctdbpy.services.storage import acls, direct_directory, expected_mounts, shared_directory
-from ctdbpy.services.storage.cephfs_sessions import Sessions
-from ctdbpy.services.storage.shared_directory import MountedDirectory, OpenDirectory, Status
 
 _OPEN_FOLDER: Final = Permissions(0, 0, stat.S_IFDIR | 0o755, tuple(acls.posix_entries(0o755, ())))
 

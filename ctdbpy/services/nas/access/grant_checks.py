@@ -7,13 +7,14 @@ import shlex
 from collections.abc import Iterator
 
 from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.servers.facts.nfs_servers import AclFault
+from ctdbpy.servers.storage.acls import WRITE, Access, Trustee, effective_rights
 from ctdbpy.services.access.model.comparison import Comparison, Pair
 from ctdbpy.services.access.model.decisions import Right, Verdict
 from ctdbpy.services.access.model.people import OTHERS
 from ctdbpy.services.access.model.sessions import Location
 from ctdbpy.services.access.model.smb import SmbShare
 from ctdbpy.services.access.model.user_lists import ListCheck, has_name, is_group
-from ctdbpy.services.facts.nfs_servers import AclFault
 from ctdbpy.services.nas.access.messages import Grant
 from ctdbpy.services.nas.access.snapshot import Snapshot, read_acl_faults
 from ctdbpy.services.nas.document import Document
@@ -21,7 +22,6 @@ from ctdbpy.services.nas.entries import Export, Group, Share, User
 from ctdbpy.services.nas.kinds import acl_leaks
 from ctdbpy.services.nfs.servers import ganesha_acls
 from ctdbpy.services.smb.smb_conf import join_list
-from ctdbpy.services.storage.acls import WRITE, Access, Trustee, effective_rights
 
 
 def is_lowering(grant: Grant, comparison: Comparison, top: Location) -> bool:

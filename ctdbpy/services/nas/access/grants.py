@@ -13,6 +13,7 @@ from ctdbpy.errors import ServiceError
 from ctdbpy.runtime import typed_json
 from ctdbpy.runtime.actions import action
 from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.servers.storage.acls import Access, Account, Trustee
 from ctdbpy.services.access import connections, share_permissions
 from ctdbpy.services.access.model.decisions import Verdict
 from ctdbpy.services.access.model.file_changes import TreeChange
@@ -29,7 +30,6 @@ from ctdbpy.services.nas.access.messages import Grant, Loser
 from ctdbpy.services.nas.access.snapshot import Snapshot
 from ctdbpy.services.nas.entries import SAMBA, Share
 from ctdbpy.services.smb import accounts, setup, smbd
-from ctdbpy.services.storage.acls import Access, Account, Trustee
 
 _ID_MAX: Final = 2**32 - 2
 

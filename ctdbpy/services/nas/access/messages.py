@@ -7,10 +7,10 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Any
 
+from ctdbpy.servers.storage.acls import Access, Account
 from ctdbpy.services.access.model.decisions import Decision, Right, Verdict
 from ctdbpy.services.access.model.effects import Effect, Goal, Miss, Paths
 from ctdbpy.services.access.tree_passes import Census, Tally
-from ctdbpy.services.storage.acls import Access, Account
 
 
 @dataclass(frozen=True, slots=True)

@@ -16,6 +16,8 @@ from ctdbpy.errors import CtdbpyError
 from ctdbpy.runtime import typed_json
 from ctdbpy.runtime.actions import action
 from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.servers.storage.acls import Access
+from ctdbpy.servers.storage.shared_directory import OpenDirectory
 from ctdbpy.services.access import tree_permissions
 from ctdbpy.services.access.model.comparison import Pair
 from ctdbpy.services.access.model.effects import Paths
@@ -28,8 +30,6 @@ from ctdbpy.services.nas.access.messages import Cursor, Grant, PreviewBatch, Pro
 from ctdbpy.services.nas.access.snapshot import Snapshot
 from ctdbpy.services.nas.access.tree_review import Tree, TreeReview, changed_accounts
 from ctdbpy.services.nas.entries import SAMBA, Export, Share, decode_changes
-from ctdbpy.services.storage.acls import Access
-from ctdbpy.services.storage.shared_directory import OpenDirectory
 
 #: A batch works for so long. A node action has 50 s.
 _BATCH_MIN_S: Final = 5.0

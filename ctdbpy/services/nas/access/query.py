@@ -18,6 +18,8 @@ from ctdbpy.errors import CtdbpyError, InvalidArgument, NotFound, ServiceError
 from ctdbpy.runtime import typed_json
 from ctdbpy.runtime.actions import action
 from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.servers.facts.domain_accounts import DOMAIN_SID
+from ctdbpy.servers.storage.shared_directory import OpenDirectory
 from ctdbpy.services.access import tree_permissions
 from ctdbpy.services.access.connections import client_at
 from ctdbpy.services.access.model import share_acl
@@ -29,7 +31,6 @@ from ctdbpy.services.access.model.smb import SmbShare
 from ctdbpy.services.access.population import NodePopulation
 from ctdbpy.services.access.samba_databases import read_share_permissions
 from ctdbpy.services.domain import directory
-from ctdbpy.services.facts.domain_accounts import DOMAIN_SID
 from ctdbpy.services.nas import store
 from ctdbpy.services.nas.access import directories
 from ctdbpy.services.nas.access.messages import Row, Rows
@@ -37,7 +38,6 @@ from ctdbpy.services.nas.access.snapshot import Snapshot
 from ctdbpy.services.nas.entries import SAMBA
 from ctdbpy.services.nas.kinds.share.model import HOMES
 from ctdbpy.services.smb.accounts import by_id, name_of_sid
-from ctdbpy.services.storage.shared_directory import OpenDirectory
 
 #: The answer has to fit into the result of a node action, and into its timeout.
 _ROWS_MAX: Final = 3000

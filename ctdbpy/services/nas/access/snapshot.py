@@ -14,6 +14,10 @@ from ctdbpy.config.schema.storage import CEPHFS, GLUSTERFS
 from ctdbpy.errors import NotFound
 from ctdbpy.runtime.actions import script_options
 from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.servers.facts.nfs_servers import AclFault
+from ctdbpy.servers.storage import locations
+from ctdbpy.servers.storage.acls import Trustee
+from ctdbpy.servers.storage.shared_directory import OpenDirectory
 from ctdbpy.services.access.model import share_acl
 from ctdbpy.services.access.model.nfs import NfsExport
 from ctdbpy.services.access.model.people import Login
@@ -24,7 +28,6 @@ from ctdbpy.services.access.node_accounts import NodeAccounts, PendingChanges
 from ctdbpy.services.access.samba_databases import SambaAccounts, read_share_permissions
 from ctdbpy.services.access.tree_permissions import read_permissions
 from ctdbpy.services.domain.directory import require_controller
-from ctdbpy.services.facts.nfs_servers import AclFault
 from ctdbpy.services.nas import store
 from ctdbpy.services.nas.access import directories
 from ctdbpy.services.nas.document import Document
@@ -40,9 +43,6 @@ from ctdbpy.services.smb import setup
 from ctdbpy.services.smb.installation import main_file
 from ctdbpy.services.smb.section_files import SectionFiles
 from ctdbpy.services.smb.smb_conf import SambaConfiguration
-from ctdbpy.services.storage import locations
-from ctdbpy.services.storage.acls import Trustee
-from ctdbpy.services.storage.shared_directory import OpenDirectory
 
 _FSALS: Final = {CEPHFS: "CEPH", GLUSTERFS: "GLUSTER"}
 

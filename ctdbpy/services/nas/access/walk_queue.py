@@ -23,9 +23,9 @@ from ctdbpy.client.transactions import Transaction
 from ctdbpy.errors import InvalidArgument
 from ctdbpy.runtime import typed_json
 from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.servers.storage import share_database
 from ctdbpy.services.nas import store
 from ctdbpy.services.nas.access.messages import Stage, Walk
-from ctdbpy.services.storage import share_database
 
 log = logging.getLogger(__name__)
 

@@ -19,6 +19,7 @@ from ctdbpy.runtime.actions import script_options
 from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.runtime.log import NOTICE
 from ctdbpy.runtime.node_actions import run_on_nodes, start_on_nodes
+from ctdbpy.servers.storage.shared_directory import OpenDirectory
 from ctdbpy.services.access import tree_passes
 from ctdbpy.services.access.model.effects import Miss, Paths
 from ctdbpy.services.access.model.sessions import format_path
@@ -31,7 +32,6 @@ from ctdbpy.services.nas.access.snapshot import Snapshot
 from ctdbpy.services.nas.access.tree_review import Tree, TreeReview
 from ctdbpy.services.nas.document import Document
 from ctdbpy.services.nas.entries import SAMBA, Share
-from ctdbpy.services.storage.shared_directory import OpenDirectory
 from ctdbpy.waiting import attempts
 
 log = logging.getLogger(__name__)

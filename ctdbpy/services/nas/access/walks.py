@@ -18,11 +18,11 @@ from ctdbpy.runtime.actions import action
 from ctdbpy.runtime.agent_files import AgentFiles
 from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.runtime.jobs import Job, Outcome
+from ctdbpy.servers.storage import share_database
 from ctdbpy.services.nas import store
 from ctdbpy.services.nas.access import walk_queue
 from ctdbpy.services.nas.access.messages import Stage, Walk, WalkState
 from ctdbpy.services.nas.entries import NODE, Share
-from ctdbpy.services.storage import share_database
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.records import db_id_of
 

@@ -11,12 +11,12 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import NotRequired, TypedDict
 
-from ctdbpy.services.facts.directories import DirectoryView
-from ctdbpy.services.facts.domain_accounts import KnownAccounts
-from ctdbpy.services.facts.file_ids import FileSystems
-from ctdbpy.services.facts.locations import Location
-from ctdbpy.services.facts.nfs_servers import NfsState
-from ctdbpy.services.facts.samba import SambaState
+from ctdbpy.servers.facts.directories import DirectoryView
+from ctdbpy.servers.facts.domain_accounts import KnownAccounts
+from ctdbpy.servers.facts.file_ids import FileSystems
+from ctdbpy.servers.facts.locations import Location
+from ctdbpy.servers.facts.nfs_servers import NfsState
+from ctdbpy.servers.facts.samba import SambaState
 from ctdbpy.services.nas.core.refusal import Refusal, Refused
 from ctdbpy.services.nas.core.steps import Permissions
 from ctdbpy.services.nas.core.value import Fields

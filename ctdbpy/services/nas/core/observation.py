@@ -11,7 +11,7 @@ from collections.abc import Collection
 from dataclasses import dataclass
 from typing import Protocol
 
-from ctdbpy.services.facts.locations import DirectLocation, Location
+from ctdbpy.servers.facts.locations import DirectLocation, Location
 from ctdbpy.services.nas.core.facts import DirectoryFacts, Facts, FileFacts
 from ctdbpy.services.nas.core.state import DesiredState
 from ctdbpy.services.nas.core.value import Changes

@@ -6,7 +6,7 @@ from __future__ import annotations
 from collections.abc import Collection
 from dataclasses import asdict, dataclass, field
 
-from ctdbpy.services.facts.locations import DirectLocation
+from ctdbpy.servers.facts.locations import DirectLocation
 from ctdbpy.services.nas.core.facts import Facts
 from ctdbpy.services.nas.core.state import DesiredState
 from ctdbpy.services.nas.core.steps import Operation, Step

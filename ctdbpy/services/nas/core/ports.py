@@ -13,8 +13,8 @@ from dataclasses import dataclass
 from typing import NotRequired, Protocol, TypedDict
 
 from ctdbpy.errors import CheckError, ServiceError
+from ctdbpy.servers.facts.locations import DirectLocation
 from ctdbpy.services.access.model.smb import SmbShare
-from ctdbpy.services.facts.locations import DirectLocation
 from ctdbpy.services.nas.core.needs import Needs
 from ctdbpy.services.nas.core.state import DesiredState
 from ctdbpy.services.nas.core.steps import Step

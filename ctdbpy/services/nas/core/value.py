@@ -12,8 +12,8 @@ from dataclasses import MISSING, fields
 from typing import Any, ClassVar, Final, Self, TypeVar
 
 from ctdbpy.errors import InvalidArgument
+from ctdbpy.servers.storage import snapshot_schedule
 from ctdbpy.services.nas.core.needs import Needs
-from ctdbpy.services.storage import snapshot_schedule
 
 #: The event script of entries that need no server.
 NODE: Final = "00.ctdb"

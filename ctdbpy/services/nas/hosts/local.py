@@ -15,6 +15,7 @@ from ctdbpy.client.quorum import profiles_of
 from ctdbpy.runtime import log
 from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.servers import stored_needs
+from ctdbpy.servers.storage.cephfs_sessions import Sessions
 from ctdbpy.servers.stored_needs import StoredNeeds
 from ctdbpy.services.alerts import receivers
 from ctdbpy.services.nas import store
@@ -27,7 +28,6 @@ from ctdbpy.services.nas.hosts.samba import ClusterRegistry, SambaClustering, Sa
 from ctdbpy.services.nas.hosts.scripts import EventScripts, ScriptOptions
 from ctdbpy.services.nas.hosts.servers import NfsServer, Tgtds
 from ctdbpy.services.nas.hosts.storage import SharedStorage
-from ctdbpy.services.storage.cephfs_sessions import Sessions
 from ctdbpy.wire.controls import Control
 
 _LOGGER: Final = logging.getLogger("ctdbpy.reconciler")

@@ -12,9 +12,9 @@ from typing import Final
 
 from ctdbpy.errors import ServiceError
 from ctdbpy.runtime import commands
+from ctdbpy.servers.storage import shared_directory
 from ctdbpy.services.nas.core.facts import FileFacts
 from ctdbpy.services.nas.entries import Lun
-from ctdbpy.services.storage import shared_directory
 
 #: With this attribute, a file keeps its identity in a cluster that is built again from a nas.yaml without it.
 _IDENTIFIER_XATTR: Final = "user.ctdbpy.identifier"

@@ -14,23 +14,23 @@ from functools import cached_property
 from ctdbpy.errors import ServiceError
 from ctdbpy.runtime.actions import script_options
 from ctdbpy.runtime.event import ScriptEvent
-from ctdbpy.services.facts.locations import DirectLocation, Location
-from ctdbpy.services.facts.nfs_servers import NfsState
-from ctdbpy.services.nas.core.facts import DirectoryFacts, FileFacts
-from ctdbpy.services.nas.core.value import NFS
-from ctdbpy.services.nas.hosts import lun_files, share_storage
-from ctdbpy.services.nfs import managed_exports, overlap
-from ctdbpy.services.nfs.servers import ganesha_acls
-from ctdbpy.services.smb import installation
-from ctdbpy.services.storage import (
+from ctdbpy.servers.facts.locations import DirectLocation, Location
+from ctdbpy.servers.facts.nfs_servers import NfsState
+from ctdbpy.servers.storage import (
     cephfs_sessions,
     direct_directory,
     expected_mounts,
     locations,
     shared_directory,
 )
-from ctdbpy.services.storage.cephfs_sessions import Sessions
-from ctdbpy.services.storage.shared_directory import MountedDirectory
+from ctdbpy.servers.storage.cephfs_sessions import Sessions
+from ctdbpy.servers.storage.shared_directory import MountedDirectory
+from ctdbpy.services.nas.core.facts import DirectoryFacts, FileFacts
+from ctdbpy.services.nas.core.value import NFS
+from ctdbpy.services.nas.hosts import lun_files, share_storage
+from ctdbpy.services.nfs import managed_exports, overlap
+from ctdbpy.services.nfs.servers import ganesha_acls
+from ctdbpy.services.smb import installation
 
 
 @dataclass

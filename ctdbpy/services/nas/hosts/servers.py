@@ -16,7 +16,7 @@ from ctdbpy.errors import ServiceError
 from ctdbpy.host.files.atomic import replace_file
 from ctdbpy.runtime import event_scripts
 from ctdbpy.runtime.event import ScriptEvent
-from ctdbpy.services.facts.portals import why_port_is_taken
+from ctdbpy.servers.facts.portals import why_port_is_taken
 from ctdbpy.services.iscsi import events as iscsi
 from ctdbpy.services.nas.hosts.scripts import ScriptOptions
 from ctdbpy.services.nfs import export_table, managed_exports

@@ -9,16 +9,16 @@ from dataclasses import dataclass
 
 from ctdbpy.errors import ServiceError
 from ctdbpy.runtime.event import ScriptEvent
-from ctdbpy.services.facts.locations import DirectLocation
+from ctdbpy.servers.facts.locations import DirectLocation
+from ctdbpy.servers.storage import direct_directory, quotas, shared_directory
+from ctdbpy.servers.storage.cephfs_sessions import Sessions
+from ctdbpy.servers.storage.shared_directory import MountedDirectory, OpenDirectory
 from ctdbpy.services.nas import store
 from ctdbpy.services.nas.core.state import DesiredState
 from ctdbpy.services.nas.core.steps import Operation, Step
 from ctdbpy.services.nas.entries import Lun, Share, Target
 from ctdbpy.services.nas.hosts import lun_files, share_storage
 from ctdbpy.services.nfs.servers import ganesha_acls
-from ctdbpy.services.storage import direct_directory, quotas, shared_directory
-from ctdbpy.services.storage.cephfs_sessions import Sessions
-from ctdbpy.services.storage.shared_directory import MountedDirectory, OpenDirectory
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 
 from ctdbpy.errors import ServiceError
-from ctdbpy.services.facts.directories import overlaps
-from ctdbpy.services.facts.nfs_servers import ACCEPT_LEAK, LEAKING, AclFault, describe_leak
+from ctdbpy.servers.facts.directories import overlaps
+from ctdbpy.servers.facts.nfs_servers import ACCEPT_LEAK, LEAKING, AclFault, describe_leak
 from ctdbpy.services.nas.core.observation import Observation
 from ctdbpy.services.nas.core.plan import Plan
 from ctdbpy.services.nas.core.refusal import blaming

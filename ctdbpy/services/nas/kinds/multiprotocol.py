@@ -5,7 +5,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from ctdbpy.services.facts.directories import at_and_above, overlaps
+from ctdbpy.servers.facts.directories import at_and_above, overlaps
+from ctdbpy.servers.storage import snapshot_schedule
 from ctdbpy.services.nas.core.kind import Conflict, Kind
 from ctdbpy.services.nas.core.observation import Observation
 from ctdbpy.services.nas.core.plan import Plan
@@ -15,7 +16,6 @@ from ctdbpy.services.nas.kinds import acl_leaks
 from ctdbpy.services.nas.kinds.export.model import GLUSTER, Export
 from ctdbpy.services.nas.kinds.share.handles import Continuous
 from ctdbpy.services.nas.kinds.share.model import Share
-from ctdbpy.services.storage import snapshot_schedule
 
 
 class Multiprotocol(Kind):

@@ -18,13 +18,13 @@ from ctdbpy.net.rpc import oncrpc
 from ctdbpy.runtime import commands, service_control
 from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.runtime.service_control import Daemon
-from ctdbpy.services.facts.locations import Share
-from ctdbpy.services.facts.nfs_servers import ConfiguredExport
+from ctdbpy.servers.facts.locations import Share
+from ctdbpy.servers.facts.nfs_servers import ConfiguredExport
+from ctdbpy.servers.storage import expected_mounts, mount_guard
 from ctdbpy.services.nfs import handover_client
 from ctdbpy.services.nfs.export_table import Export
 from ctdbpy.services.nfs.servers import memory_lists
 from ctdbpy.services.nfs.servers.counters import ReclaimCounts, StateCounts
-from ctdbpy.services.storage import expected_mounts, mount_guard
 from ctdbpy.waiting import attempts
 
 if TYPE_CHECKING:

@@ -23,8 +23,8 @@ from ctdbpy.runtime import addresses, commands, service_control
 from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.runtime.service_control import Daemon
 from ctdbpy.runtime.state import StateFile
-from ctdbpy.services.facts.locations import Share
-from ctdbpy.services.facts.nfs_servers import ConfiguredExport
+from ctdbpy.servers.facts.locations import Share
+from ctdbpy.servers.facts.nfs_servers import ConfiguredExport
 from ctdbpy.services.nfs import host_names
 from ctdbpy.services.nfs.client_names import host_of, owner_of
 from ctdbpy.services.nfs.export_table import Export, rules_of

@@ -19,13 +19,13 @@ from typing import Final
 
 from ctdbpy.conditions.condition import Condition
 from ctdbpy.runtime.state import StateFile
+from ctdbpy.servers.facts.nfs_servers import LEAKING, AclFault, describe
+from ctdbpy.servers.storage import acls
 from ctdbpy.servers.storage.directories import probe_in_child
-from ctdbpy.services.facts.nfs_servers import LEAKING, AclFault, describe
+from ctdbpy.servers.storage.shared_directory import attribute, nearest_existing, walk
 from ctdbpy.services.nfs.export_table import Export
 from ctdbpy.services.nfs.servers.base import read_optional
 from ctdbpy.services.nfs.servers.ganesha import Ganesha
-from ctdbpy.services.storage import acls
-from ctdbpy.services.storage.shared_directory import attribute, nearest_existing, walk
 
 #: A health check looks at each export's directory, and at this many names below all of them together.
 _NAMES_MAX: Final = 100

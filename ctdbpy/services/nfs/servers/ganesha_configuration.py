@@ -16,8 +16,8 @@ from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition
 from ctdbpy.config.schema.storage import CEPHFS, GLUSTERFS
 from ctdbpy.errors import CheckError
-from ctdbpy.services.facts.locations import Share
-from ctdbpy.services.facts.nfs_servers import ConfiguredExport
+from ctdbpy.servers.facts.locations import Share
+from ctdbpy.servers.facts.nfs_servers import ConfiguredExport
 from ctdbpy.services.nfs.servers.base import edit_files
 from ctdbpy.services.nfs.servers.ganesha_syntax import (
     FALSE_WORDS,

@@ -16,7 +16,7 @@ from functools import partial
 from itertools import groupby
 from typing import Final
 
-from ctdbpy.services.facts.directories import at_and_above
+from ctdbpy.servers.facts.directories import at_and_above
 from ctdbpy.services.nfs.client_rules import Rule
 from ctdbpy.services.nfs.export_table import (
     GANESHA_OPTIONS,

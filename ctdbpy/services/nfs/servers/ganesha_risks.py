@@ -8,7 +8,7 @@ from typing import Final
 
 from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition
-from ctdbpy.services.facts.nfs_servers import GLUSTER_CRASHES
+from ctdbpy.servers.facts.nfs_servers import GLUSTER_CRASHES
 from ctdbpy.services.nfs.servers.ganesha_configuration import GaneshaConfiguration
 
 #: Release 15.13 ignores Enable_NFSACL, and its GETACL replies are too short. So this hides the program under

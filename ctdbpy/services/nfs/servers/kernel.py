@@ -21,8 +21,9 @@ from ctdbpy.runtime import checks, commands, service_control
 from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.runtime.service_control import Daemon
 from ctdbpy.runtime.state import Lifetime, StateFile
-from ctdbpy.services.facts.locations import Share
-from ctdbpy.services.facts.nfs_servers import ConfiguredExport
+from ctdbpy.servers.facts.locations import Share
+from ctdbpy.servers.facts.nfs_servers import ConfiguredExport
+from ctdbpy.servers.storage.mount_guard import is_stopped
 from ctdbpy.services.nfs.client_rules import Rule
 from ctdbpy.services.nfs.export_table import Export, format_for_kernel, from_rules
 from ctdbpy.services.nfs.servers import exports_file, read_back
@@ -36,7 +37,6 @@ from ctdbpy.services.nfs.servers.base import (
     read_optional,
     write_if_changed,
 )
-from ctdbpy.services.storage.mount_guard import is_stopped
 
 _LOCKD: Final = Daemon((), (), "lockd")
 #: rpc.mountd refuses new mounts of an export until this is a mount point, which it never is. It leaves the

@@ -18,7 +18,7 @@ from ctdbpy.admin.backup.manifest import NodeEntry
 from ctdbpy.admin.backup.nightly_schedule import SAME_NODE_RETRY_S, Series
 from ctdbpy.runtime import typed_json
 from ctdbpy.runtime.event import ScriptEvent
-from ctdbpy.services.facts.locations import Share
+from ctdbpy.servers.facts.locations import Share
 
 DAY_S = 24 * 3600
 

@@ -8,7 +8,7 @@ import pytest
 from ctdbpy.admin.checks.host import check_host
 from ctdbpy.config.paths import Paths
 from ctdbpy.config.schema.mounts import read_mounts
-from ctdbpy.services.storage import mount_options
+from ctdbpy.servers.storage import mount_options
 
 
 @pytest.mark.parametrize(("options", "is_reported"), [("recover_session=clean,acl", True), ("acl", False)])

@@ -8,7 +8,7 @@ from xml.etree import ElementTree
 import pytest
 
 from ctdbpy.admin.maintenance.bricks import dangers
-from ctdbpy.services.storage.bricks import subvolumes
+from ctdbpy.servers.storage.bricks import subvolumes
 
 TWO, THREE = "<replicaCount>2</replicaCount>", "<replicaCount>3</replicaCount>"
 DISPERSED = "<disperseCount>6</disperseCount><redundancyCount>2</redundancyCount>"

@@ -19,8 +19,8 @@ from ctdbpy.errors import ClientError, ServiceError
 from ctdbpy.host.process.children import Children
 from ctdbpy.runtime.actions import REGISTRY
 from ctdbpy.runtime.node_actions import run_on_node, run_on_nodes
+from ctdbpy.servers.storage import space
 from ctdbpy.services import run_action
-from ctdbpy.services.storage import space
 from ctdbpy.wire.controls import Control
 
 

@@ -9,7 +9,7 @@ import pytest
 
 from ctdbpy.errors import CheckError
 from ctdbpy.runtime.script_database import Record, Topic, seqnum
-from ctdbpy.services.facts.published import MountFacts, MountSource
+from ctdbpy.servers.facts.published import MountFacts, MountSource
 
 TOPIC = Topic("mounts", MountFacts)
 STORED = Record("mounts", Any)

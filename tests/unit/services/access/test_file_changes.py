@@ -10,13 +10,13 @@ from itertools import product
 
 import pytest
 
+from ctdbpy.servers.storage.acls import Access, Account, Trustee
 from ctdbpy.services.access.model import file_changes, files, new_files
 from ctdbpy.services.access.model.decisions import Right, Verdict
 from ctdbpy.services.access.model.file_changes import Context, TreeChange
 from ctdbpy.services.access.model.permissions import NfsChecks, Permissions
 from ctdbpy.services.access.model.posix_acl import PosixAcl
 from ctdbpy.services.access.model.windows_acl import WindowsAcl, unix_sid
-from ctdbpy.services.storage.acls import Access, Account, Trustee
 from tests.drawn_permissions import MEMBERS, TRUSTEES, credentials, draw_file, draw_parameters
 
 SHIPPED = {"inherit permissions": "Yes"}

@@ -8,13 +8,13 @@ from dataclasses import replace
 
 import pytest
 
+from ctdbpy.servers.storage import acls
+from ctdbpy.servers.storage.acls import Access, Account, Trustee
 from ctdbpy.services.access.model import files, new_files, windows_acl
 from ctdbpy.services.access.model.decisions import Right
 from ctdbpy.services.access.model.permissions import NfsChecks, Permissions
 from ctdbpy.services.access.model.posix_acl import PosixAcl
 from ctdbpy.services.access.model.windows_acl import DENY, EVERYONE, Ace, WindowsAcl
-from ctdbpy.services.storage import acls
-from ctdbpy.services.storage.acls import Access, Account, Trustee
 from tests.drawn_permissions import credentials
 
 BEN, HR = credentials(2002), Account(True, 3002, "S-1-22-2-3002")

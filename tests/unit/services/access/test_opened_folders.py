@@ -9,14 +9,14 @@ import signal
 
 import pytest
 
+from ctdbpy.servers.storage.acls import Access, Account
+from ctdbpy.servers.storage.shared_directory import MountedDirectory
 from ctdbpy.services.access import opened_folders
 from ctdbpy.services.access.model import file_settings
 from ctdbpy.services.access.model.closed_files import Rule
 from ctdbpy.services.access.model.file_changes import TreeChange
 from ctdbpy.services.access.tree_permissions import Mode, walk
 from ctdbpy.services.nas.access import opened_folders as node_action
-from ctdbpy.services.storage.acls import Access, Account
-from ctdbpy.services.storage.shared_directory import MountedDirectory
 
 ERIK = Account(False, 70001, "S-1-22-1-70001")
 SMB = {"inherit permissions": "Yes"}

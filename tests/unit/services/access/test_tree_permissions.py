@@ -12,6 +12,9 @@ from itertools import islice
 
 import pytest
 
+from ctdbpy.servers.storage import acls
+from ctdbpy.servers.storage.acls import Access, Account
+from ctdbpy.servers.storage.shared_directory import MountedDirectory, attribute
 from ctdbpy.services.access import file_attributes, tree_passes
 from ctdbpy.services.access.model.file_changes import TreeChange
 from ctdbpy.services.access.model.people import credentials_of
@@ -26,9 +29,6 @@ from ctdbpy.services.access.tree_permissions import (
     read_permissions,
     walk,
 )
-from ctdbpy.services.storage import acls
-from ctdbpy.services.storage.acls import Access, Account
-from ctdbpy.services.storage.shared_directory import MountedDirectory, attribute
 from tests.privileges import obstacle
 
 CLARA, SALES = Account(False, 70001, "S-1-22-1-70001"), Account(True, 70000, "S-1-22-2-70000")

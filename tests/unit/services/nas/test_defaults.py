@@ -8,7 +8,7 @@ from dataclasses import replace
 
 import pytest
 
-from ctdbpy.services.facts.nfs_servers import AclFault
+from ctdbpy.servers.facts.nfs_servers import AclFault
 from ctdbpy.services.nas.core.facts import DirectoryFacts, Facts
 from ctdbpy.services.nas.core.refusal import Refused
 from ctdbpy.services.nas.document import Document

@@ -5,8 +5,8 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from ctdbpy.servers.facts.domain_accounts import KnownAccounts
 from ctdbpy.services.access.model.user_lists import UserLists
-from ctdbpy.services.facts.domain_accounts import KnownAccounts
 from ctdbpy.services.nas.entries import Share
 from ctdbpy.services.nas.kinds.share import identities
 from ctdbpy.services.nas.kinds.share.registry import RegistryShares

@@ -11,7 +11,8 @@ from dataclasses import replace
 import pytest
 
 from ctdbpy.errors import CtdbpyError
-from ctdbpy.services.facts.locations import Location
+from ctdbpy.servers.facts.locations import Location
+from ctdbpy.servers.storage import acls
 from ctdbpy.services.nas import store
 from ctdbpy.services.nas.core.facts import DirectoryFacts, Facts, FileFacts
 from ctdbpy.services.nas.core.refusal import Refused
@@ -20,7 +21,6 @@ from ctdbpy.services.nas.entries import Continuous, Export, Lun, Share, Target
 from ctdbpy.services.nas.kinds.target.kind import why_not_grow
 from ctdbpy.services.nas.planner import plan_change
 from ctdbpy.services.nfs import export_table
-from ctdbpy.services.storage import acls
 from tests.unit.services.nas.test_document import NODES, apply_on, put, settled
 
 PATH, MIB = "/fs/d", 1 << 20

@@ -17,7 +17,7 @@ from ctdbpy.net.rpc import oncrpc
 from ctdbpy.net.rpc.oncrpc import RpcService
 from ctdbpy.runtime import commands, configured
 from ctdbpy.runtime.event import ScriptEvent
-from ctdbpy.services.facts.locations import Share
+from ctdbpy.servers.facts.locations import Share
 from ctdbpy.services.nfs import events, handover_client, rpc_checks
 from ctdbpy.services.nfs.servers import ganesha_dbus
 from ctdbpy.services.nfs.servers.ganesha import Ganesha

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from ctdbpy.errors import ServiceError
-from ctdbpy.services.facts.locations import Share
+from ctdbpy.servers.facts.locations import Share
 from ctdbpy.services.nfs.client_names import host_of, owner_of
 from ctdbpy.services.nfs.servers.ganesha_clients import ClientList
 from ctdbpy.services.nfs.servers.ganesha_configuration import GaneshaConfiguration

@@ -6,7 +6,7 @@ from __future__ import annotations
 import pytest
 
 from ctdbpy.config.schema.storage import CEPHFS, GLUSTERFS
-from ctdbpy.services.facts.locations import Location
+from ctdbpy.servers.facts.locations import Location
 from ctdbpy.services.nfs.overlap import common_directory
 from ctdbpy.services.nfs.servers.ganesha_configuration import GaneshaConfiguration
 

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from ctdbpy.config.schema.mounts import mount_of
-from ctdbpy.services.facts.locations import Share
+from ctdbpy.servers.facts.locations import Share
 from ctdbpy.services.smb.smb_conf import SambaConfiguration
 from tests.unit.runtime.stage import Stage
 

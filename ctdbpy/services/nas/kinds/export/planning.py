@@ -15,10 +15,10 @@ from typing import Final
 from ctdbpy.conditions import codes
 from ctdbpy.config.schema.storage import CEPHFS, GLUSTERFS
 from ctdbpy.errors import InvalidArgument, ServiceError
-from ctdbpy.services.facts import nfs_servers
-from ctdbpy.services.facts.directories import at_and_above, overlaps
-from ctdbpy.services.facts.locations import DirectLocation
-from ctdbpy.services.facts.nfs_servers import GLUSTER_CRASHES, AclFault, NfsState
+from ctdbpy.servers.facts import nfs_servers
+from ctdbpy.servers.facts.directories import at_and_above, overlaps
+from ctdbpy.servers.facts.locations import DirectLocation
+from ctdbpy.servers.facts.nfs_servers import GLUSTER_CRASHES, AclFault, NfsState
 from ctdbpy.services.nas.core import directories
 from ctdbpy.services.nas.core.facts import DirectoryFacts
 from ctdbpy.services.nas.core.plan import Plan

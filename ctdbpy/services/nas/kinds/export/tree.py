@@ -7,9 +7,9 @@ import posixpath
 from collections.abc import Collection, Iterator
 
 from ctdbpy.errors import InvalidArgument
-from ctdbpy.services.facts.directories import at_and_above
-from ctdbpy.services.facts.locations import is_within
-from ctdbpy.services.facts.nfs_servers import NfsState
+from ctdbpy.servers.facts.directories import at_and_above
+from ctdbpy.servers.facts.locations import is_within
+from ctdbpy.servers.facts.nfs_servers import NfsState
 from ctdbpy.services.nas.core.kind import Conflict
 from ctdbpy.services.nas.core.plan import Plan
 from ctdbpy.services.nas.core.refusal import EntryError, blaming

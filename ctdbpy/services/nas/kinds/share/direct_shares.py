@@ -7,8 +7,8 @@ from typing import Final
 
 from ctdbpy.conditions import codes
 from ctdbpy.errors import ServiceError
-from ctdbpy.services.facts.locations import CEPH, CEPH_NEW, DirectLocation
-from ctdbpy.services.facts.samba import CRASHING_SAMBA, find_colliding, find_twins
+from ctdbpy.servers.facts.locations import CEPH, CEPH_NEW, DirectLocation
+from ctdbpy.servers.facts.samba import CRASHING_SAMBA, find_colliding, find_twins
 from ctdbpy.services.nas.core.plan import Plan
 from ctdbpy.services.nas.core.refusal import blaming
 from ctdbpy.services.nas.kinds.share.model import Share, canonical

@@ -9,8 +9,8 @@ from the mount. Two ids for one file would hide its locks. One id for two files 
 from __future__ import annotations
 
 from ctdbpy.errors import ServiceError
-from ctdbpy.services.facts import compare
-from ctdbpy.services.facts.file_ids import ALGORITHMS, DEVICE, PARAMETER, FileSystems, is_block_device
+from ctdbpy.servers.facts import compare
+from ctdbpy.servers.facts.file_ids import ALGORITHMS, DEVICE, PARAMETER, FileSystems, is_block_device
 from ctdbpy.services.nas.core.plan import Plan
 from ctdbpy.services.nas.core.refusal import blaming
 from ctdbpy.services.nas.kinds.share.model import Share, canonical

@@ -11,7 +11,7 @@ from typing import Final
 
 from ctdbpy.conditions import codes
 from ctdbpy.errors import ServiceError
-from ctdbpy.services.facts.directories import reject_control_characters
+from ctdbpy.servers.facts.directories import reject_control_characters
 from ctdbpy.services.nas.core.facts import NodeCheck, Questions
 from ctdbpy.services.nas.core.plan import Plan
 from ctdbpy.services.nas.core.ports import Host

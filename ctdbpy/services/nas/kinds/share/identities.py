@@ -12,8 +12,8 @@ from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from typing import Final
 
+from ctdbpy.servers.facts.domain_accounts import KnownAccounts
 from ctdbpy.services.access.model.user_lists import PARAMETERS, REFUSING, has_name, is_group, without_name
-from ctdbpy.services.facts.domain_accounts import KnownAccounts
 from ctdbpy.services.nas.kinds.share.lists import GRANTED_READERS
 from ctdbpy.services.nas.kinds.share.model import DEFAULT, Share
 from ctdbpy.services.smb.smb_conf import SID_NAMES, join_list, split_list

@@ -14,8 +14,8 @@ from dataclasses import dataclass, field, replace
 from typing import Final, NoReturn
 
 from ctdbpy.errors import InvalidArgument
-from ctdbpy.services.facts.directories import normalize, reject_control_characters
-from ctdbpy.services.facts.locations import (
+from ctdbpy.servers.facts.directories import normalize, reject_control_characters
+from ctdbpy.servers.facts.locations import (
     CEPH,
     CEPH_NEW,
     DIRECT_MODULES,
@@ -23,10 +23,10 @@ from ctdbpy.services.facts.locations import (
     direct_module,
     from_parameters,
 )
+from ctdbpy.servers.storage import snapshot_schedule
 from ctdbpy.services.nas.core.needs import Needs
 from ctdbpy.services.nas.core.value import SAMBA, ServedDirectory, names_of_set
 from ctdbpy.services.smb.smb_conf import RESERVED, SYNCED_WRITES, join_list, programs_of
-from ctdbpy.services.storage import snapshot_schedule
 
 #: Samba offers a share of this name to each user under the user's own name.
 HOMES: Final = "homes"

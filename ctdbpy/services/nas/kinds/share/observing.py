@@ -6,7 +6,7 @@ from __future__ import annotations
 import stat
 from dataclasses import replace
 
-from ctdbpy.services.facts.locations import CEPH_NEW
+from ctdbpy.servers.facts.locations import CEPH_NEW
 from ctdbpy.services.nas.core.facts import DirectoryFacts, Questions
 from ctdbpy.services.nas.core.observation import Observation, Observer
 from ctdbpy.services.nas.core.refusal import blaming

@@ -15,6 +15,7 @@ from collections.abc import Collection
 from dataclasses import replace
 
 from ctdbpy.errors import InvalidArgument, ServiceError
+from ctdbpy.servers.storage import acls
 from ctdbpy.services.access.model.user_lists import has_name
 from ctdbpy.services.nas.core import directories
 from ctdbpy.services.nas.core.facts import DirectoryFacts
@@ -24,7 +25,6 @@ from ctdbpy.services.nas.core.steps import Operation
 from ctdbpy.services.nas.kinds.share import direct_shares, file_ids, identities, lists
 from ctdbpy.services.nas.kinds.share.model import HOMES, Share, canonical
 from ctdbpy.services.nas.kinds.share.served import ServedDirectories
-from ctdbpy.services.storage import acls
 
 
 def plan_shares(plan: Plan) -> None:

@@ -15,8 +15,9 @@ from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
 from ctdbpy.errors import InvalidArgument
+from ctdbpy.servers.facts.locations import CEPH_NEW
+from ctdbpy.servers.storage import snapshot_schedule
 from ctdbpy.services.access.model.user_lists import PARAMETERS
-from ctdbpy.services.facts.locations import CEPH_NEW
 from ctdbpy.services.nas.core.ports import Sections
 from ctdbpy.services.nas.core.state import DesiredState, Phase
 from ctdbpy.services.nas.core.value import Value
@@ -47,7 +48,6 @@ from ctdbpy.services.smb.smb_conf import (
     named_list,
     split_list,
 )
-from ctdbpy.services.storage import snapshot_schedule
 
 _MARK: Final = "ctdbpy:"
 #: The value that was last computed for MODULES. Any other one was set by hand.

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from ctdbpy.services.facts.directories import at_and_above
+from ctdbpy.servers.facts.directories import at_and_above
 from ctdbpy.services.smb.smb_conf import MODULES, SambaConfiguration, split_list
 
 

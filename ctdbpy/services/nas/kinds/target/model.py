@@ -10,7 +10,7 @@ from typing import Final, Self
 
 from ctdbpy.config.parsing.addresses import parse_address
 from ctdbpy.errors import InvalidArgument
-from ctdbpy.services.facts.directories import normalize
+from ctdbpy.servers.facts.directories import normalize
 from ctdbpy.services.nas.core.needs import Needs
 from ctdbpy.services.nas.core.value import ISCSI, Fields, Value, changed_fields, known_fields
 

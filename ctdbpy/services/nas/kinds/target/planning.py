@@ -12,7 +12,7 @@ from dataclasses import replace
 
 from ctdbpy.config.schema.storage import CEPHFS
 from ctdbpy.errors import ServiceError
-from ctdbpy.services.facts.portals import WILDCARDS, why_port_is_taken
+from ctdbpy.servers.facts.portals import WILDCARDS, why_port_is_taken
 from ctdbpy.services.nas.core import directories
 from ctdbpy.services.nas.core.plan import Plan
 from ctdbpy.services.nas.core.refusal import blaming

@@ -11,7 +11,7 @@ from types import SimpleNamespace
 import pytest
 
 from ctdbpy.daemon.helpers.storage_drivers.write_probes import DIRECTORY, WriteProbes
-from ctdbpy.services.storage.shared_directory import has_files
+from ctdbpy.servers.storage.shared_directory import has_files
 
 LIMIT_S = 60
 
