@@ -26,7 +26,7 @@ from ctdbpy.lab.clients import smb
 from ctdbpy.lab.clients.smb import Request, SmbConnection, SmbResponse
 from ctdbpy.lab.services import PASSWORD, USER, Samba
 from ctdbpy.lab.stack import Stack, StackSpec
-from ctdbpy.services.smb.smb_conf import CLUSTERED_OPEN_IDS, SEARCH_ASKS, SYNCED_WRITES
+from ctdbpy.servers.smb.smb_conf import CLUSTERED_OPEN_IDS, SEARCH_ASKS, SYNCED_WRITES
 
 #: smbd finds this user's group in its cache, as it does with all groups in a domain.
 MAPPED_USER = "dora"

@@ -14,7 +14,7 @@ from prometheus_client.metrics_core import Metric
 
 from ctdbpy.errors import HostError
 from ctdbpy.host.ip.connections import TcpSocket
-from ctdbpy.services.clients import traffic
+from ctdbpy.servers.smb.clients import traffic
 
 #: The kernel forgets a connection's counters at its end, so the bytes of up to this time are missed.
 _INTERVAL_S: Final = 2.0

@@ -16,7 +16,7 @@ import yaml
 from ctdbpy.lab import wait_until
 from ctdbpy.lab.bed import Bed
 from ctdbpy.lab.services import PASSWORD
-from ctdbpy.services.smb.smb_conf import SambaConfiguration
+from ctdbpy.servers.smb.smb_conf import SambaConfiguration
 from tests.cluster.initiators import INITIATOR, Initiator, target_of
 from tests.cluster.old_bed import OldBed
 from tests.cluster.people import wait_for_status

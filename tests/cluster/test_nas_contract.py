@@ -11,7 +11,7 @@ import pytest
 from ctdbpy.admin.nas.file import format_value
 from ctdbpy.lab import wait_until
 from ctdbpy.lab.bed import Bed
-from ctdbpy.services.smb.smb_conf import MANAGED, SambaConfiguration
+from ctdbpy.servers.smb.smb_conf import MANAGED, SambaConfiguration
 from tests.cluster.initiators import Initiator
 from tests.cluster.old_bed import OldBed
 from tests.cluster.people import wait_for_status

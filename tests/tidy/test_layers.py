@@ -177,7 +177,7 @@ def test_code_waits_for_events_or_polls_with_the_one_helper() -> None:
         *("ctdbpy/waiting.py", "ctdbpy/lab/", "tests/cluster/", "tests/interop/"),
         # These sample, or keep a pace. They wait for nothing.
         *(
-            "ctdbpy/services/clients/actions.py",
+            "ctdbpy/servers/smb/clients/actions.py",
             "ctdbpy/api/traffic_metrics.py",
             "ctdbpy/admin/qualify/actions/",
         ),

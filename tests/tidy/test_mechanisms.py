@@ -18,7 +18,7 @@ def modules_with(*patterns: str) -> set[str]:
 
 
 def test_one_module_runs_testparm() -> None:
-    assert modules_with(r'"(/[\w/]+/)?testparm("| -)') == {"services/smb/testparm.py"}
+    assert modules_with(r'"(/[\w/]+/)?testparm("| -)') == {"servers/smb/testparm.py"}
 
 
 def test_modules_that_find_smb_conf_leave_the_writing_to_conf_files() -> None:

@@ -16,14 +16,14 @@ from ctdbpy.errors import CtdbpyError
 from ctdbpy.runtime import event_scripts
 from ctdbpy.servers.facts import compare
 from ctdbpy.servers.facts.published import NO_ACCOUNT
+from ctdbpy.servers.smb import accounts, file_ids, setup
+from ctdbpy.servers.smb.installation import build_option
+from ctdbpy.servers.smb.smb_conf import MODULES, SambaConfiguration, split_list
 from ctdbpy.servers.storage import shared_directory
 from ctdbpy.services.nas.document import Document
 from ctdbpy.services.nas.entries import SAMBA, WINBIND, Account, Fields, decode_changes, select
 from ctdbpy.services.nas.hosts import account_files
 from ctdbpy.services.nas.kinds.account.model import Group, User
-from ctdbpy.services.smb import accounts, file_ids, setup
-from ctdbpy.services.smb.installation import build_option
-from ctdbpy.services.smb.smb_conf import MODULES, SambaConfiguration, split_list
 
 _LISTED_MAX: Final = 10
 

@@ -24,12 +24,12 @@ from ctdbpy.errors import ClientError, ConfigError, CtdbpyError
 from ctdbpy.host.process.file_users import end_users
 from ctdbpy.runtime import event_scripts
 from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.servers.smb import dcerpcd, setup, smbd, standalone
+from ctdbpy.servers.smb.smb_conf import SambaConfiguration
 from ctdbpy.services.nas import continuous, entries, give_back, samba_daemons
 from ctdbpy.services.nas import node as reconciler
 from ctdbpy.services.nas.document import Document
 from ctdbpy.services.nas.entries import SambaSetup
-from ctdbpy.services.smb import dcerpcd, setup, smbd, standalone
-from ctdbpy.services.smb.smb_conf import SambaConfiguration
 from ctdbpy.services.system import api_server
 
 #: Without its daemon, a reconciler that does not hang ends within this time.

@@ -33,17 +33,17 @@ from ctdbpy.runtime import checks
 from ctdbpy.runtime.actions import script_options
 from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.servers.facts.directories import overlaps
+from ctdbpy.servers.smb import direct_shares, password_sync, smbd
+from ctdbpy.servers.smb import setup as samba
+from ctdbpy.servers.smb.installation import main_file
+from ctdbpy.servers.smb.section_files import SectionFiles
+from ctdbpy.servers.smb.smb_conf import SambaConfiguration
 from ctdbpy.servers.storage import expected_mounts, shared_directory
 from ctdbpy.services.nas import adoption, give_back, samba_daemons, survey
 from ctdbpy.services.nas.access import reach
 from ctdbpy.services.nas.document import Document
 from ctdbpy.services.nas.entries import SAMBA, Share, User, select
 from ctdbpy.services.nas.kinds.share.model import HOMES
-from ctdbpy.services.smb import direct_shares, password_sync, smbd
-from ctdbpy.services.smb import setup as samba
-from ctdbpy.services.smb.installation import main_file
-from ctdbpy.services.smb.section_files import SectionFiles
-from ctdbpy.services.smb.smb_conf import SambaConfiguration
 
 
 @dataclass(frozen=True, slots=True)

@@ -221,7 +221,7 @@ def with_paths(
     """Add `path` to a node's hot records, and for this node `rsn`. Starts a process only for another node."""
     # Imported here because they load libtdb.
     from ctdbpy.runtime.node_actions import run_on_nodes
-    from ctdbpy.services.clients import actions, hot_files
+    from ctdbpy.servers.smb.clients import actions, hot_files
 
     keys = [each.key for each in records if each.database in hot_files.FILE_DATABASES]
     if pnn is None or pnn == connection.pnn:

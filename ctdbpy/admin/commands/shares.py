@@ -34,6 +34,7 @@ from ctdbpy.runtime.node_actions import require_all, run_on_node, run_on_nodes
 from ctdbpy.servers.facts.directories import normalize
 from ctdbpy.servers.facts.file_ids import ALGORITHMS, PARAMETER
 from ctdbpy.servers.facts.locations import direct_module
+from ctdbpy.servers.smb.smb_conf import SYNCED_WRITES, split_list
 from ctdbpy.servers.storage import snapshot_schedule
 from ctdbpy.servers.storage.acls import Access
 from ctdbpy.services.access.model.clients import why_no_hosts
@@ -51,10 +52,9 @@ from ctdbpy.services.nas.entries import (
 )
 from ctdbpy.services.nas.kinds.share import lists
 from ctdbpy.services.nas.kinds.share.model import DEFAULT, HOMES, inherit_options, option_name
-from ctdbpy.services.smb.smb_conf import SYNCED_WRITES, split_list
 
 if TYPE_CHECKING:
-    from ctdbpy.services.smb import share_list
+    from ctdbpy.servers.smb import share_list
 
 
 @dataclass(frozen=True, slots=True)

@@ -28,12 +28,12 @@ from ctdbpy.admin.nas.preview import Preview, disconnect_losers, preview
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.errors import ClientError, InvalidArgument, NotFound
 from ctdbpy.runtime.node_actions import run_on_node
+from ctdbpy.servers.smb import passwords
 from ctdbpy.services.nas.document import Document
 from ctdbpy.services.nas.entries import SAMBA, Account, Export, SambaSetup, Share, select
 from ctdbpy.services.nas.kinds.account.model import USERS, Group, User
 from ctdbpy.services.nas.kinds.share import lists
 from ctdbpy.services.nas.kinds.share.model import HOMES, canonical
-from ctdbpy.services.smb import passwords
 
 _A = TypeVar("_A", bound=User | Group)
 

@@ -17,8 +17,8 @@ from ctdbpy.config.schema.mounts import cluster_mounts, mount_of
 from ctdbpy.config.schema.storage import CEPHFS, FILE_SYSTEMS, detect_driver, driver_of
 from ctdbpy.errors import CtdbpyError, ProgramError, ProgramTimeout
 from ctdbpy.programs import run_program
-from ctdbpy.services.smb import testparm
-from ctdbpy.services.smb.installation import build_option
+from ctdbpy.servers.smb import testparm
+from ctdbpy.servers.smb.installation import build_option
 
 #: Longer than Ceph's timeouts for two users.
 _PROBE_TIMEOUT_S: Final = 60.0

@@ -156,7 +156,7 @@ class Departure:
         """Whether an smbd has an open file; also if that is unknown. Only this shows own addresses."""
         # Imported here because the other commands about nodes have to start fast.
         from ctdbpy.runtime.node_actions import ask_nodes
-        from ctdbpy.services.clients.actions import list_busy_processes
+        from ctdbpy.servers.smb.clients.actions import list_busy_processes
 
         if not self.can_keep or not holders.has_samba(self._connection, self._pnn):
             return False

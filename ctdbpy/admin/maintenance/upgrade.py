@@ -32,7 +32,7 @@ from ctdbpy.core.quorum import ARBITER
 from ctdbpy.errors import ClientError
 from ctdbpy.runtime.node_actions import run_on_node
 from ctdbpy.servers.facts.locations import CEPH_NEW, direct_module
-from ctdbpy.services.smb import share_list
+from ctdbpy.servers.smb import share_list
 from ctdbpy.wire.arbiter import ReplyFlag, split_endpoint
 from ctdbpy.wire.cluster_keys import ClusterKey
 from ctdbpy.wire.constants import NodeFlag, flag_names

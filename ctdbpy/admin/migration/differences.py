@@ -17,8 +17,8 @@ from ctdbpy.config.configuration import Configuration, load
 from ctdbpy.config.importer import keepalive_tolerance_s
 from ctdbpy.config.parsing.values import QuorumSetting
 from ctdbpy.config.paths import Paths
+from ctdbpy.servers.smb import testparm
 from ctdbpy.servers.storage.mount_options import find_risks
-from ctdbpy.services.smb import testparm
 from ctdbpy.wire.timeouts import extended
 from ctdbpy.wire.tunables import TUNABLES, Tunables
 

@@ -11,6 +11,8 @@ from types import SimpleNamespace
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
+    from ctdbpy.servers.smb import setup as samba
+    from ctdbpy.servers.smb import share_list
     from ctdbpy.services.domain import steps as domain_steps
     from ctdbpy.services.nas import (
         accounts,
@@ -22,8 +24,6 @@ if TYPE_CHECKING:
         survey,
     )
     from ctdbpy.services.nas.access import grants, preview, query, reach, walks
-    from ctdbpy.services.smb import setup as samba
-    from ctdbpy.services.smb import share_list
 
     READ = commit.read
     COMMIT = commit.commit

@@ -22,7 +22,7 @@ from ctdbpy.config.configuration import load
 from ctdbpy.config.paths import Paths
 from ctdbpy.errors import ClientError, ConfigError, ProgramError
 from ctdbpy.programs import run_forked, run_program
-from ctdbpy.services.smb import testparm
+from ctdbpy.servers.smb import testparm
 from ctdbpy.wire.text import format_json
 
 #: Longer logs and files are truncated to their tail.

@@ -18,12 +18,12 @@ from typing import Final
 from ctdbpy.client.connection import Connection
 from ctdbpy.errors import CtdbpyError
 from ctdbpy.runtime import commands
+from ctdbpy.servers.smb.clients.smbstatus import SmbSession, SmbStatus
 from ctdbpy.services.access.model.clients import Client
 from ctdbpy.services.access.model.people import Person
 from ctdbpy.services.access.model.smb import SmbShare
 from ctdbpy.services.access.node_accounts import NodeAccounts
 from ctdbpy.services.access.samba_databases import SambaAccounts, read_share_permissions
-from ctdbpy.services.clients.smbstatus import SmbSession, SmbStatus
 
 _TIMEOUT_S: Final = 10
 _HOMES: Final = "homes"

@@ -14,11 +14,11 @@ from itertools import islice
 from pathlib import Path
 from typing import Final, TypeVar
 
+from ctdbpy.servers.smb import accounts
 from ctdbpy.servers.storage.acls import Account, Trustee
 from ctdbpy.services.access.model.people import GUESTS, Login, Person, credentials_of, stand_in
 from ctdbpy.services.access.model.username_map import UsernameMap
 from ctdbpy.services.access.samba_databases import SambaAccounts
-from ctdbpy.services.smb import accounts
 
 #: So many local users are asked for the group that all have.
 _SAMPLE_MAX: Final = 100

@@ -12,13 +12,13 @@ from collections.abc import Iterable
 from typing import Final
 
 from ctdbpy.errors import NotFound
+from ctdbpy.servers.smb.accounts import real_trustee
 from ctdbpy.servers.storage import acls
 from ctdbpy.servers.storage.acls import Account, Trustee
 from ctdbpy.services.access.model.comparison import Pair
 from ctdbpy.services.access.model.people import GUESTS, OTHERS, Accounts, Person
 from ctdbpy.services.access.model.permissions import Permissions
 from ctdbpy.services.access.node_accounts import NodeAccounts
-from ctdbpy.services.smb.accounts import real_trustee
 
 #: Up to so many local users appear by name in each answer.
 LOCAL_USERS_MAX: Final = 30

@@ -16,7 +16,7 @@ from typing import Final, Self
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.presence import local_path
 from ctdbpy.runtime import commands
-from ctdbpy.services.smb.standalone import fetch_database
+from ctdbpy.servers.smb.standalone import fetch_database
 
 _TIMEOUT_S: Final = 30
 _USER: Final = re.compile(

@@ -14,7 +14,7 @@ from typing import Final, TypedDict
 from ctdbpy.errors import ServiceError
 from ctdbpy.programs import ProgramResult
 from ctdbpy.runtime import commands
-from ctdbpy.services.smb import testparm
+from ctdbpy.servers.smb import testparm
 
 TIMEOUT_S: Final = 12.0
 #: Kerberos refuses clocks that differ by more.

@@ -12,12 +12,12 @@ from ctdbpy.errors import ServiceError
 from ctdbpy.runtime import commands
 from ctdbpy.runtime.actions import action
 from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.servers.smb import setup, testparm
 from ctdbpy.services.domain import ads, health, host_files, membership, node, settings, winbind
 from ctdbpy.services.domain.ads import Login
 from ctdbpy.services.domain.health import Report
 from ctdbpy.services.domain.membership import Membership
 from ctdbpy.services.domain.node import WINBIND
-from ctdbpy.services.smb import setup, testparm
 from ctdbpy.wire.extensions import ACTION_TIMEOUT_S
 
 #: The account's password belongs into the cluster's secrets.tdb, even before smb.conf is clustered.

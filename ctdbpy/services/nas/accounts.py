@@ -6,13 +6,13 @@ from __future__ import annotations
 from ctdbpy.errors import NotFound, ServiceError
 from ctdbpy.runtime.actions import action
 from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.servers.smb import passwords
 from ctdbpy.services.audit import trail
 from ctdbpy.services.audit.model import CHANGED, HIDDEN, Change, Difference
 from ctdbpy.services.nas import store
 from ctdbpy.services.nas.entries import SAMBA, Account, Fields, User, decode_changes, select
 from ctdbpy.services.nas.hosts import account_files
 from ctdbpy.services.nas.hosts.accounts import smb_users
-from ctdbpy.services.smb import passwords
 
 
 @action("accounts.used_ids", script=SAMBA, needs_trust=False)

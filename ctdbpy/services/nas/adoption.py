@@ -15,16 +15,16 @@ from ctdbpy.errors import InvalidArgument
 from ctdbpy.runtime.actions import action
 from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.runtime.node_actions import require_all, run_on_nodes
+from ctdbpy.servers.smb import setup
+from ctdbpy.servers.smb.installation import main_file
+from ctdbpy.servers.smb.section_files import SectionFiles
+from ctdbpy.servers.smb.share_lookup import ShareLookup
+from ctdbpy.servers.smb.smb_conf import MANAGED, RESERVED, SambaConfiguration
 from ctdbpy.services.nas import compat, entries, store
 from ctdbpy.services.nas.document import Document
 from ctdbpy.services.nas.entries import SAMBA, Continuous, Fields, Share
 from ctdbpy.services.nas.kinds.share.model import canonical, check_share_name
 from ctdbpy.services.nas.kinds.share.registry import RegistryShares
-from ctdbpy.services.smb import setup
-from ctdbpy.services.smb.installation import main_file
-from ctdbpy.services.smb.section_files import SectionFiles
-from ctdbpy.services.smb.share_lookup import ShareLookup
-from ctdbpy.services.smb.smb_conf import MANAGED, RESERVED, SambaConfiguration
 
 
 class Adopted(TypedDict):

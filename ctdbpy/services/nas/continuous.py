@@ -24,10 +24,7 @@ from ctdbpy.errors import CheckError, ServiceError
 from ctdbpy.runtime import checks, commands, configured
 from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.servers.facts.locations import DirectLocation
-from ctdbpy.services.nas.kinds.share.handles import PERSISTENT_KIND
-from ctdbpy.services.nfs import overlap
-from ctdbpy.services.nfs.servers.selection import configured_server
-from ctdbpy.services.smb import (
+from ctdbpy.servers.smb import (
     conf_files,
     configuration_cache,
     dcerpcd,
@@ -39,8 +36,8 @@ from ctdbpy.services.smb import (
     smbd,
     testparm,
 )
-from ctdbpy.services.smb.installation import main_file
-from ctdbpy.services.smb.smb_conf import (
+from ctdbpy.servers.smb.installation import main_file
+from ctdbpy.servers.smb.smb_conf import (
     CONTINUOUS,
     CONTINUOUS_SHARE,
     DURABLE_SHARE,
@@ -51,6 +48,9 @@ from ctdbpy.services.smb.smb_conf import (
     UNSET,
     SambaConfiguration,
 )
+from ctdbpy.services.nas.kinds.share.handles import PERSISTENT_KIND
+from ctdbpy.services.nfs import overlap
+from ctdbpy.services.nfs.servers.selection import configured_server
 
 _ON_DEMAND: Final = "rpc start on demand helpers"
 GLOBAL_SETTINGS: Final = {PERSISTENT: "yes", _ON_DEMAND: "no"}

@@ -23,13 +23,13 @@ from ctdbpy.runtime.actions import script_options
 from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.runtime.jobs import Job, Outcome
 from ctdbpy.servers.facts.domain_accounts import KnownAccounts
+from ctdbpy.servers.smb import setup
+from ctdbpy.servers.smb.smb_conf import SambaConfiguration
 from ctdbpy.services.domain import directory
 from ctdbpy.services.nas import store
 from ctdbpy.services.nas.entries import SAMBA, WINBIND, Share
 from ctdbpy.services.nas.hosts.local import local_host
 from ctdbpy.services.nas.kinds.share import identities, writing
-from ctdbpy.services.smb import setup
-from ctdbpy.services.smb.smb_conf import SambaConfiguration
 from ctdbpy.wire.profiles import ACCOUNT_SIDS
 
 _REPORTED_MAX: Final = 5

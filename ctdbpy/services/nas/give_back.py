@@ -20,6 +20,12 @@ from ctdbpy.errors import CheckError, CtdbpyError, ServiceError, StoreError
 from ctdbpy.host.files.atomic import replace_file
 from ctdbpy.runtime import configured
 from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.servers.smb import conf_files, passwords, registry, setup, standalone, testparm
+from ctdbpy.servers.smb.installation import main_file
+from ctdbpy.servers.smb.section_files import SectionFiles
+from ctdbpy.servers.smb.share_lookup import ShareLookup
+from ctdbpy.servers.smb.smb_conf import SambaConfiguration, clustering_option
+from ctdbpy.servers.smb.standalone import DatabaseReader
 from ctdbpy.servers.storage import share_database
 from ctdbpy.services.nas import store
 from ctdbpy.services.nas.core.run import Run
@@ -31,12 +37,6 @@ from ctdbpy.services.nas.kinds.account import logins
 from ctdbpy.services.nas.kinds.account.kind import removed_users, write_accounts
 from ctdbpy.services.nas.kinds.account.model import User
 from ctdbpy.services.nas.kinds.share.registry import RegistryShares
-from ctdbpy.services.smb import conf_files, passwords, registry, setup, standalone, testparm
-from ctdbpy.services.smb.installation import main_file
-from ctdbpy.services.smb.section_files import SectionFiles
-from ctdbpy.services.smb.share_lookup import ShareLookup
-from ctdbpy.services.smb.smb_conf import SambaConfiguration, clustering_option
-from ctdbpy.services.smb.standalone import DatabaseReader
 
 _MARKER_TEXT: Final = (
     b"'ctdbctl serve --undo' has given Samba its databases back. ctdbpyd removes this file.\n"

@@ -22,6 +22,8 @@ from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.servers.facts.directories import DirectoryView
 from ctdbpy.servers.facts.file_ids import ALGORITHMS
 from ctdbpy.servers.facts.locations import DirectLocation
+from ctdbpy.servers.smb import accounts, file_ids, setup, share_options
+from ctdbpy.servers.smb.smb_conf import SambaConfiguration
 from ctdbpy.servers.storage import direct_directory, mount_options, shared_directory
 from ctdbpy.servers.storage.cephfs_sessions import Sessions
 from ctdbpy.servers.storage.directories import probe_in_child
@@ -50,8 +52,6 @@ from ctdbpy.services.nas.kinds.share.model import DEFAULT
 from ctdbpy.services.nas.kinds.share.registry import RegistryShares
 from ctdbpy.services.nfs import kerberos, managed_exports
 from ctdbpy.services.nfs.servers.selection import configured_server
-from ctdbpy.services.smb import accounts, file_ids, setup, share_options
-from ctdbpy.services.smb.smb_conf import SambaConfiguration
 
 _CHOICES_MAX: Final = 200
 _SCAN_TIMEOUT_S: Final = 5.0

@@ -18,10 +18,10 @@ from ctdbpy.runtime import checks, configured, jobs, supervisor
 from ctdbpy.runtime.actions import action
 from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.runtime.jobs import Job, Outcome
+from ctdbpy.servers.smb import configuration_cache
 from ctdbpy.services.alerts import node as alerts_node
 from ctdbpy.services.nas import account_notices, domain_names, previous_versions, reconciler, store
 from ctdbpy.services.nas.access import walks
-from ctdbpy.services.smb import configuration_cache
 from ctdbpy.services.system import risks
 from ctdbpy.wire.constants import RunState
 from ctdbpy.wire.controls import Control

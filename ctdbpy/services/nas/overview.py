@@ -97,7 +97,7 @@ def add_space(event: ScriptEvent, rows: list[Row]) -> None:
 
 def _describe_smb(event: ScriptEvent) -> tuple[list[Row], list[int]]:
     """The file shares as of the last health check, and smbd's ports."""
-    from ctdbpy.services.smb import configuration_cache
+    from ctdbpy.servers.smb import configuration_cache
 
     configuration = configuration_cache.load(event)
     if configuration is None:

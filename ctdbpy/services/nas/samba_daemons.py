@@ -14,9 +14,9 @@ from ctdbpy.errors import ServiceError
 from ctdbpy.runtime import event_scripts, script_setup, service_control
 from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.runtime.service_control import Daemon
+from ctdbpy.servers.smb import dcerpcd, nmbd, smbd
 from ctdbpy.services.domain import winbind
 from ctdbpy.services.nas.entries import SAMBA, WINBIND
-from ctdbpy.services.smb import dcerpcd, nmbd, smbd
 
 _NETBIOS: Final = "48.netbios"
 #: By event script, in the order of their start: the daemon, and the option that names its unit.

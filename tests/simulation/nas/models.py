@@ -12,13 +12,13 @@ from contextlib import contextmanager
 from copy import deepcopy
 
 from ctdbpy.errors import ServiceError
+from ctdbpy.servers.smb.smb_conf import SambaConfiguration
 from ctdbpy.services.nas import store
 from ctdbpy.services.nas.core.facts import DirectoryFacts, FileFacts
 from ctdbpy.services.nas.core.ports import Unloadable, Unstorable
 from ctdbpy.services.nas.core.steps import Operation
 from ctdbpy.services.nas.entries import ISCSI, NFS, SAMBA, Target
 from ctdbpy.services.nas.kinds.account.tables import FILES
-from ctdbpy.services.smb.smb_conf import SambaConfiguration
 
 MOUNT = "/cluster"
 #: The `unix charset` of all nodes. Samba stores a share whose name is not ASCII, and then loads nothing.

@@ -13,6 +13,7 @@ from functools import cached_property
 from typing import ClassVar, Final
 
 from ctdbpy.servers.facts.locations import CEPH
+from ctdbpy.servers.smb.smb_conf import MODULES, split_list
 from ctdbpy.services.access.model import share_acl
 from ctdbpy.services.access.model.clients import Client, check_hosts, has_names
 from ctdbpy.services.access.model.decisions import Decision, Right, Verdict, all_of, allowed, refused, unknown
@@ -20,7 +21,6 @@ from ctdbpy.services.access.model.people import Accounts, Login, Person
 from ctdbpy.services.access.model.permissions import Credentials
 from ctdbpy.services.access.model.sessions import Parts, Session
 from ctdbpy.services.access.model.user_lists import ListCheck, Names, UserLists
-from ctdbpy.services.smb.smb_conf import MODULES, split_list
 
 _HOST_LISTS: Final = ("hosts allow", "hosts deny")
 #: Beside the lists of users, these decide whether a client that is connected may go on.

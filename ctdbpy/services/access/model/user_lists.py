@@ -10,9 +10,9 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
 from typing import Any, Final, Self
 
+from ctdbpy.servers.smb.smb_conf import named_list, sids_by_name
 from ctdbpy.services.access.model.decisions import Decision, Verdict, allowed, refused, unknown
 from ctdbpy.services.access.model.people import Accounts, Person
-from ctdbpy.services.smb.smb_conf import named_list, sids_by_name
 
 #: For each list, the field that has it.
 PARAMETERS: Final = {

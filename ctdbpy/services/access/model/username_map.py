@@ -10,7 +10,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import NamedTuple, Self
 
-from ctdbpy.services.smb.smb_conf import split_list
+from ctdbpy.servers.smb.smb_conf import split_list
 
 
 class _Line(NamedTuple):

@@ -8,6 +8,7 @@ from collections.abc import Iterator
 
 from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.servers.facts.nfs_servers import AclFault
+from ctdbpy.servers.smb.smb_conf import join_list
 from ctdbpy.servers.storage.acls import WRITE, Access, Trustee, effective_rights
 from ctdbpy.services.access.model.comparison import Comparison, Pair
 from ctdbpy.services.access.model.decisions import Right, Verdict
@@ -21,7 +22,6 @@ from ctdbpy.services.nas.document import Document
 from ctdbpy.services.nas.entries import Export, Group, Share, User
 from ctdbpy.services.nas.kinds import acl_leaks
 from ctdbpy.services.nfs.servers import ganesha_acls
-from ctdbpy.services.smb.smb_conf import join_list
 
 
 def is_lowering(grant: Grant, comparison: Comparison, top: Location) -> bool:

@@ -13,6 +13,8 @@ from ctdbpy.errors import ServiceError
 from ctdbpy.runtime import typed_json
 from ctdbpy.runtime.actions import action
 from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.servers.smb import accounts, setup, smbd
+from ctdbpy.servers.smb.clients.smbstatus import SmbSession
 from ctdbpy.servers.storage.acls import Access, Account, Trustee
 from ctdbpy.services.access import connections, share_permissions
 from ctdbpy.services.access.model.decisions import Verdict
@@ -21,7 +23,6 @@ from ctdbpy.services.access.model.sessions import Location
 from ctdbpy.services.access.model.smb import SmbShare
 from ctdbpy.services.access.model.user_lists import is_group
 from ctdbpy.services.access.tree_permissions import Borders
-from ctdbpy.services.clients.smbstatus import SmbSession
 from ctdbpy.services.domain import directory
 from ctdbpy.services.nas import domain_names, store
 from ctdbpy.services.nas.access import borders
@@ -29,7 +30,6 @@ from ctdbpy.services.nas.access.borders import Surroundings
 from ctdbpy.services.nas.access.messages import Grant, Loser
 from ctdbpy.services.nas.access.snapshot import Snapshot
 from ctdbpy.services.nas.entries import SAMBA, Share
-from ctdbpy.services.smb import accounts, setup, smbd
 
 _ID_MAX: Final = 2**32 - 2
 

@@ -14,6 +14,7 @@ from typing import Final, TypedDict
 from ctdbpy.errors import CtdbpyError
 from ctdbpy.runtime.actions import action
 from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.servers.smb import setup
 from ctdbpy.servers.storage.directories import probe_in_child
 from ctdbpy.services.access import node_accounts, opened_folders
 from ctdbpy.services.access.model import closed_files, file_settings
@@ -23,7 +24,6 @@ from ctdbpy.services.nas.access import directories, grants
 from ctdbpy.services.nas.entries import SAMBA, Share
 from ctdbpy.services.nas.kinds.share import effective
 from ctdbpy.services.nas.kinds.share.model import canonical
-from ctdbpy.services.smb import setup
 
 #: The folders of departments lie near the top. So the first levels of all shares come before the rest.
 _FIRST_LEVELS, _ALL_LEVELS = 3, 64

@@ -19,6 +19,7 @@ from ctdbpy.runtime import typed_json
 from ctdbpy.runtime.actions import action
 from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.servers.facts.domain_accounts import DOMAIN_SID
+from ctdbpy.servers.smb.accounts import by_id, name_of_sid
 from ctdbpy.servers.storage.shared_directory import OpenDirectory
 from ctdbpy.services.access import tree_permissions
 from ctdbpy.services.access.connections import client_at
@@ -37,7 +38,6 @@ from ctdbpy.services.nas.access.messages import Row, Rows
 from ctdbpy.services.nas.access.snapshot import Snapshot
 from ctdbpy.services.nas.entries import SAMBA
 from ctdbpy.services.nas.kinds.share.model import HOMES
-from ctdbpy.services.smb.accounts import by_id, name_of_sid
 
 #: The answer has to fit into the result of a node action, and into its timeout.
 _ROWS_MAX: Final = 3000

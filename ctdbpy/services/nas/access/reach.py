@@ -10,6 +10,7 @@ from typing import Final
 from ctdbpy.runtime import configured
 from ctdbpy.runtime.actions import action
 from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.servers.smb import share_list
 from ctdbpy.services.access.model.comparison import Comparison, smb_routes
 from ctdbpy.services.access.model.decisions import Right, Verdict
 from ctdbpy.services.access.model.effects import Report
@@ -21,7 +22,6 @@ from ctdbpy.services.nas.access import borders
 from ctdbpy.services.nas.access.snapshot import Snapshot
 from ctdbpy.services.nas.entries import SAMBA
 from ctdbpy.services.nas.kinds.account.model import USERS
-from ctdbpy.services.smb import share_list
 
 #: A private share has this name in its list, because an empty list admits everybody.
 ROOT: Final = "root"

@@ -15,6 +15,10 @@ from ctdbpy.errors import NotFound
 from ctdbpy.runtime.actions import script_options
 from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.servers.facts.nfs_servers import AclFault
+from ctdbpy.servers.smb import setup
+from ctdbpy.servers.smb.installation import main_file
+from ctdbpy.servers.smb.section_files import SectionFiles
+from ctdbpy.servers.smb.smb_conf import SambaConfiguration
 from ctdbpy.servers.storage import locations
 from ctdbpy.servers.storage.acls import Trustee
 from ctdbpy.servers.storage.shared_directory import OpenDirectory
@@ -39,10 +43,6 @@ from ctdbpy.services.nfs.servers import ganesha_acls
 from ctdbpy.services.nfs.servers.base import NfsServer
 from ctdbpy.services.nfs.servers.ganesha import Ganesha
 from ctdbpy.services.nfs.servers.selection import configured_server
-from ctdbpy.services.smb import setup
-from ctdbpy.services.smb.installation import main_file
-from ctdbpy.services.smb.section_files import SectionFiles
-from ctdbpy.services.smb.smb_conf import SambaConfiguration
 
 _FSALS: Final = {CEPHFS: "CEPH", GLUSTERFS: "GLUSTER"}
 

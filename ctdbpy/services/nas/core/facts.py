@@ -17,10 +17,10 @@ from ctdbpy.servers.facts.file_ids import FileSystems
 from ctdbpy.servers.facts.locations import Location
 from ctdbpy.servers.facts.nfs_servers import NfsState
 from ctdbpy.servers.facts.samba import SambaState
+from ctdbpy.servers.smb.smb_conf import SambaConfiguration
 from ctdbpy.services.nas.core.refusal import Refusal, Refused
 from ctdbpy.services.nas.core.steps import Permissions
 from ctdbpy.services.nas.core.value import Fields
-from ctdbpy.services.smb.smb_conf import SambaConfiguration
 
 
 class Directory(TypedDict):

@@ -18,9 +18,9 @@ from ctdbpy.errors import CheckError, ServiceError
 from ctdbpy.host.files.atomic import rewrite_file
 from ctdbpy.runtime import commands
 from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.servers.smb import setup
 from ctdbpy.services.nas.kinds.account.model import Account, Group, User
 from ctdbpy.services.nas.kinds.account.tables import FILES, AccountTables
-from ctdbpy.services.smb import setup
 
 _ETC: Final = Path("/etc")
 _TIMEOUT_S: Final = 10

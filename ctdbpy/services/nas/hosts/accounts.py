@@ -13,13 +13,13 @@ from typing import Final
 
 from ctdbpy.runtime import commands
 from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.servers.smb import passwords, setup, smbd
+from ctdbpy.servers.smb.clients.smbstatus import SmbStatus
 from ctdbpy.services.access.samba_databases import may_have_passwords
-from ctdbpy.services.clients.smbstatus import SmbStatus
 from ctdbpy.services.nas import account_notices, store
 from ctdbpy.services.nas.core.ports import Drift
 from ctdbpy.services.nas.core.state import DesiredState
 from ctdbpy.services.nas.hosts import account_files
-from ctdbpy.services.smb import passwords, setup, smbd
 
 _TIMEOUT_S: Final = 10
 

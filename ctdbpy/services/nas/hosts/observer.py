@@ -16,6 +16,7 @@ from ctdbpy.runtime.actions import script_options
 from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.servers.facts.locations import DirectLocation, Location
 from ctdbpy.servers.facts.nfs_servers import NfsState
+from ctdbpy.servers.smb import installation
 from ctdbpy.servers.storage import (
     cephfs_sessions,
     direct_directory,
@@ -30,7 +31,6 @@ from ctdbpy.services.nas.core.value import NFS
 from ctdbpy.services.nas.hosts import lun_files, share_storage
 from ctdbpy.services.nfs import managed_exports, overlap
 from ctdbpy.services.nfs.servers import ganesha_acls
-from ctdbpy.services.smb import installation
 
 
 @dataclass

@@ -16,14 +16,7 @@ from typing import Final
 from ctdbpy.errors import CheckError
 from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.runtime.state import StateFile
-from ctdbpy.services.access import connections, share_permissions
-from ctdbpy.services.access.model.smb import SmbShare
-from ctdbpy.services.domain import winbind
-from ctdbpy.services.nas import continuous, samba_daemons, store
-from ctdbpy.services.nas.core.ports import Sections, Unloadable, Unstorable
-from ctdbpy.services.nas.core.value import SAMBA, WINBIND
-from ctdbpy.services.nas.hosts.scripts import ScriptOptions
-from ctdbpy.services.smb import (
+from ctdbpy.servers.smb import (
     conf_files,
     configuration_cache,
     dcerpcd,
@@ -34,10 +27,17 @@ from ctdbpy.services.smb import (
     standalone,
     testparm,
 )
-from ctdbpy.services.smb.installation import main_file
-from ctdbpy.services.smb.section_files import SectionFiles
-from ctdbpy.services.smb.share_lookup import ShareLookup
-from ctdbpy.services.smb.smb_conf import SambaConfiguration
+from ctdbpy.servers.smb.installation import main_file
+from ctdbpy.servers.smb.section_files import SectionFiles
+from ctdbpy.servers.smb.share_lookup import ShareLookup
+from ctdbpy.servers.smb.smb_conf import SambaConfiguration
+from ctdbpy.services.access import connections, share_permissions
+from ctdbpy.services.access.model.smb import SmbShare
+from ctdbpy.services.domain import winbind
+from ctdbpy.services.nas import continuous, samba_daemons, store
+from ctdbpy.services.nas.core.ports import Sections, Unloadable, Unstorable
+from ctdbpy.services.nas.core.value import SAMBA, WINBIND
+from ctdbpy.services.nas.hosts.scripts import ScriptOptions
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.records import db_id_of
 

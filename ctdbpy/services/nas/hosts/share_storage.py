@@ -17,12 +17,12 @@ from typing import Final
 
 from ctdbpy.config.schema.storage import CEPHFS, GLUSTERFS
 from ctdbpy.errors import ServiceError
+from ctdbpy.servers.smb import accounts
 from ctdbpy.servers.storage import acls, locations, quotas, shared_directory, snapshots
 from ctdbpy.servers.storage.acls import Access, Account
 from ctdbpy.servers.storage.shared_directory import OpenDirectory
 from ctdbpy.services.nas.core.steps import Permissions
 from ctdbpy.services.nas.entries import Share
-from ctdbpy.services.smb import accounts
 
 _ACL_OPTIONS: Final = {CEPHFS: "'ceph.client_acl_type=posix_acl'", GLUSTERFS: "'acl'"}
 #: Users create their own home there. They can list it, which smbd needs for the snapshots.

@@ -17,12 +17,12 @@ from typing import Final
 from ctdbpy.conditions import codes
 from ctdbpy.errors import ServiceError
 from ctdbpy.servers.facts.directories import reject_control_characters
+from ctdbpy.servers.smb import password_sync
+from ctdbpy.servers.smb.smb_conf import RESERVED, SambaConfiguration
 from ctdbpy.services.nas.core.kind import Kind
 from ctdbpy.services.nas.core.plan import Plan
 from ctdbpy.services.nas.core.run import Run
 from ctdbpy.services.nas.core.value import SAMBA, WINBIND, Switch
-from ctdbpy.services.smb import password_sync
-from ctdbpy.services.smb.smb_conf import RESERVED, SambaConfiguration
 
 #: What a set-up has changed. A node stores these words for a rollback.
 _FILE: Final = "smb.conf"

@@ -6,7 +6,7 @@ from __future__ import annotations
 from ctdbpy.admin.bootstrap.nas_needs import Offer, find_problems
 from ctdbpy.config.schema.mounts import mount_of
 from ctdbpy.servers.facts.published import NO_ACCOUNT
-from ctdbpy.services.smb import accounts
+from ctdbpy.servers.smb import accounts
 
 
 def problems(file_ids=(), **users):

@@ -13,7 +13,7 @@ from ctdbpy.client import local_copies
 from ctdbpy.client.maintenance import find_record
 from ctdbpy.client.nodes import Cluster, silent
 from ctdbpy.errors import ClientError
-from ctdbpy.services.smb.standalone import fetch_database
+from ctdbpy.servers.smb.standalone import fetch_database
 from ctdbpy.wire.constants import DbFlag, NodeFlag
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.maintenance import DATABASE

@@ -8,12 +8,12 @@ import subprocess
 import pytest
 
 from ctdbpy.admin.nas.file import format_file, parse
+from ctdbpy.servers.smb.section_files import SectionFiles
+from ctdbpy.servers.smb.smb_conf import SambaConfiguration
 from ctdbpy.services.nas import entries
 from ctdbpy.services.nas.document import Document
 from ctdbpy.services.nas.kinds.share import lists as share_lists
 from ctdbpy.services.nas.kinds.share.registry import RegistryShares
-from ctdbpy.services.smb.section_files import SectionFiles
-from ctdbpy.services.smb.smb_conf import SambaConfiguration
 
 GLOBALS = ("", "vfs objects = fileid acl_xattr\nguest ok = yes\nvalid users = @staff\ncomment = ours\n")
 SECTIONS = (

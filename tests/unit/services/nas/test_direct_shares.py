@@ -10,6 +10,8 @@ import pytest
 from ctdbpy.admin.nas import file
 from ctdbpy.errors import InvalidArgument, ServiceError
 from ctdbpy.servers.facts.locations import DirectLocation, Location
+from ctdbpy.servers.smb import direct_shares
+from ctdbpy.servers.smb.smb_conf import SambaConfiguration
 from ctdbpy.servers.storage import direct_directory
 from ctdbpy.services.nas import entries
 from ctdbpy.services.nas.core.facts import DirectoryFacts, Facts
@@ -18,8 +20,6 @@ from ctdbpy.services.nas.document import Document
 from ctdbpy.services.nas.entries import Continuous, Export, Share
 from ctdbpy.services.nas.kinds.share.registry import RegistryShares
 from ctdbpy.services.nas.planner import plan_change
-from ctdbpy.services.smb import direct_shares
-from ctdbpy.services.smb.smb_conf import SambaConfiguration
 from tests.unit.services.nas.test_document import put
 from tests.unit.services.nas.test_planning import NODE, VIEW
 from tests.unit.services.nas.test_registry_shares import reconcile, served

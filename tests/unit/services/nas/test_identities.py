@@ -6,11 +6,11 @@ from __future__ import annotations
 from dataclasses import replace
 
 from ctdbpy.servers.facts.domain_accounts import KnownAccounts
+from ctdbpy.servers.smb.smb_conf import split_list
 from ctdbpy.services.access.model.user_lists import UserLists
 from ctdbpy.services.nas.entries import Share
 from ctdbpy.services.nas.kinds.share import identities
 from ctdbpy.services.nas.kinds.share.registry import RegistryShares
-from ctdbpy.services.smb.smb_conf import split_list
 from tests.unit.services.nas.test_document import settled
 
 KAI, TEAM, INTERNS, NEW = (f"S-1-5-21-1-2-3-{rid}" for rid in range(1101, 1105))

@@ -6,13 +6,13 @@ from __future__ import annotations
 from collections import ChainMap
 from dataclasses import replace
 
+from ctdbpy.servers.smb.smb_conf import MANAGED, SambaConfiguration
 from ctdbpy.services.access.model.sessions import split_path
 from ctdbpy.services.access.model.smb import SmbShare
 from ctdbpy.services.nas.core.state import DesiredState
 from ctdbpy.services.nas.kinds.share import lists
 from ctdbpy.services.nas.kinds.share.model import HOMES, Share, canonical, with_lower_names
 from ctdbpy.services.nas.kinds.share.registry import RegistryShares
-from ctdbpy.services.smb.smb_conf import MANAGED, SambaConfiguration
 
 
 def served_shares(configuration: SambaConfiguration) -> dict[str, SmbShare]:

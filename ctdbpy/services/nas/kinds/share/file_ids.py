@@ -11,11 +11,11 @@ from __future__ import annotations
 from ctdbpy.errors import ServiceError
 from ctdbpy.servers.facts import compare
 from ctdbpy.servers.facts.file_ids import ALGORITHMS, DEVICE, PARAMETER, FileSystems, is_block_device
+from ctdbpy.servers.smb.smb_conf import FILEID
 from ctdbpy.services.nas.core.plan import Plan
 from ctdbpy.services.nas.core.refusal import blaming
 from ctdbpy.services.nas.kinds.share.model import Share, canonical
 from ctdbpy.services.nas.kinds.share.served import ServedDirectories
-from ctdbpy.services.smb.smb_conf import FILEID
 
 
 def choose(plan: Plan, share: Share, served: ServedDirectories) -> dict[str, str] | None:

@@ -12,6 +12,7 @@ from typing import Final
 from ctdbpy.conditions import codes
 from ctdbpy.errors import ServiceError
 from ctdbpy.servers.facts.directories import reject_control_characters
+from ctdbpy.servers.smb.smb_conf import EXCLUDES_DURABLE_HANDLES, SambaConfiguration
 from ctdbpy.services.nas.core.facts import NodeCheck, Questions
 from ctdbpy.services.nas.core.plan import Plan
 from ctdbpy.services.nas.core.ports import Host
@@ -20,7 +21,6 @@ from ctdbpy.services.nas.core.run import Run
 from ctdbpy.services.nas.core.state import DesiredState
 from ctdbpy.services.nas.core.value import SAMBA, Changes, Switch, select
 from ctdbpy.services.nas.kinds.share.model import Share, canonical
-from ctdbpy.services.smb.smb_conf import EXCLUDES_DURABLE_HANDLES, SambaConfiguration
 
 PERSISTENT_KIND: Final = "persistent"
 #: Persistent handles need the witness service, which this script runs.

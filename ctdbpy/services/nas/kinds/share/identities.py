@@ -13,10 +13,10 @@ from dataclasses import replace
 from typing import Final
 
 from ctdbpy.servers.facts.domain_accounts import KnownAccounts
+from ctdbpy.servers.smb.smb_conf import SID_NAMES, join_list, split_list
 from ctdbpy.services.access.model.user_lists import PARAMETERS, REFUSING, has_name, is_group, without_name
 from ctdbpy.services.nas.kinds.share.lists import GRANTED_READERS
 from ctdbpy.services.nas.kinds.share.model import DEFAULT, Share
-from ctdbpy.services.smb.smb_conf import SID_NAMES, join_list, split_list
 
 _OPTIONS: Final = (*PARAMETERS, GRANTED_READERS)
 _ADMINS: Final = "admin users"

@@ -19,6 +19,7 @@ from dataclasses import replace
 
 from ctdbpy.conditions import codes
 from ctdbpy.errors import ServiceError
+from ctdbpy.servers.smb.smb_conf import MODULES, SambaConfiguration
 from ctdbpy.services.nas.core.facts import NodeCheck, Questions
 from ctdbpy.services.nas.core.kind import Conflict, Kind
 from ctdbpy.services.nas.core.observation import Observation
@@ -33,7 +34,6 @@ from ctdbpy.services.nas.kinds.share import effective, handles, lists, observing
 from ctdbpy.services.nas.kinds.share.handles import Continuous, LocalOpenIds
 from ctdbpy.services.nas.kinds.share.model import Share, canonical
 from ctdbpy.services.nas.kinds.share.registry import DERIVED
-from ctdbpy.services.smb.smb_conf import MODULES, SambaConfiguration
 
 
 class ShareKind(Kind):

@@ -12,6 +12,7 @@ from dataclasses import replace
 from typing import Final
 
 from ctdbpy.errors import InvalidArgument
+from ctdbpy.servers.smb.smb_conf import join_list, split_list
 from ctdbpy.services.access.model.user_lists import (
     PARAMETERS,
     Names,
@@ -21,7 +22,6 @@ from ctdbpy.services.access.model.user_lists import (
     without_name,
 )
 from ctdbpy.services.nas.kinds.share.model import DEFAULT, Share
-from ctdbpy.services.smb.smb_conf import join_list, split_list
 
 Defaults = Mapping[str, str]
 #: The option with the users whom a grant has made readers, if the share's field `read` cannot have them.

@@ -23,10 +23,10 @@ from ctdbpy.servers.facts.locations import (
     direct_module,
     from_parameters,
 )
+from ctdbpy.servers.smb.smb_conf import RESERVED, SYNCED_WRITES, join_list, programs_of
 from ctdbpy.servers.storage import snapshot_schedule
 from ctdbpy.services.nas.core.needs import Needs
 from ctdbpy.services.nas.core.value import SAMBA, ServedDirectory, names_of_set
-from ctdbpy.services.smb.smb_conf import RESERVED, SYNCED_WRITES, join_list, programs_of
 
 #: Samba offers a share of this name to each user under the user's own name.
 HOMES: Final = "homes"

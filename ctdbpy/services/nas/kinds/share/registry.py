@@ -16,6 +16,21 @@ from typing import Any, Final
 
 from ctdbpy.errors import InvalidArgument
 from ctdbpy.servers.facts.locations import CEPH_NEW
+from ctdbpy.servers.smb.smb_conf import (
+    CONTINUOUS,
+    CONTINUOUS_SHARE,
+    FILEID,
+    MANAGED,
+    MODULES,
+    PREVIOUS,
+    SEARCH_ASKS,
+    SYNCED_WRITES,
+    UNSET,
+    is_remote_module,
+    join_list,
+    named_list,
+    split_list,
+)
 from ctdbpy.servers.storage import snapshot_schedule
 from ctdbpy.services.access.model.user_lists import PARAMETERS
 from ctdbpy.services.nas.core.ports import Sections
@@ -32,21 +47,6 @@ from ctdbpy.services.nas.kinds.share.model import (
     is_option,
     option_name,
     with_lower_names,
-)
-from ctdbpy.services.smb.smb_conf import (
-    CONTINUOUS,
-    CONTINUOUS_SHARE,
-    FILEID,
-    MANAGED,
-    MODULES,
-    PREVIOUS,
-    SEARCH_ASKS,
-    SYNCED_WRITES,
-    UNSET,
-    is_remote_module,
-    join_list,
-    named_list,
-    split_list,
 )
 
 _MARK: Final = "ctdbpy:"

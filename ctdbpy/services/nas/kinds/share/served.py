@@ -6,7 +6,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from ctdbpy.servers.facts.directories import at_and_above
-from ctdbpy.services.smb.smb_conf import MODULES, SambaConfiguration, split_list
+from ctdbpy.servers.smb.smb_conf import MODULES, SambaConfiguration, split_list
 
 
 class ServedDirectories:

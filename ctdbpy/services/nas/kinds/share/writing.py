@@ -16,6 +16,7 @@ from collections.abc import Callable, Collection, Mapping
 from typing import Final
 
 from ctdbpy.conditions import codes
+from ctdbpy.servers.smb.smb_conf import MANAGED, SambaConfiguration
 from ctdbpy.services.nas.core.ports import Host, Registry, Unloadable, Unstorable
 from ctdbpy.services.nas.core.run import Run
 from ctdbpy.services.nas.core.state import DesiredState
@@ -23,7 +24,6 @@ from ctdbpy.services.nas.core.value import SAMBA
 from ctdbpy.services.nas.kinds.samba_setup import SambaSetup
 from ctdbpy.services.nas.kinds.share.model import Share
 from ctdbpy.services.nas.kinds.share.registry import RegistryPlan, RegistryShares, describe_drift
-from ctdbpy.services.smb.smb_conf import MANAGED, SambaConfiguration
 from ctdbpy.wire.profiles import DESIRED_STATE, WRITE_THROUGH_DEFAULT
 
 #: Samba takes seconds to load thousands of shares. So a larger change is tried in this many parts, and
