@@ -23,10 +23,10 @@ SERVICES: Final[dict[str, str]] = {
     "database": "ctdbpy.services.system.database",
     "continuous": "ctdbpy.services.nas.continuous",
     "dcerpcd": "ctdbpy.servers.smb.dcerpcd",
-    "domain": "ctdbpy.services.domain.node",
+    "domain": "ctdbpy.servers.domain.follower",
     "functions": "ctdbpy.runtime.functions",
     "iscsi": "ctdbpy.services.iscsi.events",
-    "keytabs": "ctdbpy.services.domain.keytabs",
+    "keytabs": "ctdbpy.servers.domain.keytabs",
     "lvs": "ctdbpy.servers.network.lvs",
     "maintenance": "ctdbpy.services.system.maintenance",
     "multipath": "ctdbpy.servers.storage.multipath",
@@ -44,7 +44,7 @@ SERVICES: Final[dict[str, str]] = {
     "samba": "ctdbpy.servers.smb.smbd",
     "statd": "ctdbpy.services.nfs.statd",
     "system": "ctdbpy.services.system.resources",
-    "winbind": "ctdbpy.services.domain.winbind",
+    "winbind": "ctdbpy.servers.domain.winbind",
 }
 
 

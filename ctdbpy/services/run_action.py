@@ -33,7 +33,7 @@ SUBJECTS: Final = {
     "bricks": "ctdbpy.servers.storage.bricks",
     "clients": "ctdbpy.servers.smb.clients.actions",
     "directory": "ctdbpy.servers.storage.shared_directory",
-    "domain": "ctdbpy.services.domain.steps",
+    "domain": "ctdbpy.servers.domain.steps",
     "export_adoption": "ctdbpy.services.nas.export_adoption",
     "exports": "ctdbpy.services.nas.exports",
     "grants": "ctdbpy.services.nas.access.grants",

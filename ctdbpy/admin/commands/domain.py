@@ -9,13 +9,13 @@ from datetime import UTC, datetime
 from ctdbpy.admin.commands.answers import Answer, Done
 from ctdbpy.admin.commands.definition import Role, command
 from ctdbpy.admin.commands.targets import nodes_of
-from ctdbpy.admin.domain.change import INCOMPLETE, MembershipChange
 from ctdbpy.admin.nas.change import read
+from ctdbpy.admin.nas.domain_change import INCOMPLETE, MembershipChange
 from ctdbpy.client.nodes import Cluster, active
 from ctdbpy.errors import ClientError, InvalidArgument, ServiceError
 from ctdbpy.runtime.node_actions import run_on_nodes
-from ctdbpy.services.domain import ads, membership, steps
-from ctdbpy.services.domain.membership import Membership
+from ctdbpy.servers.domain import ads, membership, steps
+from ctdbpy.servers.domain.membership import Membership
 from ctdbpy.services.nas.entries import Export
 
 

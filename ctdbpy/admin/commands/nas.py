@@ -18,8 +18,8 @@ from ctdbpy.admin.nas.file import Domain, NasFile, format_file, format_value, pa
 from ctdbpy.admin.nas.preview import preview
 from ctdbpy.client.nodes import Cluster, active
 from ctdbpy.errors import ClientError, InvalidArgument
+from ctdbpy.servers.domain import steps
 from ctdbpy.services.alerts import receivers
-from ctdbpy.services.domain import steps
 from ctdbpy.services.nas import entries, inspection, store
 from ctdbpy.services.nas.core.refusal import EntryError
 from ctdbpy.services.nas.document import Document

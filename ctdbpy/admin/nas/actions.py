@@ -11,9 +11,9 @@ from types import SimpleNamespace
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
+    from ctdbpy.servers.domain import steps as domain_steps
     from ctdbpy.servers.smb import setup as samba
     from ctdbpy.servers.smb import share_list
-    from ctdbpy.services.domain import steps as domain_steps
     from ctdbpy.services.nas import (
         accounts,
         adoption,

@@ -18,11 +18,11 @@ from typing import Final, NamedTuple
 from ctdbpy.client.connection import Connection
 from ctdbpy.errors import ServiceError
 from ctdbpy.runtime import commands
+from ctdbpy.servers.domain import directory
 from ctdbpy.servers.facts.domain_accounts import DOMAIN_SID
 from ctdbpy.services.access.model import share_acl
 from ctdbpy.services.access.node_accounts import find_uid
 from ctdbpy.services.access.samba_databases import read_share_permissions
-from ctdbpy.services.domain import directory
 
 _TIMEOUT_S: Final = 20
 

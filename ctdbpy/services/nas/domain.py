@@ -12,8 +12,8 @@ from ctdbpy.client.nodes import Cluster, active, process_exists
 from ctdbpy.runtime.actions import action
 from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.runtime.node_actions import run_on_nodes
-from ctdbpy.services.domain import membership, settings, steps
-from ctdbpy.services.domain.membership import Membership
+from ctdbpy.servers.domain import membership, settings, steps
+from ctdbpy.servers.domain.membership import Membership
 from ctdbpy.services.nas import store
 from ctdbpy.services.nas.entries import WINBIND, Service
 

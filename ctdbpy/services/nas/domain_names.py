@@ -22,10 +22,10 @@ from ctdbpy.runtime import jobs
 from ctdbpy.runtime.actions import script_options
 from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.runtime.jobs import Job, Outcome
+from ctdbpy.servers.domain import directory
 from ctdbpy.servers.facts.domain_accounts import KnownAccounts
 from ctdbpy.servers.smb import setup
 from ctdbpy.servers.smb.smb_conf import SambaConfiguration
-from ctdbpy.services.domain import directory
 from ctdbpy.services.nas import store
 from ctdbpy.services.nas.entries import SAMBA, WINBIND, Share
 from ctdbpy.services.nas.hosts.local import local_host

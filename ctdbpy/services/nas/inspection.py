@@ -19,6 +19,7 @@ from ctdbpy.errors import CtdbpyError, InvalidArgument, ServiceError
 from ctdbpy.runtime import addresses
 from ctdbpy.runtime.actions import action, script_options
 from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.servers.domain import directory as domain_directory
 from ctdbpy.servers.facts.directories import DirectoryView
 from ctdbpy.servers.facts.file_ids import ALGORITHMS
 from ctdbpy.servers.facts.locations import DirectLocation
@@ -28,7 +29,6 @@ from ctdbpy.servers.storage import direct_directory, mount_options, shared_direc
 from ctdbpy.servers.storage.cephfs_sessions import Sessions
 from ctdbpy.servers.storage.directories import probe_in_child
 from ctdbpy.services.access.model import user_lists
-from ctdbpy.services.domain import directory as domain_directory
 from ctdbpy.services.iscsi import events as iscsi
 from ctdbpy.services.iscsi import portal_addresses
 from ctdbpy.services.nas import compat, planner, store

@@ -14,8 +14,8 @@ from ctdbpy.errors import ServiceError
 from ctdbpy.runtime import event_scripts, script_setup, service_control
 from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.runtime.service_control import Daemon
+from ctdbpy.servers.domain import winbind
 from ctdbpy.servers.smb import dcerpcd, nmbd, smbd
-from ctdbpy.services.domain import winbind
 from ctdbpy.services.nas.entries import SAMBA, WINBIND
 
 _NETBIOS: Final = "48.netbios"

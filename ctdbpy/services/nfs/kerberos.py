@@ -21,7 +21,7 @@ from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.runtime.jobs import Job
 from ctdbpy.runtime.service_control import Daemon
 from ctdbpy.runtime.state import Lifetime, StateFile
-from ctdbpy.services.domain import keytab_file
+from ctdbpy.servers.domain import keytab_file
 from ctdbpy.services.nfs.export_table import Export, rules_of
 from ctdbpy.services.nfs.local_state import state_dir
 from ctdbpy.services.nfs.servers.base import NfsServer, read_optional, write_if_changed
@@ -75,7 +75,7 @@ def is_used_by(export: Export) -> bool:
 
 def is_available(server: NfsServer) -> bool:
     """Whether the server has keys, or can get them."""
-    from ctdbpy.services.domain import machine_account
+    from ctdbpy.servers.domain import machine_account
 
     with suppress(ServiceError):
         return bool(_entries(server.keytab)) or machine_account.is_member()
@@ -108,7 +108,7 @@ def update(event: ScriptEvent, *, registers: bool = True) -> str:
     """
     if not (wanted := _WANTED.read(event)):
         return ""
-    from ctdbpy.services.domain import keytabs
+    from ctdbpy.servers.domain import keytabs
 
     keytab = Path(wanted.keytab)
     with checks.locked(state_dir(event) / "kerberos.lock"):
@@ -166,7 +166,7 @@ def start_helper(server: NfsServer) -> None:
 
 def _update(event: ScriptEvent, keytab: Path, *, is_needed: bool, registers: bool) -> int:
     """Returns the keytab's time of change."""
-    from ctdbpy.services.domain import machine_account
+    from ctdbpy.servers.domain import machine_account
 
     if (account := machine_account.read()) is None:
         if any(each.is_own for each in _entries(keytab)):

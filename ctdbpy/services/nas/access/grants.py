@@ -13,6 +13,7 @@ from ctdbpy.errors import ServiceError
 from ctdbpy.runtime import typed_json
 from ctdbpy.runtime.actions import action
 from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.servers.domain import directory
 from ctdbpy.servers.smb import accounts, setup, smbd
 from ctdbpy.servers.smb.clients.smbstatus import SmbSession
 from ctdbpy.servers.storage.acls import Access, Account, Trustee
@@ -23,7 +24,6 @@ from ctdbpy.services.access.model.sessions import Location
 from ctdbpy.services.access.model.smb import SmbShare
 from ctdbpy.services.access.model.user_lists import is_group
 from ctdbpy.services.access.tree_permissions import Borders
-from ctdbpy.services.domain import directory
 from ctdbpy.services.nas import domain_names, store
 from ctdbpy.services.nas.access import borders
 from ctdbpy.services.nas.access.borders import Surroundings

@@ -18,6 +18,7 @@ from ctdbpy.errors import CtdbpyError, InvalidArgument, NotFound, ServiceError
 from ctdbpy.runtime import typed_json
 from ctdbpy.runtime.actions import action
 from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.servers.domain import directory
 from ctdbpy.servers.facts.domain_accounts import DOMAIN_SID
 from ctdbpy.servers.smb.accounts import by_id, name_of_sid
 from ctdbpy.servers.storage.shared_directory import OpenDirectory
@@ -31,7 +32,6 @@ from ctdbpy.services.access.model.sessions import Location, Parts, format_path, 
 from ctdbpy.services.access.model.smb import SmbShare
 from ctdbpy.services.access.population import NodePopulation
 from ctdbpy.services.access.samba_databases import read_share_permissions
-from ctdbpy.services.domain import directory
 from ctdbpy.services.nas import store
 from ctdbpy.services.nas.access import directories
 from ctdbpy.services.nas.access.messages import Row, Rows

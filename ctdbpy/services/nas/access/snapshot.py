@@ -14,6 +14,7 @@ from ctdbpy.config.schema.storage import CEPHFS, GLUSTERFS
 from ctdbpy.errors import NotFound
 from ctdbpy.runtime.actions import script_options
 from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.servers.domain.directory import require_controller
 from ctdbpy.servers.facts.nfs_servers import AclFault
 from ctdbpy.servers.smb import setup
 from ctdbpy.servers.smb.installation import main_file
@@ -31,7 +32,6 @@ from ctdbpy.services.access.model.smb import SmbShare
 from ctdbpy.services.access.node_accounts import NodeAccounts, PendingChanges
 from ctdbpy.services.access.samba_databases import SambaAccounts, read_share_permissions
 from ctdbpy.services.access.tree_permissions import read_permissions
-from ctdbpy.services.domain.directory import require_controller
 from ctdbpy.services.nas import store
 from ctdbpy.services.nas.access import directories
 from ctdbpy.services.nas.document import Document

@@ -16,6 +16,7 @@ from typing import Final
 from ctdbpy.errors import CheckError
 from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.runtime.state import StateFile
+from ctdbpy.servers.domain import winbind
 from ctdbpy.servers.smb import (
     conf_files,
     configuration_cache,
@@ -33,7 +34,6 @@ from ctdbpy.servers.smb.share_lookup import ShareLookup
 from ctdbpy.servers.smb.smb_conf import SambaConfiguration
 from ctdbpy.services.access import connections, share_permissions
 from ctdbpy.services.access.model.smb import SmbShare
-from ctdbpy.services.domain import winbind
 from ctdbpy.services.nas import continuous, samba_daemons, store
 from ctdbpy.services.nas.core.ports import Sections, Unloadable, Unstorable
 from ctdbpy.services.nas.core.value import SAMBA, WINBIND

@@ -15,8 +15,8 @@ from ctdbpy.errors import CtdbpyError
 from ctdbpy.runtime import configured, event_scripts, script_setup
 from ctdbpy.runtime.actions import script_options
 from ctdbpy.runtime.event import ScriptEvent
-from ctdbpy.services.domain import membership
-from ctdbpy.services.domain import node as domain
+from ctdbpy.servers.domain import follower as domain
+from ctdbpy.servers.domain import membership
 from ctdbpy.services.nas.core.state import DesiredState
 from ctdbpy.services.nas.entries import ISCSI, LOCK_FORWARDING, NFS, SAMBA, WINBIND, Export
 from ctdbpy.services.nas.kinds.service import SKIP_OPTION

@@ -6,8 +6,8 @@ from __future__ import annotations
 import socket
 
 from ctdbpy.runtime.event import ScriptEvent
-from ctdbpy.services.domain import keytabs, machine_account
-from ctdbpy.services.domain.machine_account import MachineAccount
+from ctdbpy.servers.domain import keytabs, machine_account
+from ctdbpy.servers.domain.machine_account import MachineAccount
 from ctdbpy.services.nfs import kerberos
 from ctdbpy.services.nfs.servers.kernel import KernelServer
 

@@ -18,7 +18,7 @@ from ctdbpy.errors import CtdbpyError, ServiceError
 from ctdbpy.runtime import checks, jobs
 from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.runtime.jobs import Job, Outcome
-from ctdbpy.services.domain import ads, membership
+from ctdbpy.servers.domain import ads, membership
 from ctdbpy.wire.controls import Control
 
 #: Samba has these parameters since 4.21.

@@ -29,12 +29,12 @@ from ctdbpy.runtime import commands, supervisor
 from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.runtime.jobs import Job, Outcome
 from ctdbpy.runtime.state import StateFile
+from ctdbpy.servers.domain import directory
+from ctdbpy.servers.domain.directory import domain_of
 from ctdbpy.servers.facts.domain_accounts import DOMAIN_SID
 from ctdbpy.servers.smb import configuration_cache
 from ctdbpy.servers.smb.domain_state import GROUPS_CHANGED_S
 from ctdbpy.servers.smb.smb_conf import SambaConfiguration
-from ctdbpy.services.domain import directory
-from ctdbpy.services.domain.directory import domain_of
 from ctdbpy.store.tdb import Tdb
 
 #: With winbindd's cache of five minutes, a change counts within ten.

@@ -6,7 +6,7 @@ from __future__ import annotations
 import pytest
 
 from ctdbpy.errors import ServiceError
-from ctdbpy.services.domain import keytab_file
+from ctdbpy.servers.domain import keytab_file
 
 #: host/a@R with the key version 256, whose low byte is 0.
 OTHER = bytes.fromhex("00000021 0002 000152 0004686f7374 000161 00000001 6b000000 00 0012 0002abcd 00000100")

@@ -23,8 +23,8 @@ from ctdbpy.runtime import checks, jobs
 from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.runtime.jobs import Job, Outcome
 from ctdbpy.runtime.state import StateFile
-from ctdbpy.services.domain import ads, directory, host_files, membership
-from ctdbpy.services.domain.membership import Membership
+from ctdbpy.servers.domain import ads, directory, host_files, membership
+from ctdbpy.servers.domain.membership import Membership
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.script_reports import format_advice
 

@@ -14,8 +14,8 @@ from ctdbpy.runtime import checks, commands, jobs, service_control, supervisor
 from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.runtime.service_control import Daemon
 from ctdbpy.runtime.supervisor import SupervisedService
+from ctdbpy.servers.domain import ads, directory, health, user_groups
 from ctdbpy.servers.smb import configuration_cache
-from ctdbpy.services.domain import ads, directory, health, user_groups
 
 WINBINDD: Final = Daemon(("winbind",), ("winbindd", "-D"), "winbindd", Path("/run/samba/winbindd.pid"))
 _PING: Final = ("wbinfo", "--ping")

@@ -19,9 +19,9 @@ from ctdbpy.client.nodes import Cluster, absent, active, connected
 from ctdbpy.errors import ClientError
 from ctdbpy.runtime.actions import Action
 from ctdbpy.runtime.node_actions import require_all, run_on_node, run_on_nodes
-from ctdbpy.services.domain import health, node, steps
-from ctdbpy.services.domain.ads import Login
-from ctdbpy.services.domain.membership import Membership, completed, dns_name
+from ctdbpy.servers.domain import follower, health, steps
+from ctdbpy.servers.domain.ads import Login
+from ctdbpy.servers.domain.membership import Membership, completed, dns_name
 from ctdbpy.services.nas import domain
 from ctdbpy.services.nas.entries import WINBIND, SambaSetup, Service, select
 
@@ -148,7 +148,7 @@ class MembershipChange:
         cluster = Cluster(self._cluster.connection, limit_s=self._limit_s, progress=self._cluster.progress)
         wanted = change.put(SambaSetup(registry_globals=True), Service(WINBIND))
         try:
-            outcome = change.change(cluster, lambda _current: wanted, scripts=node.SCRIPTS)
+            outcome = change.change(cluster, lambda _current: wanted, scripts=follower.SCRIPTS)
         except change.EntryRefused as error:
             return str(error)
         if outcome.warning:

@@ -18,10 +18,10 @@ from typing import Final
 
 from ctdbpy.errors import ServiceError
 from ctdbpy.runtime import commands
+from ctdbpy.servers.domain import ads
 from ctdbpy.servers.facts.domain_accounts import DOMAIN_SID, KnownAccounts
 from ctdbpy.servers.smb import accounts
 from ctdbpy.servers.smb.smb_conf import SambaConfiguration
-from ctdbpy.services.domain import ads
 
 _PING_TIMEOUT_S: Final = 5.0
 _TIMEOUT_S: Final = 20.0

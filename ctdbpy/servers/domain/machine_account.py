@@ -9,8 +9,8 @@ from typing import Final
 
 from ctdbpy.errors import ServiceError
 from ctdbpy.runtime import commands
+from ctdbpy.servers.domain import ads
 from ctdbpy.servers.smb import testparm
-from ctdbpy.services.domain import ads
 
 #: An encryption type, the length of its key, and the key as a hex dump.
 _KEY: Final = re.compile(r"keytype +: \w+ \((\d+)\)\n.*\n.*DATA_BLOB length=(\d+)\n((?:\[\w+\] .*\n)+)")

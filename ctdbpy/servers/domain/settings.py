@@ -6,9 +6,9 @@ from __future__ import annotations
 from typing import Final
 
 from ctdbpy.errors import ServiceError
+from ctdbpy.servers.domain import ads, membership
+from ctdbpy.servers.domain.membership import Membership
 from ctdbpy.servers.smb import registry
-from ctdbpy.services.domain import ads, membership
-from ctdbpy.services.domain.membership import Membership
 
 _RANGE: Final = "idmap config * : range"
 #: autorid gives each domain a million ids, and keeps these ranges in a clustered database.

@@ -12,12 +12,12 @@ from ctdbpy.errors import ServiceError
 from ctdbpy.runtime import commands
 from ctdbpy.runtime.actions import action
 from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.servers.domain import ads, follower, health, host_files, membership, settings, winbind
+from ctdbpy.servers.domain.ads import Login
+from ctdbpy.servers.domain.follower import WINBIND
+from ctdbpy.servers.domain.health import Report
+from ctdbpy.servers.domain.membership import Membership
 from ctdbpy.servers.smb import setup, testparm
-from ctdbpy.services.domain import ads, health, host_files, membership, node, settings, winbind
-from ctdbpy.services.domain.ads import Login
-from ctdbpy.services.domain.health import Report
-from ctdbpy.services.domain.membership import Membership
-from ctdbpy.services.domain.node import WINBIND
 from ctdbpy.wire.extensions import ACTION_TIMEOUT_S
 
 #: The account's password belongs into the cluster's secrets.tdb, even before smb.conf is clustered.
@@ -78,7 +78,7 @@ def replace_record(event: ScriptEvent, *, old: Membership | None, new: Membershi
 @action("domain.check-host", script=WINBIND)
 def check_host(event: ScriptEvent, *, name: str, is_member: bool) -> None:
     """Fail if this node cannot take part in a join."""
-    node.require_packages()
+    follower.require_packages()
     if not event.is_enabled("00.ctdb"):
         raise ServiceError("the event script 00.ctdb is not enabled")
     if name.lower() == socket.gethostname().partition(".")[0].lower():
@@ -178,20 +178,20 @@ def store_settings(event: ScriptEvent, *, record: Membership, is_member: bool) -
 def apply(event: ScriptEvent, *, record: Membership) -> None:
     """`node.apply` for the commands of older releases."""
     membership.validate(record)
-    node.apply(event, record)
+    follower.apply(event, record)
 
 
 @action("domain.follow", script=WINBIND)
 def follow(event: ScriptEvent) -> None:
     """See `node.follow`."""
-    node.follow(event, membership.read(event))
+    follower.follow(event, membership.read(event))
 
 
 @action("domain.reconnect", script=WINBIND)
 def reconnect(event: ScriptEvent) -> None:
     """Restart winbindd, which may have given up on the domain. SMB clients stay connected."""
     ads.clear_negative_cache()
-    node.restart(event, [WINBIND])
+    follower.restart(event, [WINBIND])
 
 
 @action("domain.check", script=WINBIND)

@@ -17,10 +17,10 @@ from ctdbpy.errors import CtdbpyError, ServiceError
 from ctdbpy.runtime import checks, commands, configured, event_scripts, script_setup
 from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.runtime.state import Marker
+from ctdbpy.servers.domain import health, host_files, membership, settings
+from ctdbpy.servers.domain.membership import Membership
 from ctdbpy.servers.smb import setup, standalone
 from ctdbpy.servers.smb.domain_state import DOMAIN_STATE, DomainState, member_name
-from ctdbpy.services.domain import health, host_files, membership, settings
-from ctdbpy.services.domain.membership import Membership
 
 WINBIND: Final = "49.winbind"
 SCRIPTS: Final = (WINBIND, setup.SCRIPT)

@@ -7,7 +7,7 @@ import subprocess
 
 import pytest
 
-from ctdbpy.services.domain import settings
+from ctdbpy.servers.domain import settings
 
 
 def net_conf(*arguments: str) -> str:

@@ -8,7 +8,7 @@ import os
 import pytest
 
 from ctdbpy.errors import ServiceError
-from ctdbpy.services.domain import host_files
+from ctdbpy.servers.domain import host_files
 
 
 @pytest.mark.parametrize(
