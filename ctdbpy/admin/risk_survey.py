@@ -26,11 +26,11 @@ from ctdbpy.runtime.jobs import Outcome
 from ctdbpy.runtime.node_actions import run_on_nodes
 from ctdbpy.runtime.state import StateFile
 from ctdbpy.servers import stored_needs
+from ctdbpy.servers.nfs import default_acls
 from ctdbpy.servers.smb import agreement, configuration_cache
 from ctdbpy.servers.storage import location_agreement
 from ctdbpy.services.nas import store
 from ctdbpy.services.nas.entries import Export
-from ctdbpy.services.nfs import default_acls
 from ctdbpy.services.system import risks
 from ctdbpy.services.system.api_database import read_local_copy
 from ctdbpy.wire.constants import NodeFlag

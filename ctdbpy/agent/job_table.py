@@ -14,12 +14,12 @@ from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.runtime.jobs import Job, Outcome
 from ctdbpy.servers.domain import health, keytabs, user_groups
 from ctdbpy.servers.network import address_conflict, natgw
+from ctdbpy.servers.nfs import kerberos
 from ctdbpy.servers.smb import configuration_cache
 from ctdbpy.servers.storage import mount_watcher
 from ctdbpy.services.alerts import node as alerts
 from ctdbpy.services.nas import domain_names, node, previous_versions
 from ctdbpy.services.nas.access import walker, walks
-from ctdbpy.services.nfs import kerberos
 from ctdbpy.services.system import api_server, backup, maintenance, nightly_backup, risks
 
 

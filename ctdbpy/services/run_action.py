@@ -37,7 +37,7 @@ SUBJECTS: Final = {
     "export_adoption": "ctdbpy.services.nas.export_adoption",
     "exports": "ctdbpy.services.nas.exports",
     "grants": "ctdbpy.services.nas.access.grants",
-    "holders": "ctdbpy.services.nfs.holders",
+    "holders": "ctdbpy.servers.nfs.holders",
     "host": "ctdbpy.services.system.host",
     "nas": "ctdbpy.services.nas.commit",
     "document": "ctdbpy.services.nas.node",

@@ -24,10 +24,10 @@ from dataclasses import replace
 
 from ctdbpy.host.ip import nftables
 from ctdbpy.runtime import commands
-from ctdbpy.services.nfs.handover import notices
-from ctdbpy.services.nfs.locking import nlm_forwarding
-from ctdbpy.services.nfs.locking.forwarding import rules
-from ctdbpy.services.nfs.locking.nlm_forwarding import LockRouting
+from ctdbpy.servers.nfs.handover import notices
+from ctdbpy.servers.nfs.locking import nlm_forwarding
+from ctdbpy.servers.nfs.locking.forwarding import rules
+from ctdbpy.servers.nfs.locking.nlm_forwarding import LockRouting
 
 PORT = 599
 _LIMIT_S = 0.5

@@ -32,8 +32,8 @@ from ctdbpy.runtime.actions import script_options
 from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.runtime.jobs import Outcome
 from ctdbpy.runtime.script_database import Record
+from ctdbpy.servers.nfs.servers.selection import configured_server
 from ctdbpy.servers.smb import configuration_cache
-from ctdbpy.services.nfs.servers.selection import configured_server
 from ctdbpy.services.system.nightly_backup import NightlyOptions, read_options
 
 log = logging.getLogger(__name__)

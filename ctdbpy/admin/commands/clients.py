@@ -21,11 +21,11 @@ from ctdbpy.client.nodes import Cluster, connected
 from ctdbpy.conditions import codes
 from ctdbpy.errors import ClientError, InvalidArgument, NotFound
 from ctdbpy.runtime.node_actions import ask_nodes, require_all, run_on_node, run_on_nodes
+from ctdbpy.servers.nfs import holders as nfs_holders
 from ctdbpy.servers.smb.clients import actions, locking
 from ctdbpy.servers.smb.clients.actions import FileRow
 from ctdbpy.servers.smb.clients.names import is_guess, matches_name
 from ctdbpy.servers.smb.clients.smbstatus import ACCESS
-from ctdbpy.services.nfs import holders as nfs_holders
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.records import db_id_of
 

@@ -19,6 +19,7 @@ from ctdbpy.admin.nas.preview import preview
 from ctdbpy.client.nodes import Cluster, active
 from ctdbpy.errors import ClientError, InvalidArgument
 from ctdbpy.servers.domain import steps
+from ctdbpy.servers.nfs import managed_exports
 from ctdbpy.services.alerts import receivers
 from ctdbpy.services.nas import entries, inspection, store
 from ctdbpy.services.nas.core.refusal import EntryError
@@ -33,7 +34,6 @@ from ctdbpy.services.nas.entries import (
     Value,
 )
 from ctdbpy.services.nas.kinds.account.model import NextId
-from ctdbpy.services.nfs import managed_exports
 
 
 @dataclass(frozen=True, slots=True)

@@ -12,8 +12,8 @@ from ctdbpy.client.connection import Connection
 from ctdbpy.client.nodes import connected
 from ctdbpy.client.presence import may_exist
 from ctdbpy.runtime.node_actions import run_on_nodes
-from ctdbpy.services.nfs import holders
-from ctdbpy.services.nfs.handover import database
+from ctdbpy.servers.nfs import holders
+from ctdbpy.servers.nfs.handover import database
 from ctdbpy.wire.controls import Control
 
 

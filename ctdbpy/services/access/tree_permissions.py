@@ -16,6 +16,7 @@ from enum import Enum, StrEnum, auto
 from functools import lru_cache
 from typing import Final, NamedTuple
 
+from ctdbpy.servers.nfs import sentinel_locks
 from ctdbpy.servers.storage.shared_directory import MARKER_PREFIX, OpenDirectory, Status
 from ctdbpy.services.access import file_attributes
 from ctdbpy.services.access.model import file_changes, files
@@ -24,7 +25,6 @@ from ctdbpy.services.access.model.decisions import Verdict
 from ctdbpy.services.access.model.file_changes import Context, FileChange, TreeChange
 from ctdbpy.services.access.model.permissions import Permissions, VerdictNote
 from ctdbpy.services.access.model.sessions import REMEMBERED_MAX
-from ctdbpy.services.nfs import sentinel_locks
 
 #: The names from the top to a file.
 Place = tuple[str, ...]

@@ -17,6 +17,8 @@ from dataclasses import replace
 from functools import singledispatch
 from typing import Final
 
+from ctdbpy.servers.nfs import client_rules, export_table
+from ctdbpy.servers.nfs.client_rules import Rule
 from ctdbpy.servers.smb.smb_conf import SYNCED_WRITES
 from ctdbpy.services.nas.core.state import DesiredState, Entry
 from ctdbpy.services.nas.core.value import NFS, SAMBA, Fields, Value
@@ -26,8 +28,6 @@ from ctdbpy.services.nas.kinds.samba_setup import SambaSetup
 from ctdbpy.services.nas.kinds.service import Service
 from ctdbpy.services.nas.kinds.share.handles import Continuous
 from ctdbpy.services.nas.kinds.share.model import Share
-from ctdbpy.services.nfs import client_rules, export_table
-from ctdbpy.services.nfs.client_rules import Rule
 
 _SETUP_KEY: Final = b"samba-setup"
 #: The records beside the document.

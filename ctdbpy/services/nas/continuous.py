@@ -24,6 +24,8 @@ from ctdbpy.errors import CheckError, ServiceError
 from ctdbpy.runtime import checks, commands, configured
 from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.servers.facts.locations import DirectLocation
+from ctdbpy.servers.nfs import overlap
+from ctdbpy.servers.nfs.servers.selection import configured_server
 from ctdbpy.servers.smb import (
     conf_files,
     configuration_cache,
@@ -49,8 +51,6 @@ from ctdbpy.servers.smb.smb_conf import (
     SambaConfiguration,
 )
 from ctdbpy.services.nas.kinds.share.handles import PERSISTENT_KIND
-from ctdbpy.services.nfs import overlap
-from ctdbpy.services.nfs.servers.selection import configured_server
 
 _ON_DEMAND: Final = "rpc start on demand helpers"
 GLOBAL_SETTINGS: Final = {PERSISTENT: "yes", _ON_DEMAND: "no"}

@@ -19,17 +19,17 @@ from ctdbpy.runtime.actions import action
 from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.runtime.node_actions import require_all, run_on_nodes
 from ctdbpy.servers.facts.nfs_servers import ConfiguredExport
+from ctdbpy.servers.nfs import host_names
+from ctdbpy.servers.nfs.export_table import IDS, rules_of
+from ctdbpy.servers.nfs.servers.base import NfsServer
+from ctdbpy.servers.nfs.servers.ganesha import Ganesha
+from ctdbpy.servers.nfs.servers.selection import configured_server
 from ctdbpy.servers.storage import locations
 from ctdbpy.services.nas import entries, store
 from ctdbpy.services.nas.core.refusal import EntryError
 from ctdbpy.services.nas.document import Document
 from ctdbpy.services.nas.entries import NFS, Export, Fields, Service, Value
 from ctdbpy.services.nas.kinds.export.planning import FSALS
-from ctdbpy.services.nfs import host_names
-from ctdbpy.services.nfs.export_table import IDS, rules_of
-from ctdbpy.services.nfs.servers.base import NfsServer
-from ctdbpy.services.nfs.servers.ganesha import Ganesha
-from ctdbpy.services.nfs.servers.selection import configured_server
 
 _LOOKUPS_AT_ONCE: Final = 32
 

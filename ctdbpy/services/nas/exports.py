@@ -5,9 +5,9 @@ from __future__ import annotations
 
 from ctdbpy.runtime.actions import action
 from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.servers.nfs import managed_exports
 from ctdbpy.services.nas import reconciler
 from ctdbpy.services.nas.core.value import NFS
-from ctdbpy.services.nfs import managed_exports
 
 
 @action("exports.apply", script=NFS, needs_trust=False)

@@ -23,6 +23,8 @@ from ctdbpy.servers.domain import directory as domain_directory
 from ctdbpy.servers.facts.directories import DirectoryView
 from ctdbpy.servers.facts.file_ids import ALGORITHMS
 from ctdbpy.servers.facts.locations import DirectLocation
+from ctdbpy.servers.nfs import kerberos, managed_exports
+from ctdbpy.servers.nfs.servers.selection import configured_server
 from ctdbpy.servers.smb import accounts, file_ids, setup, share_options
 from ctdbpy.servers.smb.smb_conf import SambaConfiguration
 from ctdbpy.servers.storage import direct_directory, mount_options, shared_directory
@@ -50,8 +52,6 @@ from ctdbpy.services.nas.kinds.service import require_server
 from ctdbpy.services.nas.kinds.share import writing
 from ctdbpy.services.nas.kinds.share.model import DEFAULT
 from ctdbpy.services.nas.kinds.share.registry import RegistryShares
-from ctdbpy.services.nfs import kerberos, managed_exports
-from ctdbpy.services.nfs.servers.selection import configured_server
 
 _CHOICES_MAX: Final = 200
 _SCAN_TIMEOUT_S: Final = 5.0

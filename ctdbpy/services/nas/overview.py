@@ -116,7 +116,7 @@ def _describe_smb(event: ScriptEvent) -> tuple[list[Row], list[int]]:
 
 def _describe_nfs(event: ScriptEvent) -> tuple[list[Row], list[int]]:
     """The exports in the server's files, by the paths that clients mount, and its port."""
-    from ctdbpy.services.nfs.servers.selection import configured_server
+    from ctdbpy.servers.nfs.servers.selection import configured_server
 
     rows = {}
     with script_options("60.nfs", event.name) as nfs_event:

@@ -21,6 +21,7 @@ from ctdbpy.runtime.actions import action
 from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.runtime.node_actions import start_on_nodes
 from ctdbpy.runtime.state import Lifetime, StateFile
+from ctdbpy.servers.nfs import export_table
 from ctdbpy.servers.storage import share_database
 from ctdbpy.services.audit import trail
 from ctdbpy.services.audit.model import RESTORED, Change
@@ -29,7 +30,6 @@ from ctdbpy.services.nas.core.ports import Applied
 from ctdbpy.services.nas.core.state import Entry
 from ctdbpy.services.nas.document import SALVAGE, Document
 from ctdbpy.services.nas.entries import Export
-from ctdbpy.services.nfs import export_table
 
 #: What this node has applied, by key.
 APPLIED: Final = StateFile("nas.json", dict[str, Applied], Lifetime.LASTING)

@@ -21,6 +21,7 @@ from ctdbpy.runtime.actions import action
 from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.runtime.node_actions import require_all, run_on_nodes
 from ctdbpy.servers.facts.domain_accounts import KnownAccounts
+from ctdbpy.servers.nfs.locking import nlm_forwarding
 from ctdbpy.servers.smb import accounts, direct_shares, file_ids, setup
 from ctdbpy.servers.storage import direct_directory, locations, shared_directory
 from ctdbpy.servers.storage.cephfs_sessions import Sessions
@@ -35,7 +36,6 @@ from ctdbpy.services.nas.document import Document
 from ctdbpy.services.nas.entries import SAMBA, Fields, Share, decode_changes, encode_changes, select
 from ctdbpy.services.nas.hosts.observer import HostObserver
 from ctdbpy.services.nas.kinds.share import identities
-from ctdbpy.services.nfs.locking import nlm_forwarding
 from ctdbpy.wire.constants import NodeFlag
 
 

@@ -15,9 +15,9 @@ from functools import partial
 
 from ctdbpy.errors import ServiceError
 from ctdbpy.runtime.actions import script_options
-from ctdbpy.services.nfs.servers import hand_made
-from ctdbpy.services.nfs.servers.base import edit_files
-from ctdbpy.services.nfs.servers.ganesha import Ganesha
+from ctdbpy.servers.nfs.servers import hand_made
+from ctdbpy.servers.nfs.servers.base import edit_files
+from ctdbpy.servers.nfs.servers.ganesha import Ganesha
 
 
 def prepare(server: Ganesha) -> None:

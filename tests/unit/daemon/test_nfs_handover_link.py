@@ -7,7 +7,7 @@ import gc
 
 import pytest
 
-from ctdbpy.services.nfs.handover.daemon_link import DaemonLink
+from ctdbpy.servers.nfs.handover.daemon_link import DaemonLink
 from ctdbpy.wire.controls import Control
 from tests.unit.daemon.conftest import wait_until
 

@@ -25,9 +25,9 @@ def nfs_exports(_state: AgentState, *, path: str) -> list[tuple[str, str, str]]:
     """
     # Imported here, because they would slow down the start of each worker.
     from ctdbpy.runtime.actions import script_options
-    from ctdbpy.services.nfs import overlap
-    from ctdbpy.services.nfs.servers.ganesha import Ganesha
-    from ctdbpy.services.nfs.servers.selection import configured_server
+    from ctdbpy.servers.nfs import overlap
+    from ctdbpy.servers.nfs.servers.ganesha import Ganesha
+    from ctdbpy.servers.nfs.servers.selection import configured_server
 
     os.environ["CTDB_BASE"] = str(Paths.from_environment(os.environ).etc)
     found = []

@@ -11,12 +11,12 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 from typing import ClassVar, Final
 
+from ctdbpy.servers.nfs.client_rules import NOBODY, Rule
 from ctdbpy.services.access.model.clients import Client
 from ctdbpy.services.access.model.decisions import Decision, allowed, refused, unknown
 from ctdbpy.services.access.model.people import Accounts, Person
 from ctdbpy.services.access.model.permissions import Credentials, NfsChecks
 from ctdbpy.services.access.model.sessions import Parts, Session
-from ctdbpy.services.nfs.client_rules import NOBODY, Rule
 
 #: A call without Kerberos has room for the primary group and 16 more.
 _GROUPS_MAX: Final = 17

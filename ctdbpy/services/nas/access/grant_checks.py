@@ -8,6 +8,7 @@ from collections.abc import Iterator
 
 from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.servers.facts.nfs_servers import AclFault
+from ctdbpy.servers.nfs.servers import ganesha_acls
 from ctdbpy.servers.smb.smb_conf import join_list
 from ctdbpy.servers.storage.acls import WRITE, Access, Trustee, effective_rights
 from ctdbpy.services.access.model.comparison import Comparison, Pair
@@ -21,7 +22,6 @@ from ctdbpy.services.nas.access.snapshot import Snapshot, read_acl_faults
 from ctdbpy.services.nas.document import Document
 from ctdbpy.services.nas.entries import Export, Group, Share, User
 from ctdbpy.services.nas.kinds import acl_leaks
-from ctdbpy.services.nfs.servers import ganesha_acls
 
 
 def is_lowering(grant: Grant, comparison: Comparison, top: Location) -> bool:

@@ -16,6 +16,11 @@ from ctdbpy.runtime.actions import script_options
 from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.servers.domain.directory import require_controller
 from ctdbpy.servers.facts.nfs_servers import AclFault
+from ctdbpy.servers.nfs.served_rules import served_rules
+from ctdbpy.servers.nfs.servers import ganesha_acls
+from ctdbpy.servers.nfs.servers.base import NfsServer
+from ctdbpy.servers.nfs.servers.ganesha import Ganesha
+from ctdbpy.servers.nfs.servers.selection import configured_server
 from ctdbpy.servers.smb import setup
 from ctdbpy.servers.smb.installation import main_file
 from ctdbpy.servers.smb.section_files import SectionFiles
@@ -38,11 +43,6 @@ from ctdbpy.services.nas.document import Document
 from ctdbpy.services.nas.entries import Account, Changes, Share, User, select
 from ctdbpy.services.nas.kinds.share import effective
 from ctdbpy.services.nas.kinds.share.model import canonical
-from ctdbpy.services.nfs.served_rules import served_rules
-from ctdbpy.services.nfs.servers import ganesha_acls
-from ctdbpy.services.nfs.servers.base import NfsServer
-from ctdbpy.services.nfs.servers.ganesha import Ganesha
-from ctdbpy.services.nfs.servers.selection import configured_server
 
 _FSALS: Final = {CEPHFS: "CEPH", GLUSTERFS: "GLUSTER"}
 

@@ -14,13 +14,13 @@ from typing import NotRequired, Protocol, TypedDict
 
 from ctdbpy.errors import CheckError, ServiceError
 from ctdbpy.servers.facts.locations import DirectLocation
+from ctdbpy.servers.nfs import export_table
 from ctdbpy.servers.smb.smb_conf import SambaConfiguration
 from ctdbpy.services.access.model.smb import SmbShare
 from ctdbpy.services.nas.core.needs import Needs
 from ctdbpy.services.nas.core.state import DesiredState
 from ctdbpy.services.nas.core.steps import Step
 from ctdbpy.services.nas.core.value import Fields
-from ctdbpy.services.nfs import export_table
 
 #: By name, the parameters of each section of Samba's configuration.
 Sections = Mapping[str, Mapping[str, str]]

@@ -19,6 +19,7 @@ from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from typing import ClassVar, Final, Self
 
+from ctdbpy.servers.nfs.export_table import IDS
 from ctdbpy.services.nas.core.needs import Needs
 from ctdbpy.services.nas.core.steps import Step
 from ctdbpy.services.nas.core.value import (
@@ -34,7 +35,6 @@ from ctdbpy.services.nas.core.value import (
     V,
     Value,
 )
-from ctdbpy.services.nfs.export_table import IDS
 
 #: The failures of so many changes are kept for the commands that wait for them.
 _FAILURES_MAX: Final = 50

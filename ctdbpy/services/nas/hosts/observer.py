@@ -16,6 +16,8 @@ from ctdbpy.runtime.actions import script_options
 from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.servers.facts.locations import DirectLocation, Location
 from ctdbpy.servers.facts.nfs_servers import NfsState
+from ctdbpy.servers.nfs import managed_exports, overlap
+from ctdbpy.servers.nfs.servers import ganesha_acls
 from ctdbpy.servers.smb import installation
 from ctdbpy.servers.storage import (
     cephfs_sessions,
@@ -29,8 +31,6 @@ from ctdbpy.servers.storage.shared_directory import MountedDirectory
 from ctdbpy.services.nas.core.facts import DirectoryFacts, FileFacts
 from ctdbpy.services.nas.core.value import NFS
 from ctdbpy.services.nas.hosts import lun_files, share_storage
-from ctdbpy.services.nfs import managed_exports, overlap
-from ctdbpy.services.nfs.servers import ganesha_acls
 
 
 @dataclass

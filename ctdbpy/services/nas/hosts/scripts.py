@@ -17,12 +17,12 @@ from ctdbpy.runtime.actions import script_options
 from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.servers.domain import follower as domain
 from ctdbpy.servers.domain import membership
+from ctdbpy.servers.nfs import rollback as nfs_rollback
+from ctdbpy.servers.nfs import setup as nfs_setup
+from ctdbpy.servers.nfs.locking import nlm_forwarding
 from ctdbpy.services.nas.core.state import DesiredState
 from ctdbpy.services.nas.entries import ISCSI, LOCK_FORWARDING, NFS, SAMBA, WINBIND, Export
 from ctdbpy.services.nas.kinds.service import SKIP_OPTION
-from ctdbpy.services.nfs import rollback as nfs_rollback
-from ctdbpy.services.nfs import setup as nfs_setup
-from ctdbpy.services.nfs.locking import nlm_forwarding
 
 #: By script: the packages of its server, and programs of which one has to be installed.
 _SERVERS: Final = {

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from ctdbpy.errors import ServiceError
 from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.servers.facts.locations import DirectLocation
+from ctdbpy.servers.nfs.servers import ganesha_acls
 from ctdbpy.servers.storage import direct_directory, quotas, shared_directory
 from ctdbpy.servers.storage.cephfs_sessions import Sessions
 from ctdbpy.servers.storage.shared_directory import MountedDirectory, OpenDirectory
@@ -18,7 +19,6 @@ from ctdbpy.services.nas.core.state import DesiredState
 from ctdbpy.services.nas.core.steps import Operation, Step
 from ctdbpy.services.nas.entries import Lun, Share, Target
 from ctdbpy.services.nas.hosts import lun_files, share_storage
-from ctdbpy.services.nfs.servers import ganesha_acls
 
 
 @dataclass(frozen=True, slots=True)

@@ -23,5 +23,5 @@ def test_each_name_is_that_of_the_action_which_the_type_checker_sees():
 def test_these_commands_import_neither_servers_nor_databases_nor_yaml():
     code = "import sys, ctdbpy.cli.ctdbctl.share, ctdbpy.cli.ctdbctl.user; print(*sys.modules)"
     loaded = subprocess.check_output([sys.executable, "-c", code], text=True, timeout=60).split()
-    heavy = {"asyncio", "yaml", "ctdbpy.store.tdb", "ctdbpy.servers.smb.smbd", "ctdbpy.services.nfs.servers"}
+    heavy = {"asyncio", "yaml", "ctdbpy.store.tdb", "ctdbpy.servers.smb.smbd", "ctdbpy.servers.nfs.servers"}
     assert not heavy.intersection(loaded)

@@ -13,6 +13,7 @@ from types import SimpleNamespace
 import pytest
 
 from ctdbpy.errors import InvalidArgument
+from ctdbpy.servers.nfs.client_rules import Rule, resolve
 from ctdbpy.servers.storage.acls import Access, Account, pack_ace
 from ctdbpy.services.access.model import new_files, share_acl
 from ctdbpy.services.access.model.clients import Client, check_hosts, samples
@@ -31,7 +32,6 @@ from ctdbpy.services.nas.document import Document
 from ctdbpy.services.nas.entries import Share
 from ctdbpy.services.nas.kinds.share import lists
 from ctdbpy.services.nas.kinds.share.registry import RegistryShares
-from ctdbpy.services.nfs.client_rules import Rule, resolve
 
 GROUPS = {"sales": Account(True, 11, "S-1-22-2-11"), "audit": Account(True, 12, "S-1-22-2-12")}
 MEMBERSHIPS = {"anna": [11], "ben": [12], "clara": [11, 12], "dan": []}

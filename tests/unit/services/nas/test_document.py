@@ -10,6 +10,7 @@ from dataclasses import replace
 import pytest
 
 from ctdbpy.errors import CheckError, InvalidArgument
+from ctdbpy.servers.nfs import export_table
 from ctdbpy.services.nas import store
 from ctdbpy.services.nas.core.refusal import EntryError
 from ctdbpy.services.nas.document import Document
@@ -23,7 +24,6 @@ from ctdbpy.services.nas.entries import (
     Service,
     Share,
 )
-from ctdbpy.services.nfs import export_table
 
 NODES = (0, 1, 2)
 DOCS = Share("Docs", "/fs/docs")

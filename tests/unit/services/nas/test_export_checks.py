@@ -5,9 +5,9 @@ from __future__ import annotations
 
 import pytest
 
+from ctdbpy.servers.nfs.locking import nlm_forwarding
+from ctdbpy.servers.nfs.locking.forwarding import sysctls
 from ctdbpy.services.nas.kinds.export.planning import why_not_forward
-from ctdbpy.services.nfs.locking import nlm_forwarding
-from ctdbpy.services.nfs.locking.forwarding import sysctls
 
 ABLE = {"why_not_forward": ""}
 

@@ -9,10 +9,10 @@ import pytest
 
 from ctdbpy.admin.nas.change import put
 from ctdbpy.errors import InvalidArgument
+from ctdbpy.servers.nfs.servers import ganesha_exports
 from ctdbpy.services.nas.document import Document
 from ctdbpy.services.nas.entries import Export
 from ctdbpy.services.nas.kinds.export import tree
-from ctdbpy.services.nfs.servers import ganesha_exports
 
 ROOT = Export("/srv/a", ["*"], id=1000, v4_root=True)
 OUTER = Export("/srv/a", ["one(ro)", "two(rw)"], id=1000)

@@ -12,10 +12,10 @@ from dataclasses import replace
 import pytest
 
 from ctdbpy.admin.nas.change import put
+from ctdbpy.servers.nfs.client_rules import Rule
 from ctdbpy.services.nas import store
 from ctdbpy.services.nas.document import Document
 from ctdbpy.services.nas.entries import Export
-from ctdbpy.services.nfs.client_rules import Rule
 from tests.releases import RELEASE_0_4, build_release
 
 pytestmark = [pytest.mark.release, pytest.mark.timeout(900)]
@@ -23,7 +23,7 @@ pytestmark = [pytest.mark.release, pytest.mark.timeout(900)]
 IN_THE_OLD_RELEASE = """
 import dataclasses, json, os, sys
 from ctdbpy.services.nas import entries, exports, store
-from ctdbpy.services.nfs import export_table
+from ctdbpy.servers.nfs import export_table
 
 assert store.__file__.startswith(os.getcwd())
 records = json.load(sys.stdin)

@@ -12,6 +12,7 @@ import pytest
 
 from ctdbpy.errors import CtdbpyError
 from ctdbpy.servers.facts.locations import Location
+from ctdbpy.servers.nfs import export_table
 from ctdbpy.servers.storage import acls
 from ctdbpy.services.nas import store
 from ctdbpy.services.nas.core.facts import DirectoryFacts, Facts, FileFacts
@@ -20,7 +21,6 @@ from ctdbpy.services.nas.document import Document
 from ctdbpy.services.nas.entries import Continuous, Export, Lun, Share, Target
 from ctdbpy.services.nas.kinds.target.kind import why_not_grow
 from ctdbpy.services.nas.planner import plan_change
-from ctdbpy.services.nfs import export_table
 from tests.unit.services.nas.test_document import NODES, apply_on, put, settled
 
 PATH, MIB = "/fs/d", 1 << 20

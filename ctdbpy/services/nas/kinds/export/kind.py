@@ -8,6 +8,7 @@ from contextlib import suppress
 from dataclasses import replace
 
 from ctdbpy.errors import CheckError, ServiceError
+from ctdbpy.servers.nfs.export_table import IDS
 from ctdbpy.services.nas.core.facts import Questions
 from ctdbpy.services.nas.core.kind import Conflict, Kind
 from ctdbpy.services.nas.core.observation import Observation
@@ -20,7 +21,6 @@ from ctdbpy.services.nas.core.value import NFS, Changes, select
 from ctdbpy.services.nas.kinds.export import tree
 from ctdbpy.services.nas.kinds.export.model import Export, to_rows
 from ctdbpy.services.nas.kinds.export.planning import plan_exports
-from ctdbpy.services.nfs.export_table import IDS
 
 
 class ExportKind(Kind):

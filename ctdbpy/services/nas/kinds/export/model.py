@@ -9,12 +9,12 @@ from typing import Final
 
 from ctdbpy.errors import InvalidArgument
 from ctdbpy.servers.facts.directories import normalize
+from ctdbpy.servers.nfs import client_rules, export_table, nesting
+from ctdbpy.servers.nfs.client_rules import Rule, normalize_clients, normalize_sec
+from ctdbpy.servers.nfs.export_table import IDS, check_fsal, check_options
 from ctdbpy.servers.storage import snapshot_schedule
 from ctdbpy.services.nas.core.needs import Needs
 from ctdbpy.services.nas.core.value import NFS, Fields, ServedDirectory
-from ctdbpy.services.nfs import client_rules, export_table, nesting
-from ctdbpy.services.nfs.client_rules import Rule, normalize_clients, normalize_sec
-from ctdbpy.services.nfs.export_table import IDS, check_fsal, check_options
 
 #: NFS-Ganesha's FSALs: for the node's mount, and for the file systems that it reaches itself.
 VFS: Final = "VFS"

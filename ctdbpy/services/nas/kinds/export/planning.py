@@ -19,6 +19,7 @@ from ctdbpy.servers.facts import nfs_servers
 from ctdbpy.servers.facts.directories import at_and_above, overlaps
 from ctdbpy.servers.facts.locations import DirectLocation
 from ctdbpy.servers.facts.nfs_servers import GLUSTER_CRASHES, AclFault, NfsState
+from ctdbpy.servers.nfs.export_table import admits_own_node, names_own_node
 from ctdbpy.services.nas.core import directories
 from ctdbpy.services.nas.core.facts import DirectoryFacts
 from ctdbpy.services.nas.core.plan import Plan
@@ -28,7 +29,6 @@ from ctdbpy.services.nas.core.value import LOCK_FORWARDING, NFS, select
 from ctdbpy.services.nas.kinds.export import release_0_4, tree
 from ctdbpy.services.nas.kinds.export.model import CEPH, GLUSTER, VFS, Export
 from ctdbpy.services.nas.kinds.service import Service
-from ctdbpy.services.nfs.export_table import admits_own_node, names_own_node
 from ctdbpy.wire.script_reports import format_advice
 
 FSALS: Final = {CEPHFS: CEPH, GLUSTERFS: GLUSTER}

@@ -8,9 +8,9 @@ from dataclasses import replace
 from ipaddress import IPv4Network
 from typing import Final
 
+from ctdbpy.servers.nfs.client_rules import Rule, split
+from ctdbpy.servers.nfs.export_table import ZERO_ID
 from ctdbpy.services.nas.kinds.export.model import Export
-from ctdbpy.services.nfs.client_rules import Rule, split
-from ctdbpy.services.nfs.export_table import ZERO_ID
 
 #: The IPv4 dummy address (RFC 7600). Older releases need a client in each export.
 NO_HOST: Final = "192.0.0.8"

@@ -10,13 +10,13 @@ from ctdbpy.errors import InvalidArgument
 from ctdbpy.servers.facts.directories import at_and_above
 from ctdbpy.servers.facts.locations import is_within
 from ctdbpy.servers.facts.nfs_servers import NfsState
+from ctdbpy.servers.nfs import nesting
 from ctdbpy.services.nas.core.kind import Conflict
 from ctdbpy.services.nas.core.plan import Plan
 from ctdbpy.services.nas.core.refusal import EntryError, blaming
 from ctdbpy.services.nas.core.state import DesiredState
 from ctdbpy.services.nas.core.value import Changes, select
 from ctdbpy.services.nas.kinds.export.model import GLUSTER, Export
-from ctdbpy.services.nfs import nesting
 
 
 def require_apart(document: DesiredState, changes: Changes) -> None:

@@ -1,0 +1,22 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The NFS events of a takeover run. Clients of all protocols wait for them, so they import little."""
+
+from __future__ import annotations
+
+from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.servers.nfs import handover_client
+
+
+def run(event: ScriptEvent) -> None:
+    """Wait until the hand-over is ready for the move."""
+    match event.name:
+        case "startipreallocate":
+            handover_client.announce(event, "move")
+        case "takeip":
+            handover_client.announce(event, "take", event.arguments[1])
+        case "releaseip":
+            handover_client.announce(event, "release", event.arguments[1])
+        case "ipreallocated":  # of 61.nlm-forward: 11.natgw may have turned routing on, or an address is new
+            handover_client.announce(event, handover_client.CHECK_ROUTING)
+        case _:
+            pass  # `events` and `locking.nlm` handle the others

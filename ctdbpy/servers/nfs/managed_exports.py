@@ -1,0 +1,234 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""How a node's NFS server follows the exports that the reconciler has handed over.
+
+The node writes them to a file that its server reads, updates the running server, and reads that back: after a
+change, and at `startup` and `monitor`.
+"""
+
+from __future__ import annotations
+
+import shutil
+import time
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from ctdbpy.conditions import codes
+from ctdbpy.errors import CtdbpyError, ServiceError
+from ctdbpy.runtime import addresses, checks, script_setup, supervisor
+from ctdbpy.runtime.actions import action
+from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.state import StateFile
+from ctdbpy.servers.facts.nfs_servers import NfsState
+from ctdbpy.servers.nfs import kerberos, setup
+from ctdbpy.servers.nfs.export_gate import file_server_of
+from ctdbpy.servers.nfs.export_table import Export
+from ctdbpy.servers.nfs.local_state import is_forwarding, state_dir
+from ctdbpy.servers.nfs.locking import nlm_forwarding, waker
+from ctdbpy.servers.nfs.servers import ganesha_acls, ganesha_cache, ganesha_waiters
+from ctdbpy.servers.nfs.servers.base import NfsServer
+from ctdbpy.servers.nfs.servers.ganesha import Ganesha
+from ctdbpy.servers.nfs.servers.kernel import KernelServer
+from ctdbpy.servers.nfs.servers.selection import configured_server
+from ctdbpy.servers.smb.domain_state import GROUPS_CHANGED_S
+from ctdbpy.servers.storage import mount_guard
+
+SCRIPT: Final = "60.nfs"
+#: Such a server may have clients with locks, or listen at ports that are not forwarded.
+_NOT_NEW: Final = "the NFS server is not a newly installed one"
+
+#: The exports that the reconciler has handed over, and those that the server's file has.
+_WANTED: Final = StateFile("60.nfs/exports.wanted", list[Export])
+_WRITTEN: Final = StateFile("60.nfs/exports.written", list[Export])
+#: The paths, by id, of exports that are changed in the file but not yet in the running server.
+_PENDING: Final = StateFile("60.nfs/exports.pending", dict[str, str])
+#: By path: why the server refuses an export.
+_REFUSED: Final = StateFile("60.nfs/exports.refused", dict[str, str])
+#: When all exports were last read back, on the monotonic clock.
+_READ_BACK_S: Final = StateFile("60.nfs/exports.read-back", float)
+#: The times of change of /etc/passwd and /etc/group when the server last emptied its cache.
+_ACCOUNTS_NS: Final = StateFile("60.nfs/accounts", list[int])
+
+
+@action("exports.inspect", script=SCRIPT, needs_trust=False)
+def inspect(event: ScriptEvent, *, cached: bool = False) -> NfsState:
+    """Describe this node's server. Changes nothing. cached: name the exports that its file has."""
+    managed = None if cached else _WANTED.read(event)
+    if managed is None:
+        managed = _WRITTEN.read(event) or []
+    server = configured_server(event)
+    is_installed = bool(shutil.which("ganesha.nfsd" if isinstance(server, Ganesha) else "exportfs"))
+    ganesha, is_new = server if isinstance(server, Ganesha) and is_installed else None, setup.is_new(server)
+    is_ours = setup.is_ours_to_start(server)
+    return NfsState(
+        is_ganesha=isinstance(server, Ganesha),
+        is_installed=is_installed,
+        is_new=is_new,
+        is_enabled=event.is_enabled(SCRIPT),
+        is_running=is_installed and _is_running(server),
+        has_warnings=is_installed and not is_new and bool(server.configuration_warnings()),
+        has_glusterd=any(Path("/var/lib/glusterd/vols").glob("*")),
+        fsals=sorted(ganesha.fsal_libraries) if ganesha else [],
+        acl_faults=ganesha_acls.faults(ganesha) if ganesha else {},
+        crashes_on_gluster=bool(ganesha and ganesha.crashes_on_gluster),
+        mounts_by_pseudo=is_new or bool(ganesha and ganesha.configuration().is_on("mount_path_pseudo")),
+        is_forwarding=is_forwarding(event),
+        why_not_forward=nlm_forwarding.why_not_on_host() if is_ours else _NOT_NEW,
+        versions=[3] if is_new and not ganesha else list(server.profile().versions if is_installed else ()),
+        keeps_unknown_users=bool(ganesha and setup.keeps_unknown_users(ganesha, is_new=is_new)),
+        manages_gids=server.manages_gids if isinstance(server, KernelServer) else None,
+        can_nest=True,
+        ceph_exports_max=ganesha.ceph_exports_max if ganesha else 0,
+        refused=_REFUSED.read(event) or {},
+        managed=managed,
+        by_hand=server.exports_by_hand() if is_installed else [],
+    )
+
+
+def set_wanted(event: ScriptEvent, exports: list[Export]) -> None:
+    """Hand over the exports. A new daemon starts without them, so none that is out of date is applied."""
+    _WANTED.write(event, exports)
+
+
+def apply(event: ScriptEvent) -> dict[str, str]:
+    """Bring this node's server in line with them. Returns why it refuses exports, by path."""
+    script_setup.mark_set_up(event, SCRIPT)
+    server = configured_server(event)
+    if mount_guard.is_stopped(event, "nfs"):
+        # It may have been stopped because it had nothing to serve.
+        write_file(event, server)
+        with suppress(ServiceError):
+            mount_guard.enforce_mounts(event, file_server_of(server))
+    if isinstance(server, Ganesha):
+        service = supervisor.SupervisedService(SCRIPT, server.daemon, server.start_nfs, server.check_ready)
+        # It may have been started a moment ago. `_apply` reports a server that does not answer.
+        with suppress(ServiceError):
+            supervisor.wait_ready(event, service)
+    refused = _apply(event, server)
+    kerberos.follow(event)
+    if error := kerberos.update(event):
+        return {
+            each["path"]: error for each in _WANTED.read(event) or () if kerberos.is_used_by(each)
+        } | refused
+    kerberos.start_helper(server)
+    return refused
+
+
+def follow_accounts(event: ScriptEvent) -> None:
+    """After a change of the node's or the domain's users or groups, have the server look them up again."""
+    changed_ns = [Path("/etc", name).stat().st_ctime_ns for name in ("passwd", "group")]
+    if in_domain_s := GROUPS_CHANGED_S.read(event):
+        changed_ns.append(round(in_domain_s * 1e9))
+    if _ACCOUNTS_NS.read(event) != changed_ns and (in_domain_s or _WANTED.read(event)):
+        if _is_running(server := configured_server(event)):
+            server.forget_groups()
+        _ACCOUNTS_NS.write(event, changed_ns)
+
+
+def with_quotas(event: ScriptEvent, *, without_mounted: bool) -> list[str]:
+    """The directories with a quota. without_mounted: only those that the server reaches by an FSAL."""
+    limited = (each for each in _WANTED.read(event) or () if each.get("quota"))
+    return [each["path"] for each in limited if each.get("fsal") or not without_mounted]
+
+
+def is_applying(event: ScriptEvent) -> bool:
+    """Whether another process updates the server. That can take longer than a health check may wait."""
+    return checks.is_locked(_lock_file(event))
+
+
+def write_file(event: ScriptEvent, server: NfsServer) -> None:
+    """Update the server's file. If that fails, it keeps the old one, and the status has a warning."""
+    with checks.tolerate_check_errors(event), checks.locked(_lock_file(event)):
+        _write_file(event, server)
+        if isinstance(server, Ganesha):
+            ganesha_waiters.configure(server)
+
+
+def withdraw(event: ScriptEvent, server: NfsServer) -> None:
+    """Take the managed exports out of the file of a server that is stopped. Raises OSError."""
+    if _WRITTEN.read(event):
+        set_wanted(event, [])
+        write_file(event, server)
+
+
+def monitor(event: ScriptEvent, server: NfsServer) -> None:
+    """Apply the exports, and report dangerous settings. Neither moves an address: the server still works."""
+    try:
+        for path, reason in _apply(event, server).items():
+            event.conditions.append(codes.EXPORT_REFUSED(path=path, error=reason))
+        follow_accounts(event)
+        if isinstance(server, Ganesha):
+            event.conditions.extend(ganesha_cache.conditions(server))
+            event.conditions.extend(ganesha_waiters.conditions(server) + waker.conditions(event))
+            exports = _WRITTEN.read(event) or []
+            event.conditions.extend(ganesha_acls.check(server, exports))
+    except (CtdbpyError, OSError) as error:
+        event.conditions.append(codes.EXPORTS_NOT_APPLIED(error=error))
+
+
+def _apply(event: ScriptEvent, server: NfsServer) -> dict[str, str]:
+    with checks.locked(_lock_file(event)):
+        exports = _write_file(event, server)
+        if exports is None:
+            return {}
+        unmounted = server.unmounted_exports()
+        closed = {str(each["export_id"]) for each in exports if each["path"] in unmounted}
+        exports = [each for each in exports if each["path"] not in unmounted]
+        if not _is_running(server):
+            return {each["path"]: "the NFS server does not run; see its log" for each in exports}
+        stored = _PENDING.read(event) or {}
+        postponed = {number: path for number, path in stored.items() if number in closed}
+        pending = {int(number): path for number, path in stored.items() if number not in closed}
+        paths = {each["export_id"]: each["path"] for each in exports}
+        unchanged = [each for each in exports if each["export_id"] not in pending]
+        for number, how in _read_back_unchanged(server, unchanged).items():
+            event.warnings.append(f"the export {paths[number]!r} is applied again: {how}")
+            pending[number] = paths[number]
+        refused = server.update_exports(exports, pending)
+        changed = [each for each in exports if each["export_id"] in pending and each["path"] not in refused]
+        refused |= {paths[number]: how for number, how in server.read_back(changed).items()}
+        if pending:
+            failed = {str(key): path for key, path in pending.items() if path in refused}
+            _PENDING.write(event, postponed | failed)
+        _REFUSED.write(event, refused)
+        return refused
+
+
+def _read_back_unchanged(server: NfsServer, exports: list[Export]) -> dict[int, str]:
+    """Read all these exports back, unless the server needs a longer pause after the last time."""
+    if pause_s := server.read_back_pause_s(exports):
+        last_s = _READ_BACK_S.read(server.event)
+        if last_s is not None and 0 <= time.monotonic() - last_s < pause_s:
+            return {}
+        _READ_BACK_S.write(server.event, time.monotonic())
+    return server.read_back(exports)
+
+
+def _write_file(event: ScriptEvent, server: NfsServer) -> list[Export] | None:
+    """Returns the exports, or None if none were handed over."""
+    if isinstance(server, Ganesha):
+        ganesha_cache.record(server)
+    if (exports := _WANTED.read(event)) is None:
+        return None
+    written = _WRITTEN.read(event) or []
+    # After an upgrade, or an edit by hand, the server may have loaded another text for any export.
+    is_edited = not server.has_written(written)
+    if written != exports or is_edited:
+        changed = {
+            str(each["export_id"]): each["path"]
+            for each in written + exports
+            if is_edited or each not in written or each not in exports
+        }
+        _PENDING.write(event, (_PENDING.read(event) or {}) | changed)
+        _WRITTEN.write(event, exports)
+    kerberos.configure(server, exports)
+    server.write_exports(exports)
+    return exports
+
+
+def _is_running(server: NfsServer) -> bool:
+    return bool(addresses.listeners(server.profile().port))
+
+
+def _lock_file(event: ScriptEvent) -> Path:
+    return state_dir(event) / "exports.lock"

@@ -1,0 +1,67 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Returns a host to its earlier state after a change that has enabled 60.nfs was refused.
+
+The script's `shutdown` does less: it leaves the port mapper running, and the exports in the server's file.
+The settings of `nfs.setup` stay for the next attempt.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Final
+
+from ctdbpy.runtime import commands, service_control
+from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.state import Lifetime, StateFile
+from ctdbpy.servers.nfs import managed_exports, setup
+from ctdbpy.servers.nfs.servers.selection import configured_server
+
+_TIMEOUT_S: Final = 30
+
+
+@dataclass(frozen=True, slots=True)
+class _Units:
+    """The units of the server's helpers that ran, and the units that were masked."""
+
+    running: list[str]
+    masked: list[str]
+
+
+_BEFORE: Final = StateFile("60.nfs.before", _Units, Lifetime.LASTING)
+
+
+def record_host(event: ScriptEvent) -> None:
+    """Note which helpers run, and which units are masked. Raises ServiceError."""
+    helpers = configured_server(event).helpers
+    running = [each.units[0] for each in helpers if service_control.is_running(event, each)]
+    _BEFORE.write(event, _Units(running, _masked_units(event)))
+
+
+def restore_host(event: ScriptEvent) -> None:
+    """Call this when the script is disabled again. Raises ServiceError and OSError."""
+    server = configured_server(event)
+    # The server's own unit may start it at the next boot.
+    managed_exports.withdraw(event, server)
+    if not (before := _BEFORE.read(event)):
+        return
+    for helper in server.helpers:
+        was_running = helper.units[0] in before.running
+        is_running = service_control.is_running(event, helper)
+        if is_running and not was_running:
+            service_control.stop(event, helper)
+        elif was_running and not is_running:
+            service_control.start(event, helper)  # The host's own NFS mounts may need it.
+    if masked := [each for each in _masked_units(event) if each not in before.masked]:
+        commands.run(["systemctl", "unmask", *masked], timeout_s=_TIMEOUT_S)
+    _BEFORE.delete(event)
+
+
+def _masked_units(event: ScriptEvent) -> list[str]:
+    if not service_control.is_systemd(event):
+        return []
+    masked = []
+    for unit in setup.NOTIFYING_UNITS:
+        result = commands.run(["systemctl", "is-enabled", unit], timeout_s=_TIMEOUT_S, check=False)
+        if result.output.strip() == "masked":
+            masked.append(unit)
+    return masked

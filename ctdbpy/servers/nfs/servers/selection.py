@@ -1,0 +1,38 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Selects the NFS server from the options of 60.nfs."""
+
+from __future__ import annotations
+
+import shutil
+from pathlib import Path
+from typing import Final
+
+from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.servers.nfs.servers.base import NfsServer
+from ctdbpy.servers.nfs.servers.ganesha import Ganesha
+from ctdbpy.servers.nfs.servers.kernel import KernelServer
+
+#: Names of upstream's callouts. This package does their work itself.
+_CALLOUTS: Final = ("", "nfs-linux-kernel-callout", "nfs-ganesha-callout")
+
+
+def configured_server(event: ScriptEvent) -> NfsServer:
+    """The server that the options select, or else the one that is installed. Raises ServiceError."""
+    kind = event.option("CTDB_NFS_SERVER")
+    if not kind:
+        # Configurations made for upstream's scripts choose the server by the name of its callout.
+        callout = event.option("CTDB_NFS_CALLOUT")
+        is_the_only = not callout and not shutil.which("exportfs") and shutil.which("ganesha.nfsd")
+        kind = "ganesha" if "ganesha" in callout or is_the_only else "kernel"
+    if kind == "ganesha":
+        return Ganesha(event)
+    if kind == "kernel":
+        return KernelServer(event)
+    raise event.option_error("CTDB_NFS_SERVER", "it must be 'kernel' or 'ganesha'")
+
+
+def custom_callout(event: ScriptEvent) -> str:
+    """The administrator's own callout, which is not run; empty if there is none."""
+    callout = event.option("CTDB_NFS_CALLOUT")
+    is_known = event.option("CTDB_NFS_SERVER") or Path(callout).name in _CALLOUTS
+    return "" if is_known else callout

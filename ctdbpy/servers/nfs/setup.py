@@ -1,0 +1,133 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Configures an NFS server that is as its package has installed it, so that locks survive a failover.
+
+docs/reference/nfs.md explains each setting.
+"""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+from typing import Final
+
+from ctdbpy.host.files.atomic import replace_file, rewrite_file
+from ctdbpy.runtime import commands, service_control
+from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.servers.nfs.servers.base import NfsServer, read_optional, write_if_changed
+from ctdbpy.servers.nfs.servers.ganesha import Ganesha
+from ctdbpy.servers.nfs.servers.ganesha_risks import WITHOUT_NFSACL
+from ctdbpy.servers.nfs.servers.kernel import KernelServer
+from ctdbpy.servers.nfs.servers.selection import configured_server
+
+#: These units would tell clients to reclaim their locks, in the name of the node's own address.
+NOTIFYING_UNITS: Final = ("rpc-statd-notify", "nfs-ganesha-lock")
+_MARKER: Final = "# Added by ctdbctl."
+_SETTINGS: Final = """
+{marker} All nodes need the same ports and the same Server_Scope.
+NFS_CORE_PARAM {{
+    Protocols = 3, 4; mount_path_pseudo = true;
+    Enable_NLM = true; NLM_Port = {lock_port}; MNT_Port = 597;{newer}
+}}
+NFSv4 {{
+    Server_Scope = "ctdbpy"; RecoveryBackend = fs; Grace_Period = 5;
+    Only_Numeric_Owners = true;{expiry}
+}}
+"""
+#: Release 4 refuses the last two.
+_SINCE_6: Final = (
+    "\n    Enable_UDP = false; Allow_Set_Io_Flusher_Fail = true; Enable_RPC_Cred_Fallback = true;"
+)
+#: Since release 6, a dead client keeps its locks for a day unless a client of the same node wants them.
+_EXPIRY: Final = " Max_Alive_Time_For_Expired_Client = 120;"
+_EPOCH: Final = b'EPOCH_EXEC="/usr/bin/shuf -i 1-2147483647 -n 1"\n'
+_TIMEOUT_S: Final = 30
+_KERNEL_FILE: Final = "nfs.conf.d/ctdbpy.conf"
+_KERNEL_SETTINGS: Final = """{marker} All nodes need the same ports.
+[statd]
+port = {server.status_port}
+ha-callout = {server.event.base}/statd-callout
+[mountd]
+port = {server.mount_port}
+[lockd]
+port = {server.lock_port}
+udp-port = {server.lock_port}
+"""
+_WITHOUT_V4: Final = "[nfsd]\n# NFSv4 clients would lose their locks in a failover.\nvers4 = n\n"
+_KERNEL_CHOICE: Final = re.compile(r"(?mi)^\s*(port|udp-port|ha-callout|vers[\d.]+|include)\s*=")
+
+
+def is_new(server: NfsServer) -> bool:
+    """Whether this is a server that nobody has configured or put into service."""
+    if isinstance(server, KernelServer):
+        files = [server.etc / "nfs.conf", *server.etc.glob("nfs.conf.d/*.conf")]
+        is_configured = any(_KERNEL_CHOICE.search(read_optional(each)) for each in files)
+        return not (is_configured or server.event.is_enabled("60.nfs") or server.all_exports())
+    return (
+        isinstance(server, Ganesha)
+        and not server.event.is_enabled("60.nfs")
+        and server.config_file.exists()
+        and server.configuration_by_hand().is_empty
+    )
+
+
+def is_ours_to_start(server: NfsServer) -> bool:
+    """Whether this is a server out of service that `configure_if_new` will configure, or has."""
+    if isinstance(server, KernelServer) and (server.etc / _KERNEL_FILE).exists():
+        return not server.event.is_enabled("60.nfs")
+    return is_new(server) or (
+        isinstance(server, Ganesha)
+        and not server.event.is_enabled("60.nfs")
+        and server.config_file.exists()
+        and _MARKER.encode() in server.config_file.read_bytes()
+    )
+
+
+def keeps_unknown_users(server: Ganesha, *, is_new: bool) -> bool:
+    """Whether it takes a user's groups from the client if it cannot look them up."""
+    return server.major_version >= 6 if is_new else server.configuration().is_on("Enable_RPC_Cred_Fallback")
+
+
+def configure_if_new(event: ScriptEvent, *, has_old_clients: bool) -> None:
+    """Configure such a server, and rpc.statd. Raises ServiceError and OSError.
+
+    A node that was added later has another node's files already, and only has to mask the units.
+    has_old_clients: an export comes from an earlier release, so its clients may use any version of NFS.
+    """
+    server = configured_server(event)
+    if isinstance(server, KernelServer) and is_ours_to_start(server):
+        _configure_kernel(server, keeps_v4=has_old_clients)
+    if not (isinstance(server, Ganesha) and is_ours_to_start(server)):
+        return
+    is_systemd = service_control.is_systemd(server.event)
+    if is_systemd:
+        _run("systemctl", "mask", *NOTIFYING_UNITS)
+    if not is_new(server):
+        return
+    if is_systemd:
+        _run("nfsconf", "--set", "statd", "port", str(server.status_port))
+        _run("nfsconf", "--set", "statd", "ha-callout", str(server.event.base / "statd-callout"))
+        options = Path(
+            "/etc/sysconfig/ganesha" if Path("/etc/sysconfig").is_dir() else "/etc/ganesha/nfs-ganesha"
+        )
+        if b"\nEPOCH_EXEC=" not in b"\n" + (old := options.read_bytes() if options.exists() else b""):
+            replace_file(options, old + b"\n" + _EPOCH, 0o644)
+    # This comes last, so that an attempt that has failed is repeated.
+    newer = _SINCE_6 if server.major_version >= 6 else ""
+    if server.major_version >= 15:
+        newer += f"\n    {WITHOUT_NFSACL};"
+    text = _SETTINGS.format(
+        marker=_MARKER, lock_port=server.lock_port, newer=newer, expiry=_EXPIRY if newer else ""
+    )
+    rewrite_file(server.config_file.resolve(), server.config_file.read_bytes() + text.encode())
+
+
+def _configure_kernel(server: KernelServer, *, keeps_v4: bool) -> None:
+    if service_control.is_systemd(server.event):
+        _run("systemctl", "mask", "rpc-statd-notify")
+    if is_new(server):
+        text = _KERNEL_SETTINGS.format(marker=_MARKER, server=server)
+        write_if_changed(server.etc / _KERNEL_FILE, text if keeps_v4 else text + _WITHOUT_V4)
+
+
+def _run(*argv: str) -> None:
+    commands.run(argv, timeout_s=_TIMEOUT_S)
