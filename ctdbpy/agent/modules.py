@@ -16,8 +16,8 @@ from ctdbpy.agent.calls import PROGRAMS
 #: Separate programs, or rare work that needs large libraries. A child that needs one imports it.
 _NOT_LOADED: Final = (
     "ctdbpy.services.alerts.certificates",
-    "ctdbpy.services.iscsi.portal",
-    "ctdbpy.services.iscsi.supervisor",
+    "ctdbpy.servers.iscsi.portal",
+    "ctdbpy.servers.iscsi.supervisor",
     "ctdbpy.services.lock_programs",
     "ctdbpy.services.nfs.downgrade",
     "ctdbpy.services.pacemaker",

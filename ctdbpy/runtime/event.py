@@ -25,7 +25,7 @@ SERVICES: Final[dict[str, str]] = {
     "dcerpcd": "ctdbpy.servers.smb.dcerpcd",
     "domain": "ctdbpy.servers.domain.follower",
     "functions": "ctdbpy.runtime.functions",
-    "iscsi": "ctdbpy.services.iscsi.events",
+    "iscsi": "ctdbpy.servers.iscsi.events",
     "keytabs": "ctdbpy.servers.domain.keytabs",
     "lvs": "ctdbpy.servers.network.lvs",
     "maintenance": "ctdbpy.services.system.maintenance",

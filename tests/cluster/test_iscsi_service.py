@@ -12,7 +12,7 @@ import pytest
 from ctdbpy.config.services.iscsi_targets import parse
 from ctdbpy.lab import Lab, wait_until
 from ctdbpy.lab.bed import Bed
-from ctdbpy.services.iscsi import stgt
+from ctdbpy.servers.iscsi import stgt
 from ctdbpy.wire.controls import Control
 from tests.cluster.initiators import INITIATOR, Initiator, target_of
 from tests.cluster.iscsi_disks import DISK_BYTES, LIMIT_S, Disks

@@ -28,9 +28,9 @@ from ctdbpy.config.yaml.reader import read_cluster_leniently
 from ctdbpy.errors import ConfigError, StoreError
 from ctdbpy.runtime import state
 from ctdbpy.servers import stored_needs
+from ctdbpy.servers.iscsi.events import MANAGED_FILE
 from ctdbpy.servers.smb.smb_conf import programs_of
 from ctdbpy.servers.stored_needs import StoredNeeds
-from ctdbpy.services.iscsi.events import MANAGED_FILE
 from ctdbpy.store.tdb import Tdb
 
 SAMBA_CONF: Final = "/etc/samba/smb.conf"

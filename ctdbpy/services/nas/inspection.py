@@ -23,6 +23,8 @@ from ctdbpy.servers.domain import directory as domain_directory
 from ctdbpy.servers.facts.directories import DirectoryView
 from ctdbpy.servers.facts.file_ids import ALGORITHMS
 from ctdbpy.servers.facts.locations import DirectLocation
+from ctdbpy.servers.iscsi import events as iscsi
+from ctdbpy.servers.iscsi import portal_addresses
 from ctdbpy.servers.nfs import kerberos, managed_exports
 from ctdbpy.servers.nfs.servers.selection import configured_server
 from ctdbpy.servers.smb import accounts, file_ids, setup, share_options
@@ -31,8 +33,6 @@ from ctdbpy.servers.storage import direct_directory, mount_options, shared_direc
 from ctdbpy.servers.storage.cephfs_sessions import Sessions
 from ctdbpy.servers.storage.directories import probe_in_child
 from ctdbpy.services.access.model import user_lists
-from ctdbpy.services.iscsi import events as iscsi
-from ctdbpy.services.iscsi import portal_addresses
 from ctdbpy.services.nas import compat, planner, store
 from ctdbpy.services.nas.core.facts import Directory, NodeCheck
 from ctdbpy.services.nas.core.ports import Host

@@ -131,7 +131,7 @@ def _describe_nfs(event: ScriptEvent) -> tuple[list[Row], list[int]]:
 
 def _describe_iscsi(event: ScriptEvent) -> tuple[list[Row], list[int]]:
     """The declared LUNs, and tgtd's port."""
-    from ctdbpy.services.iscsi import events, stgt
+    from ctdbpy.servers.iscsi import events, stgt
 
     rows = []
     for target in events.declared_targets(event):

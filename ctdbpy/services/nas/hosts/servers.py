@@ -17,8 +17,8 @@ from ctdbpy.host.files.atomic import replace_file
 from ctdbpy.runtime import event_scripts
 from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.servers.facts.portals import why_port_is_taken
+from ctdbpy.servers.iscsi import events as iscsi
 from ctdbpy.servers.nfs import export_table, managed_exports
-from ctdbpy.services.iscsi import events as iscsi
 from ctdbpy.services.nas.hosts.scripts import ScriptOptions
 from ctdbpy.wire.events import RunRequest
 

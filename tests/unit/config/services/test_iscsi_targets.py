@@ -9,7 +9,7 @@ import pytest
 
 from ctdbpy.config.services.iscsi_targets import IscsiConfig, load, parse
 from ctdbpy.errors import ConfigError
-from ctdbpy.services.iscsi import stgt
+from ctdbpy.servers.iscsi import stgt
 from tests.unit.runtime.stand import ROOT
 
 SMALL = """\

@@ -11,10 +11,10 @@ import pytest
 from ctdbpy.config.schema import mounts
 from ctdbpy.config.services import iscsi_targets
 from ctdbpy.daemon.helpers.storage_drivers import coverage
+from ctdbpy.servers.iscsi.supervisor_client import write_declaration
 from ctdbpy.servers.nfs.servers.ganesha_configuration import GaneshaConfiguration
 from ctdbpy.servers.smb.smb_conf import SambaConfiguration
 from ctdbpy.servers.storage import shares
-from ctdbpy.services.iscsi.supervisor_client import write_declaration
 from tests.unit.servers.storage.test_shares import event, sharing_of
 
 MOUNTS = ("/ rw - ext4 disk rw", "/ceph rw - ceph nas rw", "/filer rw - nfs4 filer:/ rw")

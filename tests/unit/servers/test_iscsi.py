@@ -30,8 +30,8 @@ from ctdbpy.errors import ProtocolError, ServiceError
 from ctdbpy.host.process.children import Children
 from ctdbpy.lab import waiting
 from ctdbpy.runtime import checks
-from ctdbpy.services.iscsi import events, health, launch, stgt, supervisor_client
-from ctdbpy.services.iscsi.portal import Portal
+from ctdbpy.servers.iscsi import events, health, launch, stgt, supervisor_client
+from ctdbpy.servers.iscsi.portal import Portal
 from ctdbpy.wire import packets
 from tests.unit.runtime.stand import Ended, Stand
 

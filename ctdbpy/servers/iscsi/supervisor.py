@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """The supervisor: the process that runs one tgtd for each address on this node that has targets.
 
-The event script starts it: `python -m ctdbpy.services.iscsi.supervisor DIRECTORY SOCKET READY_FD`. It watches
+The event script starts it: `python -m ctdbpy.servers.iscsi.supervisor DIRECTORY SOCKET READY_FD`. It watches
 the kernel's addresses itself. When an address is removed, its tgtd is killed at once, before any script runs,
 and also if no script runs because the daemon was killed. All tgtds stop when the connection to the daemon
 closes, or when the supervisor dies.
@@ -49,15 +49,15 @@ from ctdbpy.host.process.children import Children
 from ctdbpy.runtime import log
 from ctdbpy.runtime.connections import to_connection
 from ctdbpy.servers.facts.portals import WILDCARDS
-from ctdbpy.services.iscsi.portal import Phase, Portal
-from ctdbpy.services.iscsi.stgt import PORT
-from ctdbpy.services.iscsi.supervisor_client import FAILURES_MAX
+from ctdbpy.servers.iscsi.portal import Phase, Portal
+from ctdbpy.servers.iscsi.stgt import PORT
+from ctdbpy.servers.iscsi.supervisor_client import FAILURES_MAX
 from ctdbpy.wire import controls, packets
 from ctdbpy.wire.addresses import Connection
 from ctdbpy.wire.constants import CURRENT_NODE, HEADER_SIZE, ControlFlag
 from ctdbpy.wire.controls import Control
 
-_log = logging.getLogger("ctdbpy.services.iscsi.supervisor")  # `__name__` may be "__main__".
+_log = logging.getLogger("ctdbpy.servers.iscsi.supervisor")  # `__name__` may be "__main__".
 
 #: The kernel does not report new connections, so the supervisor polls at this interval. It polls faster for
 #: FAST_POLL_PERIOD_S after an address has arrived or an initiator has connected: the address may soon move

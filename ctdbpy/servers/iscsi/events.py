@@ -18,9 +18,9 @@ from ctdbpy.errors import ConfigError, ServiceError
 from ctdbpy.runtime import addresses, configured, state
 from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.servers.facts.portals import WILDCARDS
+from ctdbpy.servers.iscsi import health, launch, portal_addresses, supervisor_client
+from ctdbpy.servers.iscsi.stgt import PORT
 from ctdbpy.servers.storage import directories
-from ctdbpy.services.iscsi import health, launch, portal_addresses, supervisor_client
-from ctdbpy.services.iscsi.stgt import PORT
 from ctdbpy.waiting import attempts
 
 if TYPE_CHECKING:
@@ -134,14 +134,14 @@ def _address(event: ScriptEvent) -> str:
 
 
 def _on_mounts_changed(event: ScriptEvent) -> None:
-    from ctdbpy.services.iscsi import lun_storage
+    from ctdbpy.servers.iscsi import lun_storage
 
     lun_storage.on_mounts_changed(event, _files(IscsiConfig(declared_targets(event))))
 
 
 def _monitor(event: ScriptEvent) -> None:
     # Imported here, because it would delay the events of a failover.
-    from ctdbpy.services.iscsi import lun_storage
+    from ctdbpy.servers.iscsi import lun_storage
 
     directory = _directory(event)
     declared = supervisor_client.read_declaration(directory)

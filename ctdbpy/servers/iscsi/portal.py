@@ -23,8 +23,8 @@ from ctdbpy.errors import HostError, ServiceError
 from ctdbpy.host.process.children import Child, Children
 from ctdbpy.runtime import log
 from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.servers.iscsi import launch, stgt
 from ctdbpy.servers.storage import expected_mounts
-from ctdbpy.services.iscsi import launch, stgt
 
 _log = logging.getLogger(__name__)
 
