@@ -26,13 +26,13 @@ from ctdbpy.runtime.jobs import Outcome
 from ctdbpy.runtime.node_actions import run_on_nodes
 from ctdbpy.runtime.state import StateFile
 from ctdbpy.servers import stored_needs
+from ctdbpy.servers.api.api_database import read_local_copy
 from ctdbpy.servers.nfs import default_acls
 from ctdbpy.servers.smb import agreement, configuration_cache
 from ctdbpy.servers.storage import location_agreement
 from ctdbpy.services.nas import store
 from ctdbpy.services.nas.entries import Export
 from ctdbpy.services.system import risks
-from ctdbpy.services.system.api_database import read_local_copy
 from ctdbpy.wire.constants import NodeFlag
 
 _NICE: Final = 10
@@ -104,7 +104,7 @@ def _find_expiring(connection: Connection) -> list[Condition]:
         return [codes.CHECK_FAILED(error=error)]
     if not records:
         return []
-    from ctdbpy.admin.access import expiry  # It loads OpenSSL.
+    from ctdbpy.servers.api import expiry
 
     return list(expiry.find_expiring(records, expiry.site_certificates(), datetime.now(UTC)))
 

@@ -12,6 +12,7 @@ from ctdbpy.client.connection import Connection
 from ctdbpy.runtime import configured, supervisor
 from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.runtime.jobs import Job, Outcome
+from ctdbpy.servers.api import api_server
 from ctdbpy.servers.domain import health, keytabs, user_groups
 from ctdbpy.servers.network import address_conflict, natgw
 from ctdbpy.servers.nfs import kerberos
@@ -20,7 +21,7 @@ from ctdbpy.servers.storage import mount_watcher
 from ctdbpy.services.alerts import node as alerts
 from ctdbpy.services.nas import domain_names, node, previous_versions
 from ctdbpy.services.nas.access import walker, walks
-from ctdbpy.services.system import api_server, backup, maintenance, nightly_backup, risks
+from ctdbpy.services.system import backup, maintenance, nightly_backup, risks
 
 
 def _watch_address(event: ScriptEvent) -> None:

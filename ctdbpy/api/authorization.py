@@ -18,7 +18,8 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
-from ctdbpy.admin.access.grants import (
+from ctdbpy.admin.commands.definition import Role
+from ctdbpy.admin.logins.grants import (
     CertificateAuthority,
     Grant,
     SharedCertificate,
@@ -28,8 +29,7 @@ from ctdbpy.admin.access.grants import (
     parse_grants,
     parse_shared_certificate,
 )
-from ctdbpy.admin.access.replica import Replica, update_replica
-from ctdbpy.admin.commands.definition import Role
+from ctdbpy.admin.logins.replica import Replica, update_replica
 from ctdbpy.admin.remote.channels import READY_TIMEOUT_S
 from ctdbpy.api.admission import Peer
 from ctdbpy.api.audit import RefusalLog, audit

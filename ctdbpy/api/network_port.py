@@ -7,11 +7,11 @@ import asyncio
 import logging
 from typing import Final
 
-from ctdbpy.admin.access.replica import Replica
+from ctdbpy.admin.logins.replica import Replica
 from ctdbpy.api.authorization import Authenticator
 from ctdbpy.api.tls_proxy import Listener, TlsProxy
 from ctdbpy.errors import HostError
-from ctdbpy.services.system.api_database import parse_port_setting
+from ctdbpy.servers.api.api_database import parse_port_setting
 
 log = logging.getLogger("ctdbpy.api")
 

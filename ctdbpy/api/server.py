@@ -22,8 +22,8 @@ from typing import Final
 
 import grpc
 
-from ctdbpy.admin.access.grants import AUDIT_LOG, CertificateAuthority
 from ctdbpy.admin.commands import daemons
+from ctdbpy.admin.logins.grants import AUDIT_LOG, CertificateAuthority
 from ctdbpy.admin.remote.channels import PORT
 from ctdbpy.api import network_port
 from ctdbpy.api.admission import STREAMS_MAX
@@ -38,7 +38,7 @@ from ctdbpy.client.tasks import until_one_ends
 from ctdbpy.config.paths import Paths
 from ctdbpy.errors import ClientError, CtdbpyError, HostError
 from ctdbpy.host.unix_socket import ListeningSocket
-from ctdbpy.services.system.api_server import PAGE_SOCKET
+from ctdbpy.servers.api.api_server import PAGE_SOCKET
 from ctdbpy.services.system.host import host_names
 from ctdbpy.store.tdb import robust_mutexes_supported
 from ctdbpy.wire.text import printable

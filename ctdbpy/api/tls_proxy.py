@@ -23,7 +23,7 @@ from typing import Any, Final
 
 from OpenSSL import SSL, crypto
 
-from ctdbpy.admin.access.grants import (
+from ctdbpy.admin.logins.grants import (
     CertificateAuthority,
     SharedCertificate,
     browser_hosts,

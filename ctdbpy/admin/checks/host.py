@@ -46,8 +46,8 @@ from ctdbpy.config.yaml.reader import read_cluster_leniently
 from ctdbpy.errors import ConfigError, ProgramError
 from ctdbpy.host.interface_script import skipped_code_warnings
 from ctdbpy.programs import run_program
+from ctdbpy.servers.api import api_server
 from ctdbpy.servers.storage import mount_options
-from ctdbpy.services.system import api_server
 from ctdbpy.wire.script_reports import CONDITIONS_VARIABLE, TROUBLE_PREFIX, parse_output
 
 _SCRIPT_TIMEOUT_S: Final = 20.0

@@ -29,7 +29,7 @@ from ctdbpy.api.grpc.traverse import traverse
 from ctdbpy.api.idempotency import Deduplicator
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.errors import ClientError, CtdbpyError, InvalidArgument
-from ctdbpy.services.system.api_database import DATABASE
+from ctdbpy.servers.api.api_database import DATABASE
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.records import db_id_of
 

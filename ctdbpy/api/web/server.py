@@ -34,12 +34,12 @@ from typing import Any, Final, Self
 from aiohttp import web
 from aiohttp.typedefs import Handler
 
-from ctdbpy.admin.access.grants import hash_token
-from ctdbpy.admin.access.login_links import redeem_link
 from ctdbpy.admin.commands.answers import Answer, to_json_data
 from ctdbpy.admin.commands.cluster import judge
 from ctdbpy.admin.commands.confirmation import question
 from ctdbpy.admin.commands.definition import Role
+from ctdbpy.admin.logins.grants import hash_token
+from ctdbpy.admin.logins.login_links import redeem_link
 from ctdbpy.api.admission import Peer
 from ctdbpy.api.audit import audit
 from ctdbpy.api.authorization import ROOT, Authenticator, Caller, Unauthenticated

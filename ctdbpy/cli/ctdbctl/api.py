@@ -12,15 +12,15 @@ from pathlib import Path
 
 import click
 
-from ctdbpy.admin.access import grants
-from ctdbpy.admin.access.replica import Replica, update_replica
 from ctdbpy.admin.commands.definition import Role
+from ctdbpy.admin.logins import grants
+from ctdbpy.admin.logins.replica import Replica, update_replica
 from ctdbpy.admin.remote.credentials import Credentials
 from ctdbpy.cli.ctdbctl.framework.commands import Answer, group, prints_result, yes_option
 from ctdbpy.cli.ctdbctl.framework.session import Session, print_note
 from ctdbpy.config.paths import Paths
 from ctdbpy.errors import ClientError
-from ctdbpy.services.system.api_database import read_local_copy
+from ctdbpy.servers.api.api_database import read_local_copy
 from ctdbpy.wire.text import printable
 
 api = group("Who may use the cluster's API over the network.")

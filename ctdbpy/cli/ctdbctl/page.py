@@ -13,17 +13,17 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from ctdbpy.admin.access.login_links import LINK_LIFETIME_S, make_link
+from ctdbpy.admin.logins.login_links import LINK_LIFETIME_S, make_link
 from ctdbpy.cli.ctdbctl.framework.commands import CtlCommand, yes_option
 from ctdbpy.cli.ctdbctl.framework.session import Session, print_note
 from ctdbpy.client.tasks import until_one_ends
 from ctdbpy.errors import ClientError, ServiceError
 from ctdbpy.runtime import commands
-from ctdbpy.services.system.api_server import PAGE_SOCKET, START_TIMEOUT_S, UNIT
+from ctdbpy.servers.api.api_server import PAGE_SOCKET, START_TIMEOUT_S, UNIT
 from ctdbpy.waiting import attempts
 
 if TYPE_CHECKING:
-    from ctdbpy.admin.access.network_port import NodeResults
+    from ctdbpy.admin.logins.network_port import NodeResults
 
 #: The port on the administrator's computer that is forwarded to the web UI.
 PORT: Final = 9386
@@ -80,8 +80,8 @@ def page(session: Session, opens: bool, closes: bool, role: str, port: int | Non
 
 def _open(session: Session, role: str, port: int | None) -> None:
     # Imported here because they load the cryptography, which a link does not need.
-    from ctdbpy.admin.access import network_port
     from ctdbpy.admin.commands.definition import Role
+    from ctdbpy.admin.logins import network_port
     from ctdbpy.cli.ctdbctl.api import audit
 
     if port is not None and port < _LOWEST_OPEN_PORT:
@@ -127,7 +127,7 @@ def _format_login(answer: Mapping[str, Any]) -> str:
 
 
 def _close(session: Session) -> None:
-    from ctdbpy.admin.access import network_port
+    from ctdbpy.admin.logins import network_port
     from ctdbpy.cli.ctdbctl.api import audit
 
     with session.cluster() as cluster:

@@ -62,7 +62,7 @@ def read_cluster_file(event: ScriptEvent) -> StoredFile:
 @action("host.retire", script="00.ctdb")
 def retire(event: ScriptEvent) -> None:
     """Do not start the daemon at boot any more, and end the web UI."""
-    from ctdbpy.services.system import api_server  # It loads libtdb, which most commands do not need.
+    from ctdbpy.servers.api import api_server
 
     if service_control.is_systemd(event):
         commands.run(["systemctl", "disable", *UNITS], timeout_s=_TIMEOUT_S)

@@ -23,8 +23,8 @@ from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.runtime.jobs import Job
 from ctdbpy.runtime.script_database import Record
 from ctdbpy.servers import stored_needs
+from ctdbpy.servers.api import api_server
 from ctdbpy.servers.smb import configuration_cache
-from ctdbpy.services.system import api_server
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.records import db_id_of
 

@@ -8,10 +8,10 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from ctdbpy.admin.access import grants
-from ctdbpy.admin.access.expiry import find_expiring
+from ctdbpy.admin.logins import grants
 from ctdbpy.admin.risk_survey import select_risks
 from ctdbpy.conditions import codes
+from ctdbpy.servers.api.expiry import find_expiring
 
 NOW = datetime.now(UTC)
 

@@ -18,9 +18,9 @@ from unittest import mock
 import grpc
 import pytest
 
-from ctdbpy.admin.access import grants
 from ctdbpy.admin.commands import addresses, cluster, databases, domain, exports, fences, nodes, shares
 from ctdbpy.admin.commands.definition import Role
+from ctdbpy.admin.logins import grants
 from ctdbpy.admin.remote.channels import tls_settings
 from ctdbpy.admin.remote.messages import PATHS, decode_arguments, encode_request, new_message, request_class
 from ctdbpy.api.client import Client, Credentials

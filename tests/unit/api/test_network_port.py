@@ -12,16 +12,16 @@ from types import SimpleNamespace
 
 import pytest
 
-from ctdbpy.admin.access import grants, network_port
-from ctdbpy.admin.access.replica import Replica
 from ctdbpy.admin.commands.addresses import Address, AddressList
+from ctdbpy.admin.logins import grants, network_port
+from ctdbpy.admin.logins.replica import Replica
 from ctdbpy.api.network_port import NO_DAEMON_LIMIT_S, wanted_port
 from ctdbpy.api.web.server import KEY_HEADER
 from ctdbpy.cli.ctdbctl.program import main
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.errors import ServiceError
-from ctdbpy.services.system import api_server
-from ctdbpy.services.system.api_database import PORT_KEY, PortSetting, parse_port_setting
+from ctdbpy.servers.api import api_server
+from ctdbpy.servers.api.api_database import PORT_KEY, PortSetting, parse_port_setting
 from ctdbpy.wire.constants import NodeFlag
 from tests.cluster.api_server import CLUSTER_WORDS, login_link, open_page, see
 from tests.unit.api.test_guards import post

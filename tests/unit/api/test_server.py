@@ -22,12 +22,12 @@ import grpc
 import pytest
 from google.protobuf.descriptor import FieldDescriptor
 
-from ctdbpy.admin.access import grants
 from ctdbpy.admin.commands import cluster, nodes
 from ctdbpy.admin.commands.databases import Record
 from ctdbpy.admin.commands.definition import Role
 from ctdbpy.admin.commands.scripts import EventRun, ScriptRun
 from ctdbpy.admin.commands.table import ROLES
+from ctdbpy.admin.logins import grants
 from ctdbpy.admin.remote.channels import start_position
 from ctdbpy.admin.remote.messages import (
     PATHS,

@@ -17,11 +17,11 @@ from ctdbpy.host.ip.netlink import Netlink
 from ctdbpy.runtime import addresses, configured
 from ctdbpy.runtime.actions import action
 from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.servers.api import api_server
 from ctdbpy.servers.smb import configuration_cache
 from ctdbpy.servers.smb.clients import descriptors, holders, hot_files, locking, open_files, traffic
 from ctdbpy.servers.smb.clients.names import is_guess, matches_name, matches_path
 from ctdbpy.servers.smb.clients.smbstatus import SmbOpen, SmbStatus, join_path
-from ctdbpy.services.system import api_server
 from ctdbpy.wire.records import db_id_of
 
 #: Rates are measured over this time.

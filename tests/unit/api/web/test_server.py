@@ -16,9 +16,9 @@ from typing import Any
 import aiohttp
 import pytest
 
-from ctdbpy.admin.access.login_links import PAGE_SOCKET, make_link
 from ctdbpy.admin.commands.definition import DEFINITIONS, Role
 from ctdbpy.admin.commands.table import ROLES
+from ctdbpy.admin.logins.login_links import PAGE_SOCKET, make_link
 from ctdbpy.api.command_runner import CommandRunner
 from ctdbpy.api.web import live, queries
 from ctdbpy.api.web.server import KEY_HEADER, WebServer, link_validator

@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from ctdbpy.admin.access.login_links import LINK_LIFETIME_S, make_link, redeem_link
 from ctdbpy.admin.commands.definition import Role
+from ctdbpy.admin.logins.login_links import LINK_LIFETIME_S, make_link, redeem_link
 from ctdbpy.api.web.sessions import SESSION_LIFETIME_S, Sessions, WebUser
 from ctdbpy.errors import ClientError
 

@@ -15,7 +15,7 @@ from ctdbpy.client.connection import Connection, answer_of
 from ctdbpy.client.nodes import Cluster, active, connected
 from ctdbpy.client.presence import Unreadable
 from ctdbpy.runtime.node_actions import run_on_nodes
-from ctdbpy.services.system.api_database import DATABASE, GRANT_PREFIX, export_grants, read_local_copy
+from ctdbpy.servers.api.api_database import DATABASE, GRANT_PREFIX, export_grants, read_local_copy
 from ctdbpy.wire.codecs import U64
 from ctdbpy.wire.constants import NodeFlag, RecoveryMode
 from ctdbpy.wire.controls import Control

@@ -23,10 +23,10 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from ctdbpy.admin.access.replica import Replica, update_replica
 from ctdbpy.admin.commands import addresses, domain
 from ctdbpy.admin.commands.definition import Role
 from ctdbpy.admin.commands.targets import require_active
+from ctdbpy.admin.logins.replica import Replica, update_replica
 from ctdbpy.admin.remote.channels import SERVER_NAME
 from ctdbpy.admin.remote.credentials import Credentials
 from ctdbpy.client.connection import TimeUp
@@ -35,7 +35,7 @@ from ctdbpy.client.nodes import Cluster
 from ctdbpy.client.transactions import Transaction
 from ctdbpy.errors import ClientError, InvalidArgument
 from ctdbpy.runtime.node_actions import run_on_nodes
-from ctdbpy.services.system.api_database import DATABASE, GRANT_PREFIX
+from ctdbpy.servers.api.api_database import DATABASE, GRANT_PREFIX
 from ctdbpy.services.system.host import names_and_addresses
 from ctdbpy.wire.constants import DbFlag, NodeFlag
 

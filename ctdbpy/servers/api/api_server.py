@@ -27,7 +27,7 @@ from ctdbpy.runtime import addresses, commands, configured, jobs, service_contro
 from ctdbpy.runtime.actions import action
 from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.runtime.jobs import Job, Outcome
-from ctdbpy.services.system.api_database import DATABASE, parse_port_setting, read_local_copy
+from ctdbpy.servers.api.api_database import DATABASE, parse_port_setting, read_local_copy
 from ctdbpy.waiting import attempts
 from ctdbpy.wire.constants import RecoveryMode, RunState
 from ctdbpy.wire.controls import Control

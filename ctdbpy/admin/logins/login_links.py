@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Final
 
 from ctdbpy.errors import ClientError
-from ctdbpy.services.system.api_server import PAGE_SOCKET as PAGE_SOCKET  # Promised under this name.
+from ctdbpy.servers.api.api_server import PAGE_SOCKET as PAGE_SOCKET  # Promised under this name.
 
 #: A link has to be used within this time.
 LINK_LIFETIME_S: Final = 600.0

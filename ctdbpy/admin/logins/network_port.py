@@ -2,7 +2,7 @@
 """Opens and closes the port of the web UI and the API, for the whole cluster.
 
 One transaction stores the setting with its login and certificates. Each node then follows by itself
-(`services.system.api_server`), and the functions here only watch. The setting is in the API's database, and
+(`servers.api.api_server`), and the functions here only watch. The setting is in the API's database, and
 not in cluster.yaml, so that older releases ignore it.
 """
 
@@ -12,18 +12,18 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from ctdbpy.admin.access import grants
-from ctdbpy.admin.access.grants import CertificateAuthority, Grant
 from ctdbpy.admin.commands import addresses
 from ctdbpy.admin.commands.definition import Role
 from ctdbpy.admin.commands.targets import require_active
+from ctdbpy.admin.logins import grants
+from ctdbpy.admin.logins.grants import CertificateAuthority, Grant
 from ctdbpy.admin.remote.channels import PORT
 from ctdbpy.client.nodes import Cluster, absent, active, connected
 from ctdbpy.client.transactions import Transaction
 from ctdbpy.errors import ClientError
 from ctdbpy.runtime.node_actions import run_on_node, run_on_nodes
-from ctdbpy.services.system import api_server
-from ctdbpy.services.system.api_database import PORT_KEY, PortSetting, parse_port_setting, read_local_copy
+from ctdbpy.servers.api import api_server
+from ctdbpy.servers.api.api_database import PORT_KEY, PortSetting, parse_port_setting, read_local_copy
 from ctdbpy.services.system.host import names_and_addresses
 from ctdbpy.waiting import attempts
 
