@@ -6,11 +6,11 @@ from __future__ import annotations
 import stat
 from dataclasses import replace
 
+from ctdbpy.nas.access.model import windows_acl
+from ctdbpy.nas.access.model.permissions import Credentials, Permissions
+from ctdbpy.nas.access.model.posix_acl import PosixAcl
+from ctdbpy.nas.access.model.windows_acl import ALLOW, DENY, EVERYONE, Ace, WindowsAcl, unix_sid
 from ctdbpy.servers.storage.acls import Access, Trustee
-from ctdbpy.services.access.model import windows_acl
-from ctdbpy.services.access.model.permissions import Credentials, Permissions
-from ctdbpy.services.access.model.posix_acl import PosixAcl
-from ctdbpy.services.access.model.windows_acl import ALLOW, DENY, EVERYONE, Ace, WindowsAcl, unix_sid
 
 #: By uid, the groups of each user, the primary one first.
 MEMBERS = {2001: (3001,), 2002: (3001, 3002), 2003: (3003, 3002), 2004: (3004,)}

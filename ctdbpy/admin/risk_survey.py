@@ -21,6 +21,8 @@ from ctdbpy.conditions import codes, encoding
 from ctdbpy.conditions.condition import Condition
 from ctdbpy.config.paths import Paths
 from ctdbpy.errors import CtdbpyError
+from ctdbpy.nas import store
+from ctdbpy.nas.entries import Export
 from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.runtime.jobs import Outcome
 from ctdbpy.runtime.node_actions import run_on_nodes
@@ -30,8 +32,6 @@ from ctdbpy.servers.api.api_database import read_local_copy
 from ctdbpy.servers.nfs import default_acls
 from ctdbpy.servers.smb import agreement, configuration_cache
 from ctdbpy.servers.storage import location_agreement
-from ctdbpy.services.nas import store
-from ctdbpy.services.nas.entries import Export
 from ctdbpy.services.system import risks
 from ctdbpy.wire.constants import NodeFlag
 

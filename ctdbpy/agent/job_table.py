@@ -9,6 +9,10 @@ from ctdbpy.admin import risk_survey
 from ctdbpy.admin.alerts import watcher
 from ctdbpy.agent.job_process import JobFunction
 from ctdbpy.client.connection import Connection
+from ctdbpy.nas import previous_versions
+from ctdbpy.nas.domain import domain_names
+from ctdbpy.nas.grants import walker, walks
+from ctdbpy.nas.reconciling import triggers
 from ctdbpy.runtime import configured, supervisor
 from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.runtime.jobs import Job, Outcome
@@ -19,8 +23,6 @@ from ctdbpy.servers.nfs import kerberos
 from ctdbpy.servers.smb import configuration_cache
 from ctdbpy.servers.storage import mount_watcher
 from ctdbpy.services.alerts import node as alerts
-from ctdbpy.services.nas import domain_names, node, previous_versions
-from ctdbpy.services.nas.access import walker, walks
 from ctdbpy.services.system import backup, maintenance, nightly_backup, risks
 
 
@@ -52,8 +54,8 @@ def _back_up_cluster(event: ScriptEvent) -> Outcome:
 
 
 JOBS: Final[dict[Job, JobFunction]] = {
-    node.RECONCILE: node.reconcile,
-    node.HAND_OVER_EXPORTS: node.hand_over_exports,
+    triggers.RECONCILE: triggers.reconcile,
+    triggers.HAND_OVER_EXPORTS: triggers.hand_over_exports,
     previous_versions.JOB: previous_versions.follow_schedules,
     walks.SUPERVISE: walks.supervise,
     walks.WALK: walker.run,

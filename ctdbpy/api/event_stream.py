@@ -27,9 +27,9 @@ from ctdbpy.client.connection import Connection as BlockingConnection
 from ctdbpy.client.connection import TimeUp
 from ctdbpy.client.tasks import until_one_ends
 from ctdbpy.errors import ClientError, ProtocolError
+from ctdbpy.nas.audit import trail
+from ctdbpy.nas.audit.model import Record
 from ctdbpy.servers.storage import share_database
-from ctdbpy.services.audit import trail
-from ctdbpy.services.audit.model import Record
 from ctdbpy.wire.constants import BROADCAST_CONNECTED, UNKNOWN_PNN, NodeFlag
 from ctdbpy.wire.controls import Control, decode_reply
 from ctdbpy.wire.extensions import EventsWanted, NodeEvent, NodeEvents, Reason

@@ -29,7 +29,7 @@ list(TreeChange(Account(False, uid, f"S-1-22-1-{uid}"), Access.MODIFY).walk(top)
 GRANT_0_5 = """
 import os, pwd, sys
 sys.path.insert(0, sys.argv[1])
-from ctdbpy.services.access.tree_permissions import TreeChange, walk
+from ctdbpy.nas.access.tree_permissions import TreeChange, walk
 from ctdbpy.servers.storage.acls import Access, Account
 from ctdbpy.servers.storage.shared_directory import MountedDirectory
 uid = pwd.getpwnam(sys.argv[2]).pw_uid

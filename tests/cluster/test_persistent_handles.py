@@ -11,8 +11,8 @@ import pytest
 from ctdbpy.lab.bed import Bed
 from ctdbpy.lab.clients import smb
 from ctdbpy.lab.stack import StackSpec
+from ctdbpy.nas.hosts.continuous import GLOBAL_SETTINGS
 from ctdbpy.servers.smb.smb_conf import CONTINUOUS_SHARE
-from ctdbpy.services.nas.continuous import GLOBAL_SETTINGS
 from tests.cluster.sambas import NEWEST, OLDEST
 from tests.cluster.transparent import (
     Bystander,

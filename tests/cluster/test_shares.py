@@ -17,8 +17,8 @@ from ctdbpy.lab.bed import Bed
 from ctdbpy.lab.clients import smb
 from ctdbpy.lab.services import PASSWORD
 from ctdbpy.lab.stack import booted
+from ctdbpy.nas.hosts.share_storage import read_permissions
 from ctdbpy.servers.storage.shared_directory import MountedDirectory
-from ctdbpy.services.nas.hosts.share_storage import read_permissions
 from tests.cluster.people import wait_for_status
 from tests.cluster.smb_sessions import listed_shares, put, run, smbclient
 

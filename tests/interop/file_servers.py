@@ -26,15 +26,15 @@ from pathlib import Path
 
 from ctdbpy.lab.clients import smb
 from ctdbpy.lab.clients.nfs.transport import hypers, uints
+from ctdbpy.nas.access import file_attributes, tree_permissions
+from ctdbpy.nas.access.model import files, new_files
+from ctdbpy.nas.access.model.decisions import Right, Verdict
+from ctdbpy.nas.access.model.file_changes import TreeChange
+from ctdbpy.nas.access.model.permissions import NfsChecks
+from ctdbpy.nas.access.model.windows_acl import READ_DATA, WRITE_DATA, WindowsAcl, unix_sid
 from ctdbpy.net.rpc import oncrpc
 from ctdbpy.servers.storage.acls import Access, Account
 from ctdbpy.servers.storage.shared_directory import MountedDirectory
-from ctdbpy.services.access import file_attributes, tree_permissions
-from ctdbpy.services.access.model import files, new_files
-from ctdbpy.services.access.model.decisions import Right, Verdict
-from ctdbpy.services.access.model.file_changes import TreeChange
-from ctdbpy.services.access.model.permissions import NfsChecks
-from ctdbpy.services.access.model.windows_acl import READ_DATA, WRITE_DATA, WindowsAcl, unix_sid
 from ctdbpy.waiting import attempts
 from ctdbpy.wire.xdr import opaque
 from tests.drawn_permissions import GIDS, MEMBERS, credentials, draw_file, draw_parameters

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import ast
 
-from ctdbpy.services.nas.entries import CLASSES
+from ctdbpy.nas.entries import CLASSES
 from tests.tidy import tree
 
 _NAMES = {base.__name__ for each in CLASSES.values() for base in each.__mro__} - {"object"}
@@ -55,9 +55,7 @@ def _complexity(function):
 
 
 def test_no_code_tests_for_a_kind_or_makes_a_dummy_entry():
-    found = [
-        f"{place}: {_why_wrong(node)}" for place, node in _nodes("ctdbpy.services.nas") if _why_wrong(node)
-    ]
+    found = [f"{place}: {_why_wrong(node)}" for place, node in _nodes("ctdbpy.nas") if _why_wrong(node)]
     assert not found, "\n".join(found)
 
 
@@ -65,7 +63,7 @@ def test_no_function_of_the_desired_state_has_more_than_twenty_branches():
     found = [
         f"{path}: {node.name}"
         for path in tree.modules("ctdbpy")
-        if path.is_relative_to("ctdbpy/services/nas")
+        if path.is_relative_to("ctdbpy/nas")
         for node in ast.walk(ast.parse(tree.text(path)))
         if isinstance(node, ast.FunctionDef) and _complexity(node) > _COMPLEXITY_MAX
     ]

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from ctdbpy.admin.nas import file
-from ctdbpy.services.nas import entries
+from ctdbpy.nas import entries
 from tests.tidy import tree
 
 MAN = Path("docs/man")

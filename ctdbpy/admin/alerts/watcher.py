@@ -20,10 +20,10 @@ from ctdbpy.admin.health import snapshot
 from ctdbpy.client.connection import Connection, NoDaemon
 from ctdbpy.client.names import node_names
 from ctdbpy.errors import CheckError, ClientError
+from ctdbpy.nas.entries import Receiver
 from ctdbpy.runtime import checks, configured
 from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.services.alerts import delivery, node
-from ctdbpy.services.nas.entries import Receiver
 from ctdbpy.wire.constants import BROADCAST_CONNECTED
 from ctdbpy.wire.srvids import SRVID_ALERTS
 from ctdbpy.wire.text import printable

@@ -22,9 +22,9 @@ from ctdbpy.client.nodes import Cluster
 from ctdbpy.config.parsing.addresses import is_local_address
 from ctdbpy.config.paths import Paths
 from ctdbpy.errors import ClientError
+from ctdbpy.nas import store
+from ctdbpy.nas.audit import trail
 from ctdbpy.servers.storage import share_database
-from ctdbpy.services.audit import trail
-from ctdbpy.services.nas import store
 from ctdbpy.store.tdb import Tdb
 from ctdbpy.wire.constants import DbFlag
 from ctdbpy.wire.records import RecordHeader, db_id_of

@@ -14,11 +14,11 @@ from typing import Final
 from ctdbpy.client import local_copies
 from ctdbpy.client.connection import Connection
 from ctdbpy.errors import CheckError, ClientError
+from ctdbpy.nas import history, store
+from ctdbpy.nas.audit import trail
+from ctdbpy.nas.audit.model import REMOVED, RESTORED, Change
 from ctdbpy.runtime import log
 from ctdbpy.servers.storage import share_database
-from ctdbpy.services.audit import trail
-from ctdbpy.services.audit.model import REMOVED, RESTORED, Change
-from ctdbpy.services.nas import history, store
 
 RESTORE: Final = Change(f"database/{share_database.DATABASE}", RESTORED)
 

@@ -16,12 +16,12 @@ from ctdbpy.admin.commands.answers import Done
 from ctdbpy.admin.nas.change import Changes, Current, change, describe_left_out
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.errors import InvalidArgument, NotFound
+from ctdbpy.nas.document import Document
+from ctdbpy.nas.entries import Value, select
+from ctdbpy.nas.hosts import account_files
+from ctdbpy.nas.kinds.account.model import DESCRIPTION_MAX, USERS, Account, Group, User
 from ctdbpy.servers.smb import accounts, setup
 from ctdbpy.servers.smb.smb_conf import SambaConfiguration, split_list
-from ctdbpy.services.nas.document import Document
-from ctdbpy.services.nas.entries import Value, select
-from ctdbpy.services.nas.hosts import account_files
-from ctdbpy.services.nas.kinds.account.model import DESCRIPTION_MAX, USERS, Account, Group, User
 
 _LISTS = ("valid users", "invalid users", "admin users", "read list", "write list")
 

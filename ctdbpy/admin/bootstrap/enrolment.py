@@ -36,10 +36,10 @@ from ctdbpy.config.schema.nodes import PORT_DEFAULT
 from ctdbpy.config.yaml.reader import read_cluster
 from ctdbpy.daemon.files import own_address
 from ctdbpy.errors import ClientError, HostError, InvalidArgument, NotFound
+from ctdbpy.nas.entries import LOCK_FORWARDING, Service
+from ctdbpy.nas.kinds.target.kind import why_not_grow
 from ctdbpy.runtime import event_scripts
 from ctdbpy.servers.nfs.locking import nlm_forwarding
-from ctdbpy.services.nas.entries import LOCK_FORWARDING, Service
-from ctdbpy.services.nas.kinds.target.kind import why_not_grow
 from ctdbpy.wire.cluster_keys import keys_text
 from ctdbpy.wire.controls import Control
 

@@ -36,11 +36,11 @@ from ctdbpy.daemon.files.rollback_file import restore_at_start
 from ctdbpy.errors import ClientError, CtdbpyError, ProgramError
 from ctdbpy.host.files.atomic import replace_file
 from ctdbpy.host.process.file_users import end_users
+from ctdbpy.nas.hosts.scripts import missing_package
 from ctdbpy.programs import run_program
 from ctdbpy.runtime import script_setup
 from ctdbpy.runtime.actions import REGISTRY, action
 from ctdbpy.runtime.event import ScriptEvent
-from ctdbpy.services.nas.hosts.scripts import missing_package
 from ctdbpy.services.system.host import UNITS
 from ctdbpy.waiting import readable
 from ctdbpy.wire.cluster_keys import parse_keys

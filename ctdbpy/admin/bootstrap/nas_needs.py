@@ -13,6 +13,10 @@ from pathlib import Path
 from typing import Final, TypedDict
 
 from ctdbpy.errors import CtdbpyError
+from ctdbpy.nas.document import Document
+from ctdbpy.nas.entries import SAMBA, WINBIND, Account, Fields, decode_changes, select
+from ctdbpy.nas.hosts import account_files
+from ctdbpy.nas.kinds.account.model import Group, User
 from ctdbpy.runtime import event_scripts
 from ctdbpy.servers.facts import compare
 from ctdbpy.servers.facts.published import NO_ACCOUNT
@@ -20,10 +24,6 @@ from ctdbpy.servers.smb import accounts, file_ids, setup
 from ctdbpy.servers.smb.installation import build_option
 from ctdbpy.servers.smb.smb_conf import MODULES, SambaConfiguration, split_list
 from ctdbpy.servers.storage import shared_directory
-from ctdbpy.services.nas.document import Document
-from ctdbpy.services.nas.entries import SAMBA, WINBIND, Account, Fields, decode_changes, select
-from ctdbpy.services.nas.hosts import account_files
-from ctdbpy.services.nas.kinds.account.model import Group, User
 
 _LISTED_MAX: Final = 10
 

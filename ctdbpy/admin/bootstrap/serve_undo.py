@@ -22,15 +22,17 @@ from ctdbpy.admin.commands.answers import Done
 from ctdbpy.config.paths import Paths
 from ctdbpy.errors import ClientError, ConfigError, CtdbpyError
 from ctdbpy.host.process.file_users import end_users
+from ctdbpy.nas import entries
+from ctdbpy.nas.adoption import give_back
+from ctdbpy.nas.document import Document
+from ctdbpy.nas.entries import SambaSetup
+from ctdbpy.nas.hosts import continuous, samba_daemons
+from ctdbpy.nas.reconciling import triggers as reconciler
 from ctdbpy.runtime import event_scripts
 from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.servers.api import api_server
 from ctdbpy.servers.smb import dcerpcd, setup, smbd, standalone
 from ctdbpy.servers.smb.smb_conf import SambaConfiguration
-from ctdbpy.services.nas import continuous, entries, give_back, samba_daemons
-from ctdbpy.services.nas import node as reconciler
-from ctdbpy.services.nas.document import Document
-from ctdbpy.services.nas.entries import SambaSetup
 
 #: Without its daemon, a reconciler that does not hang ends within this time.
 _RECONCILER_GRACE_S: Final = 5.0

@@ -29,6 +29,13 @@ from ctdbpy.config.paths import Paths
 from ctdbpy.daemon.files.own_address import LOOPBACK
 from ctdbpy.errors import CheckError, ClientError, CtdbpyError, ServiceError
 from ctdbpy.host.files.atomic import replace_file
+from ctdbpy.nas.adoption import give_back, share_adoption
+from ctdbpy.nas.document import Document
+from ctdbpy.nas.entries import SAMBA, Share, User, select
+from ctdbpy.nas.grants import reach
+from ctdbpy.nas.hosts import samba_daemons
+from ctdbpy.nas.kinds.share.model import HOMES
+from ctdbpy.nas.planning import survey
 from ctdbpy.runtime import checks
 from ctdbpy.runtime.actions import script_options
 from ctdbpy.runtime.event import ScriptEvent
@@ -39,11 +46,6 @@ from ctdbpy.servers.smb.installation import main_file
 from ctdbpy.servers.smb.section_files import SectionFiles
 from ctdbpy.servers.smb.smb_conf import SambaConfiguration
 from ctdbpy.servers.storage import expected_mounts, shared_directory
-from ctdbpy.services.nas import adoption, give_back, samba_daemons, survey
-from ctdbpy.services.nas.access import reach
-from ctdbpy.services.nas.document import Document
-from ctdbpy.services.nas.entries import SAMBA, Share, User, select
-from ctdbpy.services.nas.kinds.share.model import HOMES
 
 
 @dataclass(frozen=True, slots=True)
@@ -173,7 +175,7 @@ def _check_samba(
     if configuration.value("global", "clustering") != "yes":
         with _collecting(obstacles):
             bare = _rehearse_samba(found, event, configuration)
-    directories = filter(None, map(configuration.directory_of, adoption.file_shares(configuration)))
+    directories = filter(None, map(configuration.directory_of, share_adoption.file_shares(configuration)))
     shared_directory.allowed_folders().update(each.directory for each in directories if not each.is_parent)
     if folder is not None:
         with _collecting(obstacles):
@@ -189,7 +191,7 @@ def _check_samba(
 
 
 def _rehearse_adoption(found: SingleNode, configuration: SambaConfiguration) -> None:
-    refused = adoption.rehearse(configuration)
+    refused = share_adoption.rehearse(configuration)
     if refused:
         text = describe_left_out({repr(name): reason for name, reason in refused.items()})
         found.left_out.append(f"{text}; such shares go on as they are")
@@ -197,7 +199,7 @@ def _rehearse_adoption(found: SingleNode, configuration: SambaConfiguration) -> 
     Document().propose(accounts.changes)
     if accounts.warning:
         found.left_out.append(accounts.warning)
-    share_count = len(adoption.file_shares(configuration)) - len(refused)
+    share_count = len(share_adoption.file_shares(configuration)) - len(refused)
     user_count = len(select(User, accounts.changes))
     if share_count or user_count:
         found.notes.append(f"ctdbctl takes over the shares ({share_count}) and local users ({user_count})")

@@ -13,8 +13,8 @@ from ctdbpy.admin.nas.change import Outcome, run_here
 from ctdbpy.admin.nas.preview import Preview, preview
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.errors import InvalidArgument
+from ctdbpy.nas.grants.messages import Rows
 from ctdbpy.runtime import typed_json
-from ctdbpy.services.nas.access.messages import Rows
 from ctdbpy.wire.text import valid_utf8
 
 

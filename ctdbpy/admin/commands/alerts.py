@@ -12,9 +12,9 @@ from ctdbpy.admin.commands.definition import Role, command
 from ctdbpy.admin.nas.change import Changes, Current, change, drop, put, require_ready, run_here
 from ctdbpy.client.nodes import Cluster, active, connected
 from ctdbpy.errors import ClientError, InvalidArgument, NotFound
+from ctdbpy.nas.entries import Receiver
 from ctdbpy.runtime.node_actions import run_on_nodes
 from ctdbpy.services.alerts import receivers
-from ctdbpy.services.nas.entries import Receiver
 
 _URL_MAX: Final = 2000
 

@@ -13,10 +13,10 @@ from ctdbpy.admin.nas.change import read
 from ctdbpy.admin.nas.domain_change import INCOMPLETE, MembershipChange
 from ctdbpy.client.nodes import Cluster, active
 from ctdbpy.errors import ClientError, InvalidArgument, ServiceError
+from ctdbpy.nas.entries import Export
 from ctdbpy.runtime.node_actions import run_on_nodes
 from ctdbpy.servers.domain import ads, membership, steps
 from ctdbpy.servers.domain.membership import Membership
-from ctdbpy.services.nas.entries import Export
 
 
 @dataclass(frozen=True, slots=True)

@@ -29,17 +29,18 @@ from ctdbpy.admin.nas.change import (
 from ctdbpy.admin.nas.usage import Usage, measure, parse_quota
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.errors import ClientError, InvalidArgument, NotFound
+from ctdbpy.nas import previous_versions
+from ctdbpy.nas.adoption import export_adoption
+from ctdbpy.nas.core.refusal import EntryError
+from ctdbpy.nas.document import Document
+from ctdbpy.nas.entries import NFS, Export, select
+from ctdbpy.nas.kinds.export import tree
 from ctdbpy.runtime.node_actions import run_on_node
 from ctdbpy.servers.facts.directories import normalize
 from ctdbpy.servers.facts.nfs_servers import ConfiguredExport
 from ctdbpy.servers.nfs import export_table, managed_exports
 from ctdbpy.servers.nfs.client_rules import normalize_clients, normalize_sec
 from ctdbpy.servers.storage import snapshot_schedule
-from ctdbpy.services.nas import export_adoption, previous_versions
-from ctdbpy.services.nas.core.refusal import EntryError
-from ctdbpy.services.nas.document import Document
-from ctdbpy.services.nas.entries import NFS, Export, select
-from ctdbpy.services.nas.kinds.export import tree
 
 
 @dataclass(frozen=True, slots=True)

@@ -16,11 +16,11 @@ from ctdbpy.config.parsing.quantities import parse_quantity
 from ctdbpy.config.parsing.values import InvalidValue
 from ctdbpy.config.services.iscsi_targets import admits_several
 from ctdbpy.errors import InvalidArgument, NotFound
+from ctdbpy.nas.entries import ISCSI, Lun, Target, select
+from ctdbpy.nas.kinds.target.model import BLOCK_BYTES
+from ctdbpy.nas.planning import inspection
 from ctdbpy.servers.facts.directories import normalize
 from ctdbpy.servers.facts.portals import ANY_IPV4
-from ctdbpy.services.nas import inspection
-from ctdbpy.services.nas.entries import ISCSI, Lun, Target, select
-from ctdbpy.services.nas.kinds.target.model import BLOCK_BYTES
 
 _RESERVATIONS: Final = (
     "the target admits several initiators, and a failover loses their persistent reservations"

@@ -17,8 +17,8 @@ from ctdbpy.admin.maintenance import drain, records
 from ctdbpy.client.addresses import parse_address
 from ctdbpy.client.nodes import Cluster, connected
 from ctdbpy.errors import ClientError, ConfigError, InvalidArgument, NotFound
+from ctdbpy.nas.planning import inspection
 from ctdbpy.runtime.node_actions import require_all, run_on_node, run_on_nodes
-from ctdbpy.services.nas import inspection
 from ctdbpy.services.system import host
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.maintenance import CLIENTS_TIMEOUT_S

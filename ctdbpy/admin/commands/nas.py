@@ -18,13 +18,10 @@ from ctdbpy.admin.nas.file import Domain, NasFile, format_file, format_value, pa
 from ctdbpy.admin.nas.preview import preview
 from ctdbpy.client.nodes import Cluster, active
 from ctdbpy.errors import ClientError, InvalidArgument
-from ctdbpy.servers.domain import steps
-from ctdbpy.servers.nfs import managed_exports
-from ctdbpy.services.alerts import receivers
-from ctdbpy.services.nas import entries, inspection, store
-from ctdbpy.services.nas.core.refusal import EntryError
-from ctdbpy.services.nas.document import Document
-from ctdbpy.services.nas.entries import (
+from ctdbpy.nas import entries, store
+from ctdbpy.nas.core.refusal import EntryError
+from ctdbpy.nas.document import Document
+from ctdbpy.nas.entries import (
     Continuous,
     LocalOpenIds,
     Receiver,
@@ -33,7 +30,11 @@ from ctdbpy.services.nas.entries import (
     Target,
     Value,
 )
-from ctdbpy.services.nas.kinds.account.model import NextId
+from ctdbpy.nas.kinds.account.model import NextId
+from ctdbpy.nas.planning import inspection
+from ctdbpy.servers.domain import steps
+from ctdbpy.servers.nfs import managed_exports
+from ctdbpy.services.alerts import receivers
 
 
 @dataclass(frozen=True, slots=True)

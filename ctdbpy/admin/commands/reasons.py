@@ -25,8 +25,8 @@ from ctdbpy.client.nodes import Cluster, active, connected
 from ctdbpy.client.quorum import profiles_of
 from ctdbpy.conditions import codes
 from ctdbpy.errors import ClientError, NotFound
-from ctdbpy.services.audit import trail
-from ctdbpy.services.audit.model import Record
+from ctdbpy.nas.audit import trail
+from ctdbpy.nas.audit.model import Record
 from ctdbpy.wire.addresses import PublicIp, PublicIpInfo, SockAddr
 from ctdbpy.wire.constants import UNKNOWN_PNN, NodeFlag, RecoveryMode, flag_names
 from ctdbpy.wire.controls import Control, decode_reply

@@ -30,18 +30,11 @@ from ctdbpy.admin.nas.share_change import ShareChange
 from ctdbpy.admin.nas.usage import Usage, measure, parse_quota
 from ctdbpy.client.nodes import Cluster, absent, active
 from ctdbpy.errors import ClientError, InvalidArgument, NotFound
-from ctdbpy.runtime.node_actions import require_all, run_on_node, run_on_nodes
-from ctdbpy.servers.facts.directories import normalize
-from ctdbpy.servers.facts.file_ids import ALGORITHMS, PARAMETER
-from ctdbpy.servers.facts.locations import direct_module
-from ctdbpy.servers.smb.smb_conf import SYNCED_WRITES, split_list
-from ctdbpy.servers.storage import snapshot_schedule
-from ctdbpy.servers.storage.acls import Access
-from ctdbpy.services.access.model.clients import why_no_hosts
-from ctdbpy.services.access.model.user_lists import has_name
-from ctdbpy.services.nas.core.directories import KEPT
-from ctdbpy.services.nas.document import Document
-from ctdbpy.services.nas.entries import (
+from ctdbpy.nas.access.model.clients import why_no_hosts
+from ctdbpy.nas.access.model.user_lists import has_name
+from ctdbpy.nas.core.directories import KEPT
+from ctdbpy.nas.document import Document
+from ctdbpy.nas.entries import (
     SAMBA,
     WINBIND,
     Continuous,
@@ -50,8 +43,15 @@ from ctdbpy.services.nas.entries import (
     Service,
     Share,
 )
-from ctdbpy.services.nas.kinds.share import lists
-from ctdbpy.services.nas.kinds.share.model import DEFAULT, HOMES, inherit_options, option_name
+from ctdbpy.nas.kinds.share import lists
+from ctdbpy.nas.kinds.share.model import DEFAULT, HOMES, inherit_options, option_name
+from ctdbpy.runtime.node_actions import require_all, run_on_node, run_on_nodes
+from ctdbpy.servers.facts.directories import normalize
+from ctdbpy.servers.facts.file_ids import ALGORITHMS, PARAMETER
+from ctdbpy.servers.facts.locations import direct_module
+from ctdbpy.servers.smb.smb_conf import SYNCED_WRITES, split_list
+from ctdbpy.servers.storage import snapshot_schedule
+from ctdbpy.servers.storage.acls import Access
 
 if TYPE_CHECKING:
     from ctdbpy.servers.smb import share_list

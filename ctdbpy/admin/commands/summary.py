@@ -11,7 +11,7 @@ from ctdbpy.admin.commands.definition import Role, command
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.runtime.node_actions import ask_nodes
 
-#: That of `services.nas.overview`. To import it would slow down the status.
+#: That of `nas.overview`. To import it would slow down the status.
 _ACTION: Final = "overview.read"
 _TIMEOUT_S: Final = 4.0
 

@@ -27,13 +27,13 @@ from ctdbpy.admin.nas.change import (
 from ctdbpy.admin.nas.preview import Preview, disconnect_losers, preview
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.errors import ClientError, InvalidArgument, NotFound
+from ctdbpy.nas.document import Document
+from ctdbpy.nas.entries import SAMBA, Account, Export, SambaSetup, Share, select
+from ctdbpy.nas.kinds.account.model import USERS, Group, User
+from ctdbpy.nas.kinds.share import lists
+from ctdbpy.nas.kinds.share.model import HOMES, canonical
 from ctdbpy.runtime.node_actions import run_on_node
 from ctdbpy.servers.smb import passwords
-from ctdbpy.services.nas.document import Document
-from ctdbpy.services.nas.entries import SAMBA, Account, Export, SambaSetup, Share, select
-from ctdbpy.services.nas.kinds.account.model import USERS, Group, User
-from ctdbpy.services.nas.kinds.share import lists
-from ctdbpy.services.nas.kinds.share.model import HOMES, canonical
 
 _A = TypeVar("_A", bound=User | Group)
 

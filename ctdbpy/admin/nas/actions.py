@@ -11,19 +11,13 @@ from types import SimpleNamespace
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
+    from ctdbpy.nas import accounts, commit, previous_versions, store
+    from ctdbpy.nas.adoption import share_adoption
+    from ctdbpy.nas.grants import grants, preview, query, reach, walks
+    from ctdbpy.nas.planning import inspection, survey
     from ctdbpy.servers.domain import steps as domain_steps
     from ctdbpy.servers.smb import setup as samba
     from ctdbpy.servers.smb import share_list
-    from ctdbpy.services.nas import (
-        accounts,
-        adoption,
-        commit,
-        inspection,
-        previous_versions,
-        store,
-        survey,
-    )
-    from ctdbpy.services.nas.access import grants, preview, query, reach, walks
 
     READ = commit.read
     COMMIT = commit.commit
@@ -50,7 +44,7 @@ if TYPE_CHECKING:
     DESCRIBE_REACH = reach.describe
     REVIEW_REACH = reach.review
     LIST_SHARES = share_list.list_
-    ADOPT_SHARES = adoption.commit
+    ADOPT_SHARES = share_adoption.commit
     TAKE_SNAPSHOT = previous_versions.take
     INSPECT_SAMBA = samba.inspect
     READ_MEMBERSHIP = domain_steps.read_record

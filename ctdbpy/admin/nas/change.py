@@ -18,18 +18,19 @@ from ctdbpy.client.names import format_pnns
 from ctdbpy.client.nodes import Cluster, active
 from ctdbpy.client.quorum import profiles_of
 from ctdbpy.errors import ClientError, NotFound
+from ctdbpy.nas import entries
+from ctdbpy.nas.core.refusal import EntryError, Refusal
+from ctdbpy.nas.core.steps import Step
+from ctdbpy.nas.document import Document
+from ctdbpy.nas.entries import Share, Value, decode_changes
+from ctdbpy.nas.kinds.account.model import USERS, Account, Group, User
+from ctdbpy.nas.planning import planner
 from ctdbpy.runtime.actions import Action
 from ctdbpy.runtime.node_actions import run_on_nodes
-from ctdbpy.services.nas import entries, planner
-from ctdbpy.services.nas.core.refusal import EntryError, Refusal
-from ctdbpy.services.nas.core.steps import Step
-from ctdbpy.services.nas.document import Document
-from ctdbpy.services.nas.entries import Share, Value, decode_changes
-from ctdbpy.services.nas.kinds.account.model import USERS, Account, Group, User
 from ctdbpy.wire.profiles import PLANNED_CHANGES
 
 if TYPE_CHECKING:
-    from ctdbpy.services.nas import survey
+    from ctdbpy.nas.planning import survey
 
 _P = ParamSpec("_P")
 _R = TypeVar("_R")

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """Joins a domain and leaves it. All methods raise ClientError.
 
-The command does what needs the administrator's password. The nodes do the rest, and `services.nas.domain`
+The command does what needs the administrator's password. The nodes do the rest, and `nas.domain.completion`
 ends the change if the command does not.
 """
 
@@ -17,13 +17,13 @@ from ctdbpy.admin.nas import change
 from ctdbpy.client.connection import TimeUp
 from ctdbpy.client.nodes import Cluster, absent, active, connected
 from ctdbpy.errors import ClientError
+from ctdbpy.nas.domain import completion
+from ctdbpy.nas.entries import WINBIND, SambaSetup, Service, select
 from ctdbpy.runtime.actions import Action
 from ctdbpy.runtime.node_actions import require_all, run_on_node, run_on_nodes
 from ctdbpy.servers.domain import follower, health, steps
 from ctdbpy.servers.domain.ads import Login
 from ctdbpy.servers.domain.membership import Membership, completed, dns_name
-from ctdbpy.services.nas import domain
-from ctdbpy.services.nas.entries import WINBIND, SambaSetup, Service, select
 
 _P = ParamSpec("_P")
 _R = TypeVar("_R")
@@ -49,7 +49,7 @@ class MembershipChange:
         if cluster.connection.pnn in self._stopped:
             raise ClientError("cannot change the domain membership: this node is stopped or banned")
         self.notes = [f"node {pnn} follows when it is back" for pnn in absent(nodes)]
-        self.record = self._run_here(domain.finish)
+        self.record = self._run_here(completion.finish)
 
     def join(self, record: Membership, ou: str) -> None:
         """Join, and fill in `record`. Samba is not touched before the domain has the account."""
@@ -204,7 +204,7 @@ class MembershipChange:
                 yield
             finally:
                 if self.record and self.record.get("process") == self._process:
-                    self.record = self._run_here(domain.finish, own=self._process)
+                    self.record = self._run_here(completion.finish, own=self._process)
         except ClientError as error:
             raise ClientError(f"{what}: {error}") from None
         except KeyboardInterrupt:

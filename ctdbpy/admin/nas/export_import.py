@@ -15,15 +15,15 @@ from typing import Final
 
 from ctdbpy.admin.nas.file import require_small
 from ctdbpy.errors import InvalidArgument
+from ctdbpy.nas.adoption.export_adoption import Surroundings
+from ctdbpy.nas.document import Document
+from ctdbpy.nas.entries import Export
+from ctdbpy.nas.kinds.export.model import CLIENT_OPTIONS
 from ctdbpy.servers.facts.directories import at_and_above, normalize, overlaps
 from ctdbpy.servers.facts.locations import is_within
 from ctdbpy.servers.nfs import nesting
 from ctdbpy.servers.nfs.client_rules import Rule, in_force, lift_sec, normalize_clients, normalize_sec, split
 from ctdbpy.servers.nfs.servers import exports_file
-from ctdbpy.services.nas.document import Document
-from ctdbpy.services.nas.entries import Export
-from ctdbpy.services.nas.export_adoption import Surroundings
-from ctdbpy.services.nas.kinds.export.model import CLIENT_OPTIONS
 
 #: The search ends after so many. Such a file is hardly an /etc/exports.
 OBSTACLES_MAX: Final = 50

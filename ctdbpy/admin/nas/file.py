@@ -16,9 +16,9 @@ from ctdbpy.config.parsing.values import InvalidValue
 from ctdbpy.config.yaml.parser import Mapping, Scalar, Sequence, Tree, describe_value, parse_yaml
 from ctdbpy.config.yaml.writer import quoted
 from ctdbpy.errors import ConfigError, InvalidArgument
-from ctdbpy.services.nas import entries
-from ctdbpy.services.nas.document import BYTES_MAX, Document
-from ctdbpy.services.nas.entries import (
+from ctdbpy.nas import entries
+from ctdbpy.nas.document import BYTES_MAX, Document
+from ctdbpy.nas.entries import (
     Continuous,
     Export,
     LocalOpenIds,
@@ -29,9 +29,9 @@ from ctdbpy.services.nas.entries import (
     Target,
     Value,
 )
-from ctdbpy.services.nas.kinds.account.model import Group, NextId, User
-from ctdbpy.services.nas.kinds.share.model import option_name
-from ctdbpy.services.nas.kinds.target.model import BLOCK_BYTES
+from ctdbpy.nas.kinds.account.model import Group, NextId, User
+from ctdbpy.nas.kinds.share.model import option_name
+from ctdbpy.nas.kinds.target.model import BLOCK_BYTES
 
 _HEADING: Final = "# The shares, exports, LUNs and services of the cluster. 'ctdbctl apply FILE' makes it so."
 _LISTS: Final[dict[str, type[Value]]] = {

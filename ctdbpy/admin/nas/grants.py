@@ -13,13 +13,13 @@ from ctdbpy.admin.nas.change import Outcome, run_here
 from ctdbpy.admin.nas.preview import Preview, describe_effects, preview
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.errors import ClientError, InvalidArgument
+from ctdbpy.nas.access.model.effects import Effect, Goal, Paths
+from ctdbpy.nas.entries import Share
+from ctdbpy.nas.grants.messages import Grant, Walk, goals_of
+from ctdbpy.nas.kinds.share import identities
 from ctdbpy.runtime import typed_json
 from ctdbpy.servers.facts.domain_accounts import KnownAccounts
 from ctdbpy.servers.storage.acls import Access, Account
-from ctdbpy.services.access.model.effects import Effect, Goal, Paths
-from ctdbpy.services.nas.access.messages import Grant, Walk, goals_of
-from ctdbpy.services.nas.entries import Share
-from ctdbpy.services.nas.kinds.share import identities
 
 
 class UnknownAccount(InvalidArgument):

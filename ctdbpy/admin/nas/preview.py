@@ -11,12 +11,12 @@ from typing import Final
 from ctdbpy.admin.nas import actions
 from ctdbpy.admin.nas.change import Outcome, run_here
 from ctdbpy.client.nodes import Cluster, active
+from ctdbpy.nas import entries
+from ctdbpy.nas.access.model.decisions import Right, Verdict
+from ctdbpy.nas.access.model.effects import Effect, Goal, Miss, Paths, Report
+from ctdbpy.nas.grants.messages import Cursor, Grant, Loser, PreviewBatch, Proposal
 from ctdbpy.runtime import typed_json
 from ctdbpy.runtime.node_actions import run_on_nodes
-from ctdbpy.services.access.model.decisions import Right, Verdict
-from ctdbpy.services.access.model.effects import Effect, Goal, Miss, Paths, Report
-from ctdbpy.services.nas import entries
-from ctdbpy.services.nas.access.messages import Cursor, Grant, Loser, PreviewBatch, Proposal
 
 #: A sentence names so many users, and a warning has so many sentences.
 _NAMED_MAX: Final = 3

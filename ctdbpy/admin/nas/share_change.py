@@ -13,16 +13,16 @@ from ctdbpy.admin.nas.grants import GrantRequest, UnknownAccount
 from ctdbpy.admin.nas.preview import Preview, disconnect_losers, preview
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.errors import ClientError, InvalidArgument
+from ctdbpy.nas.access.model.decisions import Right, Verdict
+from ctdbpy.nas.access.model.effects import Goal
+from ctdbpy.nas.access.model.user_lists import has_name
+from ctdbpy.nas.core.directories import KEPT
+from ctdbpy.nas.entries import SAMBA, Share, select
+from ctdbpy.nas.grants.messages import goals_of
+from ctdbpy.nas.kinds.share import identities, lists
+from ctdbpy.nas.kinds.share.planning import needs_grant
 from ctdbpy.servers.facts.domain_accounts import KnownAccounts
 from ctdbpy.servers.storage.acls import Access
-from ctdbpy.services.access.model.decisions import Right, Verdict
-from ctdbpy.services.access.model.effects import Goal
-from ctdbpy.services.access.model.user_lists import has_name
-from ctdbpy.services.nas.access.messages import goals_of
-from ctdbpy.services.nas.core.directories import KEPT
-from ctdbpy.services.nas.entries import SAMBA, Share, select
-from ctdbpy.services.nas.kinds.share import identities, lists
-from ctdbpy.services.nas.kinds.share.planning import needs_grant
 
 _NOT_MAPPED: Final = "Windows sends a name even as a guest, so set 'map to guest = bad user' in [global]"
 

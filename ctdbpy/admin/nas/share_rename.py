@@ -12,8 +12,8 @@ from ctdbpy.admin.nas import actions, walks
 from ctdbpy.admin.nas.change import Changes, Current, Outcome, change, drop, put, run_here
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.errors import ClientError, InvalidArgument
-from ctdbpy.services.nas.entries import Continuous, Share
-from ctdbpy.services.nas.kinds.share.model import HOMES, canonical, check_share_name
+from ctdbpy.nas.entries import Continuous, Share
+from ctdbpy.nas.kinds.share.model import HOMES, canonical, check_share_name
 
 
 def rename(cluster: Cluster, old_name: str, new_name: str, if_revision: int | None) -> Outcome:

@@ -11,8 +11,8 @@ from ctdbpy.admin.nas import actions
 from ctdbpy.admin.nas.change import run_here
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.errors import ClientError
+from ctdbpy.nas.grants.messages import Stage, Walk, WalkState
 from ctdbpy.runtime import typed_json
-from ctdbpy.services.nas.access.messages import Stage, Walk, WalkState
 from ctdbpy.waiting import attempts
 
 _BAR_WIDTH: Final = 20

@@ -16,7 +16,7 @@ from ctdbpy.cli.ctdbctl.framework.remote import supports_api
 from ctdbpy.cli.ctdbctl.framework.session import Session
 from ctdbpy.cli.ctdbctl.share import format_rows, show_list
 from ctdbpy.config.parsing.files import decode_text
-from ctdbpy.services.nas.document import BYTES_MAX
+from ctdbpy.nas.document import BYTES_MAX
 
 export = group("NFS exports.")
 

@@ -16,7 +16,7 @@ from ctdbpy.cli.ctdbctl.framework.remote import supports_api
 from ctdbpy.cli.ctdbctl.framework.secrets import password_option, read_password
 from ctdbpy.cli.ctdbctl.framework.session import Session, print_note
 from ctdbpy.config.parsing.files import decode_text
-from ctdbpy.services.nas.document import BYTES_MAX
+from ctdbpy.nas.document import BYTES_MAX
 
 _LISTED_MAX: Final = 40
 

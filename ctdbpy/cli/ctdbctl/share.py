@@ -18,7 +18,7 @@ from ctdbpy.cli.ctdbctl.framework.secrets import password_option, read_password
 from ctdbpy.cli.ctdbctl.framework.session import Session, print_note, terminal_width
 from ctdbpy.cli.ctdbctl.framework.tables import format_size, format_table
 from ctdbpy.errors import ClientError
-from ctdbpy.services.access.model.user_lists import has_name
+from ctdbpy.nas.access.model.user_lists import has_name
 from ctdbpy.wire.text import printable
 
 if TYPE_CHECKING:

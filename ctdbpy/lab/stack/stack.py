@@ -20,8 +20,8 @@ from ctdbpy.lab.stack.domain import Domain
 from ctdbpy.lab.stack.spec import StackSpec
 from ctdbpy.lab.stack.storage import FILE_SYSTEMS
 from ctdbpy.lab.waiting import wait_until
+from ctdbpy.nas.hosts.continuous import GLOBAL_SETTINGS
 from ctdbpy.servers.smb.smb_conf import CONTINUOUS_SHARE
-from ctdbpy.services.nas.continuous import GLOBAL_SETTINGS
 
 #: The cluster's name in the domain and in DNS.
 NAME: Final = "nas"

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The persistent database of the desired state. `services.nas.store` has its records."""
+"""The persistent database of the desired state. `nas.store` has its records."""
 
 from __future__ import annotations
 

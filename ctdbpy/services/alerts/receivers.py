@@ -16,12 +16,12 @@ from ctdbpy.client.databases import attach, read_locked
 from ctdbpy.client.transactions import Transaction
 from ctdbpy.errors import ServiceError
 from ctdbpy.host.files.atomic import replace_file
+from ctdbpy.nas.audit import trail
+from ctdbpy.nas.audit.model import CHANGED, HIDDEN, Change, Difference
 from ctdbpy.runtime import configured, jobs
 from ctdbpy.runtime.actions import action
 from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.services.alerts import delivery, node
-from ctdbpy.services.audit import trail
-from ctdbpy.services.audit.model import CHANGED, HIDDEN, Change, Difference
 from ctdbpy.wire.constants import DbFlag
 from ctdbpy.wire.records import RecordHeader
 

@@ -23,10 +23,10 @@ from ctdbpy.lab.bed import Bed
 from ctdbpy.lab.clients import smb
 from ctdbpy.lab.clients.nfs import NfsHost
 from ctdbpy.lab.stack import StackSpec
+from ctdbpy.nas.entries import NFS, SAMBA, Export, Share
+from ctdbpy.nas.kinds.account.model import Group, User
 from ctdbpy.servers.nfs.client_rules import normalize_clients
 from ctdbpy.servers.smb import setup
-from ctdbpy.services.nas.entries import NFS, SAMBA, Export, Share
-from ctdbpy.services.nas.kinds.account.model import Group, User
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.records import db_id_of
 from tests.cluster.access_seeds.case import (

@@ -9,8 +9,8 @@ irreversible  The command that takes a change back is accepted, and has its effe
 
 from __future__ import annotations
 
+from ctdbpy.nas.entries import SambaSetup, Service
 from ctdbpy.servers.smb.smb_conf import split_list
-from ctdbpy.services.nas.entries import SambaSetup, Service
 from tests.simulation.nas.models import GLOBAL_MODULE
 from tests.simulation.nas.world import MONITOR_INTERVAL_S
 

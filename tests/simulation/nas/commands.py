@@ -7,12 +7,12 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from ctdbpy.errors import CtdbpyError, ServiceError
-from ctdbpy.services.nas import planner
-from ctdbpy.services.nas.core.facts import Facts
-from ctdbpy.services.nas.core.observation import Observation
-from ctdbpy.services.nas.core.refusal import Refused
-from ctdbpy.services.nas.entries import NFS, NODE, SAMBA, decode_changes
-from ctdbpy.services.nas.kinds.account.kind import new_accounts, with_ids
+from ctdbpy.nas.core.facts import Facts
+from ctdbpy.nas.core.observation import Observation
+from ctdbpy.nas.core.refusal import Refused
+from ctdbpy.nas.entries import NFS, NODE, SAMBA, decode_changes
+from ctdbpy.nas.kinds.account.kind import new_accounts, with_ids
+from ctdbpy.nas.planning import planner
 from tests.simulation.nas.models import GLOBAL_MODULE
 
 ADDRESS = "10.78.0.201"

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from ctdbpy.services.nas.entries import Export, Group, Lun, Share, Target, User
+from ctdbpy.nas.entries import Export, Group, Lun, Share, Target, User
 from tests.cluster.initiators import INITIATOR, target_of
 from tests.simulation.nas.checkers import appearance
 from tests.simulation.nas.commands import ADDRESS

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Models of a node's host and servers, behind the interfaces of `ctdbpy.services.nas.core.ports`.
+"""Models of a node's host and servers, behind the interfaces of `ctdbpy.nas.core.ports`.
 
 `contract.py` holds them against the real servers. They leave out domains, CephFS, continuous shares, and
 a stand-alone Samba with its own users.
@@ -12,13 +12,13 @@ from contextlib import contextmanager
 from copy import deepcopy
 
 from ctdbpy.errors import ServiceError
+from ctdbpy.nas import store
+from ctdbpy.nas.core.facts import DirectoryFacts, FileFacts
+from ctdbpy.nas.core.ports import Unloadable, Unstorable
+from ctdbpy.nas.core.steps import Operation
+from ctdbpy.nas.entries import ISCSI, NFS, SAMBA, Target
+from ctdbpy.nas.kinds.account.tables import FILES
 from ctdbpy.servers.smb.smb_conf import SambaConfiguration
-from ctdbpy.services.nas import store
-from ctdbpy.services.nas.core.facts import DirectoryFacts, FileFacts
-from ctdbpy.services.nas.core.ports import Unloadable, Unstorable
-from ctdbpy.services.nas.core.steps import Operation
-from ctdbpy.services.nas.entries import ISCSI, NFS, SAMBA, Target
-from ctdbpy.services.nas.kinds.account.tables import FILES
 
 MOUNT = "/cluster"
 #: The `unix charset` of all nodes. Samba stores a share whose name is not ASCII, and then loads nothing.

@@ -11,7 +11,7 @@ from contextlib import closing
 from dataclasses import replace
 from functools import partial
 
-from ctdbpy.services.nas.entries import ISCSI, NFS, SAMBA, Export, Group, Lun, Share, Target, User
+from ctdbpy.nas.entries import ISCSI, NFS, SAMBA, Export, Group, Lun, Share, Target, User
 from tests.simulation.nas.checkers import Checker
 from tests.simulation.nas.commands import ADDRESS, Command
 from tests.simulation.nas.models import BAD_OPTION, MOUNT, NEW_DIRECTORY

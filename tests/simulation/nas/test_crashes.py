@@ -10,8 +10,8 @@ from functools import partial
 
 import pytest
 
-from ctdbpy.services.nas.core.run import Run
-from ctdbpy.services.nas.entries import NFS, SAMBA, Share
+from ctdbpy.nas.core.run import Run
+from ctdbpy.nas.entries import NFS, SAMBA, Share
 from tests.simulation.nas import run
 from tests.simulation.nas.contract import ANNA, DATA, DISKS, DOCS, SALES, UNLOADABLE
 from tests.simulation.nas.models import BAD_CLIENT, BAD_OPTION

@@ -10,9 +10,9 @@ from functools import partial
 import pytest
 
 from ctdbpy.admin.nas.file import format_file, parse
-from ctdbpy.services.nas import history
-from ctdbpy.services.nas.entries import User
-from ctdbpy.services.nas.kinds.account import logins
+from ctdbpy.nas import history
+from ctdbpy.nas.entries import User
+from ctdbpy.nas.kinds.account import logins
 from tests.simulation.nas import run
 
 ANNA = User("anna")

@@ -5,14 +5,14 @@ from __future__ import annotations
 
 import pytest
 
-from ctdbpy.services.nas import convergence
-from ctdbpy.services.nas.core.run import Run
-from ctdbpy.services.nas.core.state import DesiredState
-from ctdbpy.services.nas.kinds.account import kind as account_kind
-from ctdbpy.services.nas.kinds.account.tables import AccountTables
-from ctdbpy.services.nas.kinds.export import kind as export_kind
-from ctdbpy.services.nas.kinds.share import writing
-from ctdbpy.services.nas.kinds.share.registry import RegistryShares
+from ctdbpy.nas.core.run import Run
+from ctdbpy.nas.core.state import DesiredState
+from ctdbpy.nas.kinds.account import kind as account_kind
+from ctdbpy.nas.kinds.account.tables import AccountTables
+from ctdbpy.nas.kinds.export import kind as export_kind
+from ctdbpy.nas.kinds.share import writing
+from ctdbpy.nas.kinds.share.registry import RegistryShares
+from ctdbpy.nas.reconciling import convergence
 from tests.simulation.nas import run
 from tests.simulation.nas.run import simulate
 

@@ -7,10 +7,11 @@ import random
 
 from ctdbpy.agent.core import scheduler
 from ctdbpy.errors import CtdbpyError
-from ctdbpy.services.nas import convergence, store
-from ctdbpy.services.nas.core.ports import Host
-from ctdbpy.services.nas.entries import SAMBA
-from ctdbpy.services.nas.node import RECONCILE
+from ctdbpy.nas import store
+from ctdbpy.nas.core.ports import Host
+from ctdbpy.nas.entries import SAMBA
+from ctdbpy.nas.reconciling import convergence
+from ctdbpy.nas.reconciling.triggers import RECONCILE
 from tests.simulation.nas import models
 from tests.simulation.nas.processes import Clock
 

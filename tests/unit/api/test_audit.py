@@ -12,8 +12,8 @@ from ctdbpy.admin.remote import messages
 from ctdbpy.api.authorization import Caller
 from ctdbpy.api.command_runner import CALLER, CommandRunner
 from ctdbpy.client.databases import TDB_LOCK
+from ctdbpy.nas import commit, store
 from ctdbpy.runtime.event import ScriptEvent
-from ctdbpy.services.nas import commit, store
 from tests.unit.api.test_command_runner import until
 
 

@@ -30,9 +30,9 @@ from ctdbpy.client.nodes import Cluster
 from ctdbpy.config.paths import Paths
 from ctdbpy.config.schema import storage
 from ctdbpy.errors import ClientError, ConfigError
+from ctdbpy.nas.kinds.share.model import check_share_name
 from ctdbpy.servers.facts.directories import normalize
 from ctdbpy.servers.storage.shared_directory import require_servable
-from ctdbpy.services.nas.kinds.share.model import check_share_name
 
 _SHARE_HINT: Final = "'ctdbctl domain join' for the users of a domain, and 'ctdbctl share add' for a share"
 _USERS_HINT: Final = "add users with 'ctdbctl user add'"

@@ -11,8 +11,8 @@ import pytest
 
 from ctdbpy.admin.backup.collection import HostFile, collect_files
 from ctdbpy.config.paths import Paths
-from ctdbpy.services.nas.entries import Target
-from ctdbpy.services.nas.kinds.target.model import declare
+from ctdbpy.nas.entries import Target
+from ctdbpy.nas.kinds.target.model import declare
 from ctdbpy.store.tdb import Tdb
 
 PATHS = Paths.from_environment({})

@@ -8,8 +8,8 @@ from types import SimpleNamespace
 from ctdbpy.admin.backup import cluster_restore
 from ctdbpy.client import backups
 from ctdbpy.client.authors import Author
+from ctdbpy.nas.audit import trail
 from ctdbpy.servers.storage.share_database import DATABASE
-from ctdbpy.services.audit import trail
 from ctdbpy.store.tdb import Tdb
 from ctdbpy.wire.constants import DbFlag
 from ctdbpy.wire.records import RecordHeader, db_id_of

@@ -8,9 +8,9 @@ import pwd
 
 from ctdbpy.admin.bootstrap import account_adoption
 from ctdbpy.admin.nas.file import format_file, parse
-from ctdbpy.services.nas.document import Document
-from ctdbpy.services.nas.entries import User
-from ctdbpy.services.nas.hosts import account_files
+from ctdbpy.nas.document import Document
+from ctdbpy.nas.entries import User
+from ctdbpy.nas.hosts import account_files
 
 TAKEN = ["anna", "büro", "front desk", "o'hara", "svc$", "user@example.org"]
 #: By name, the uid and the gid.

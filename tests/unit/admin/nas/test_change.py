@@ -10,7 +10,7 @@ import pytest
 
 from ctdbpy.admin.nas import change
 from ctdbpy.errors import ClientError
-from ctdbpy.services.nas.document import Document
+from ctdbpy.nas.document import Document
 
 
 def watch(monkeypatch, failures):

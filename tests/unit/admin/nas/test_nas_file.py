@@ -12,8 +12,8 @@ import pytest
 from ctdbpy.admin.nas.file import format_file, parse
 from ctdbpy.config.parsing.files import decode_text
 from ctdbpy.errors import InvalidArgument
-from ctdbpy.services.nas.document import Document
-from ctdbpy.services.nas.entries import Share
+from ctdbpy.nas.document import Document
+from ctdbpy.nas.entries import Share
 
 PAGE = (Path(__file__).parents[4] / "docs/how-to/desired-state.md").read_text()
 EXAMPLE = re.search(r"```yaml\n(.*?)```", PAGE, re.DOTALL)[1]

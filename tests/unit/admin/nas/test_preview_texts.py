@@ -4,8 +4,8 @@
 from __future__ import annotations
 
 from ctdbpy.admin.nas.preview import describe_misses
-from ctdbpy.services.access.model.decisions import Right, Verdict
-from ctdbpy.services.access.model.effects import Miss, Paths
+from ctdbpy.nas.access.model.decisions import Right, Verdict
+from ctdbpy.nas.access.model.effects import Miss, Paths
 
 
 def test_a_warning_that_is_cut_still_names_both_protocols():

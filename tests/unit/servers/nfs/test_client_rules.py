@@ -10,9 +10,9 @@ import pytest
 
 from ctdbpy.admin.nas.file import parse
 from ctdbpy.errors import InvalidArgument
+from ctdbpy.nas import entries
+from ctdbpy.nas.entries import Export
 from ctdbpy.servers.nfs.client_rules import normalize_clients
-from ctdbpy.services.nas import entries
-from ctdbpy.services.nas.entries import Export
 
 
 def test_a_client_with_options_inherits_only_what_restricts_it():

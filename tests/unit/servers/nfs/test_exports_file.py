@@ -9,10 +9,10 @@ import pytest
 
 from ctdbpy.admin.nas import export_import
 from ctdbpy.config.parsing.files import decode_text
+from ctdbpy.nas.document import Document
+from ctdbpy.nas.entries import Export
 from ctdbpy.servers.nfs import export_table
 from ctdbpy.servers.nfs.servers import exports_file
-from ctdbpy.services.nas.document import Document
-from ctdbpy.services.nas.entries import Export
 
 FILE = (
     '# a \\\n"/srv/a b"  -async one(rw) \\\n  192.0.2.9/255.255.255.0 # x(rw)\n\n/srv/é\n/srv/a\\040b two\n'

@@ -5,13 +5,13 @@ from __future__ import annotations
 
 import pytest
 
+from ctdbpy.nas.document import Document
+from ctdbpy.nas.entries import Export
 from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.servers.nfs import served_rules
 from ctdbpy.servers.nfs.client_rules import Rule
 from ctdbpy.servers.nfs.servers.ganesha import Ganesha
 from ctdbpy.servers.nfs.servers.kernel import KernelServer
-from ctdbpy.services.nas.document import Document
-from ctdbpy.services.nas.entries import Export
 
 MANAGED = [Export("/srv/a", ["*", "one(ro)"], id=1000).to_row()]
 

@@ -6,6 +6,9 @@ from __future__ import annotations
 import pytest
 
 from ctdbpy.errors import CheckError, InvalidArgument
+from ctdbpy.nas.entries import Share
+from ctdbpy.nas.kinds.export.planning import why_not_export
+from ctdbpy.nas.kinds.share.model import check_share_name
 from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.servers.facts.directories import normalize
 from ctdbpy.servers.nfs import export_table
@@ -14,9 +17,6 @@ from ctdbpy.servers.nfs.servers.kernel import KernelServer
 from ctdbpy.servers.smb import conf_files
 from ctdbpy.servers.smb.conf_files import _BEGIN, _END
 from ctdbpy.servers.smb.smb_conf import SambaConfiguration
-from ctdbpy.services.nas.entries import Share
-from ctdbpy.services.nas.kinds.export.planning import why_not_export
-from ctdbpy.services.nas.kinds.share.model import check_share_name
 
 EXPORT = {"path": "/fs/ü #", "export_id": 1000, "clients": ["*"], "read_only": False, "root_squash": True}
 

@@ -1,0 +1,52 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""Ends a join or a leave, also if its command has died.
+
+While a command changes the membership, the record is incomplete, and names that command's process. A join
+has succeeded if the nodes have accepted its change of the document, which starts winbindd. A leave always
+goes on to its end.
+"""
+
+from __future__ import annotations
+
+from ctdbpy.client.nodes import Cluster, active, process_exists
+from ctdbpy.nas import store
+from ctdbpy.nas.entries import WINBIND, Service
+from ctdbpy.runtime.actions import action
+from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.node_actions import run_on_nodes
+from ctdbpy.servers.domain import membership, settings, steps
+from ctdbpy.servers.domain.membership import Membership
+
+_KEY = Service(WINBIND).key
+
+
+@action("membership.finish", script=WINBIND)
+def finish(event: ScriptEvent, *, own: list[int] | None = None) -> Membership | None:
+    """Complete or delete an incomplete record, unless its command or the nodes are still at work.
+
+    own: the caller's node and pid, if it is that command. Returns the record as it is afterwards.
+    """
+    record = membership.read(event)
+    if record is None or record["is_complete"] or "process" not in record:
+        return record
+    with store.connect(event) as connection:
+        if record["process"] != own and process_exists(connection, *record["process"]):
+            return record
+        document = store.read(event)
+        entry = document.entries.get(_KEY)
+        if "after_revision" in record and entry and entry.revision > record["after_revision"]:
+            if not entry.is_settled:
+                return record
+            if not any(
+                _KEY in each.keys and each.revision > record["after_revision"] for each in document.failures
+            ):
+                complete = membership.completed(record)
+                membership.replace(event, record, complete)
+                return complete
+        settings.store(record, is_member=False)
+        if "after_revision" not in record and entry:
+            with store.transaction(event) as document:
+                document.propose({_KEY: None})
+        membership.replace(event, record, None)
+        run_on_nodes(connection, active(Cluster(connection).nodes()), steps.follow)
+    return None

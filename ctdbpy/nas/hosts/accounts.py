@@ -1,0 +1,76 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""This host's users and groups, with their SMB passwords and sessions."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import signal
+from collections.abc import Collection
+from contextlib import AbstractContextManager, suppress
+from dataclasses import dataclass
+from typing import Final
+
+from ctdbpy.nas import store
+from ctdbpy.nas.access.samba_databases import may_have_passwords
+from ctdbpy.nas.core.ports import Drift
+from ctdbpy.nas.core.state import DesiredState
+from ctdbpy.nas.hosts import account_files, account_notices
+from ctdbpy.runtime import commands
+from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.servers.smb import passwords, setup, smbd
+from ctdbpy.servers.smb.clients.smbstatus import SmbStatus
+
+_TIMEOUT_S: Final = 10
+
+
+@dataclass(frozen=True, slots=True)
+class HostAccounts:
+    """The `ports.Accounts` of this node."""
+
+    event: ScriptEvent
+
+    def read(self) -> dict[str, str]:
+        return account_files.read_texts()
+
+    def editing(self) -> AbstractContextManager[dict[str, str]]:
+        return account_files.editing()
+
+    def with_password(self) -> dict[str, bool]:
+        return smb_users(self.event)
+
+    def set_enabled(self, name: str, *, is_enabled: bool) -> None:
+        passwords.set_enabled(name, is_enabled=is_enabled)
+
+    def delete_password(self, name: str) -> None:
+        passwords.delete(name)
+
+    def end_sessions(self, uids: Collection[int], *, on_all_nodes: bool = False) -> None:
+        """End whole connections, because Samba cannot end one session of several."""
+        if not smbd.is_running(self.event):
+            return
+        with store.connect(self.event) as connection:
+            own = str(connection.pnn)
+        for process, sessions in SmbStatus().sessions.items():
+            pnn, _, pid = process.partition(":")
+            if not any(session.uid in uids for session in sessions):
+                continue
+            if pnn == own:
+                with suppress(ProcessLookupError):
+                    os.kill(int(pid), signal.SIGTERM)
+            elif on_all_nodes:
+                # This fails if the process has just ended.
+                commands.run(["smbcontrol", process, "shutdown"], timeout_s=_TIMEOUT_S, check=False)
+
+    def note_drift(self, drift: list[Drift], document: DesiredState) -> None:
+        notices = [account_notices.of_drift(each, document.revision_of(each.key)) for each in drift]
+        account_notices.update(self.event, notices, document.revision_of)
+
+
+def smb_users(event: ScriptEvent) -> dict[str, bool]:
+    """See `passwords.users`. This creates none of Samba's databases in a cluster that has none."""
+    defaults = setup.current_configuration(event).sections["global"] if shutil.which("smbd") else {}
+    with store.connect(event) as connection:
+        if not may_have_passwords(connection, defaults):
+            return {}
+    return passwords.users()

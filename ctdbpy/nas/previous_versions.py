@@ -1,0 +1,98 @@
+# SPDX-License-Identifier: GPL-3.0-or-later
+"""The snapshots of managed shares and exports: by their schedules, and by command."""
+
+from __future__ import annotations
+
+import time
+from datetime import UTC, datetime
+from typing import Final
+
+from ctdbpy.client.nodes import Cluster, connected
+from ctdbpy.conditions import codes
+from ctdbpy.conditions.condition import Condition
+from ctdbpy.errors import CtdbpyError, ServiceError
+from ctdbpy.nas import store
+from ctdbpy.nas.core.value import ServedDirectory
+from ctdbpy.nas.entries import Export, Share
+from ctdbpy.runtime import jobs
+from ctdbpy.runtime.actions import action
+from ctdbpy.runtime.event import ScriptEvent
+from ctdbpy.runtime.jobs import Job, Outcome
+from ctdbpy.servers.storage import snapshot_schedule, snapshots
+from ctdbpy.wire.controls import Control
+
+JOB: Final = Job("snapshots", timeout_s=1200, interval_s=60)
+
+
+def follow(event: ScriptEvent, *, is_needed: bool) -> None:
+    """Give a new schedule its first snapshot now. is_needed: this node serves an entry with a schedule."""
+    if is_needed:
+        jobs.trigger(event, JOB)
+
+
+def follow_schedules(event: ScriptEvent) -> Outcome:
+    """Take and delete snapshots by the schedule of each share and export. Reports one problem of a kind."""
+    try:
+        # A node that is out of service may have an old schedule, and would delete too much.
+        if not store.is_current(event):
+            return Outcome(None, needs_retry=True)
+        by_path = _scheduled_entries(event)
+        if not by_path:
+            return Outcome()
+        now = _cluster_time(event)
+    except CtdbpyError:
+        # The cluster recovers, or the reconciler reports why the desired state cannot be read.
+        return Outcome(None, needs_retry=True)
+
+    failed: list[Condition] = []
+    in_future: list[Condition] = []
+    for path, scheduled in by_path.items():
+        subject = scheduled[0].label
+        try:
+            schedule = snapshot_schedule.merge([each.snapshots for each in scheduled])
+            for name in snapshots.follow_schedule(path, schedule, now):
+                snapshot = f"{path}/{snapshot_schedule.DIRECTORY}/{name}"
+                in_future.append(codes.SNAPSHOT_IN_FUTURE(share=subject, snapshot=snapshot))
+        except CtdbpyError as error:
+            failed.append(codes.SNAPSHOT_FAILED(share=subject, error=str(error)))
+    return Outcome(failed[:1] + in_future[:1])
+
+
+def _scheduled_entries(event: ScriptEvent) -> dict[str, list[ServedDirectory]]:
+    """The entries that have a schedule, by directory. Empty if this node serves none of them."""
+    document = store.read(event)
+    served = document.with_directories()
+    scripts = {each.script for each in served if each.snapshots}
+    if not any(map(event.is_enabled, scripts)):
+        return {}
+    # Snapshots belong to a directory, which several entries may serve.
+    changing = {each.path for each in served if not document.entries[each.key].is_settled}
+    by_path: dict[str, list[ServedDirectory]] = {}
+    for each in served:
+        if each.snapshots and each.path not in changing:
+            by_path.setdefault(each.path, []).append(each)
+    return by_path
+
+
+@action("snapshots.take", script="00.ctdb")
+def take(event: ScriptEvent, *, share: str) -> str:
+    """Take a snapshot of a share, or of the export with this path, now. Returns its time."""
+    document, now = store.read(event), _cluster_time(event)
+    found = document.get(Share, share) or document.get(Export, share)
+    if found is not None and found.client:
+        raise ServiceError(
+            f"cannot take a snapshot of {share!r}: that needs a mount, and it uses vfs_{found.client}"
+        )
+    if found is None or not found.snapshots:
+        raise ServiceError(f"cannot take a snapshot of {share!r}: give it a schedule first, with --snapshots")
+    schedules = [each.snapshots for each in document.with_directories() if each.path == found.path]
+    snapshots.take(found.path, snapshot_schedule.merge(schedules), now)
+    return now.strftime("%Y-%m-%d %H:%M:%S UTC")
+
+
+def _cluster_time(event: ScriptEvent) -> datetime:
+    """The median of the nodes' clocks; of two, the earlier. A node that is ahead would delete too much."""
+    with store.connect(event) as connection:
+        answers = connection.ask_each(Control.UPTIME, nodes=connected(Cluster(connection).nodes()))
+    clocks_s = sorted(each.now.time_s for each in answers.values()) or [time.time()]
+    return datetime.fromtimestamp(clocks_s[(len(clocks_s) - 1) // 2], UTC)
