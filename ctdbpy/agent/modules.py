@@ -18,9 +18,9 @@ _NOT_LOADED: Final = (
     "ctdbpy.services.alerts.certificates",
     "ctdbpy.servers.iscsi.portal",
     "ctdbpy.servers.iscsi.supervisor",
-    "ctdbpy.services.lock_programs",
+    "ctdbpy.system.lock_programs",
     "ctdbpy.services.nfs.downgrade",
-    "ctdbpy.services.pacemaker",
+    "ctdbpy.system.pacemaker",
 )
 #: Health checks import these late.
 _ALSO_LOADED: Final = (

@@ -20,7 +20,6 @@ from prometheus_client.registry import Collector
 
 from ctdbpy.admin.checks.findings import Finding, Level
 from ctdbpy.admin.commands.counters import IMPOSSIBLE_COUNT
-from ctdbpy.admin.commands.targets import nodes_of
 from ctdbpy.admin.health.link_security import link_of, link_states
 from ctdbpy.admin.health.snapshot import collect
 from ctdbpy.admin.health.verdict import evaluate
@@ -31,6 +30,7 @@ from ctdbpy.client.addresses import addresses_of
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.names import node_names
 from ctdbpy.client.quorum import arbiter_views, profiles_of
+from ctdbpy.client.targets import nodes_of
 from ctdbpy.errors import CtdbpyError
 from ctdbpy.wire.arbiter import ArbiterStatus
 from ctdbpy.wire.constants import UNKNOWN_PNN, NodeFlag, RecoveryMode

@@ -39,8 +39,8 @@ from ctdbpy.config.paths import Paths
 from ctdbpy.errors import ClientError, CtdbpyError, HostError
 from ctdbpy.host.unix_socket import ListeningSocket
 from ctdbpy.servers.api.api_server import PAGE_SOCKET
-from ctdbpy.services.system.host import host_names
 from ctdbpy.store.tdb import robust_mutexes_supported
+from ctdbpy.system.host import host_names
 from ctdbpy.wire.text import printable
 
 log = logging.getLogger("ctdbpy.api")

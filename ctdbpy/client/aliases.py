@@ -37,7 +37,7 @@ MOVED_MODULES: Final = {
     "commands.scripts": "ctdbpy.admin.commands.scripts",
     "commands.states": "ctdbpy.admin.commands.states",
     "commands.table": "ctdbpy.admin.commands.table",
-    "commands.targets": "ctdbpy.admin.commands.targets",
+    "commands.targets": "ctdbpy.client.targets",
     "configurations": "ctdbpy.admin.configuration.compat",
     "drain": "ctdbpy.admin.maintenance.drain",
     "grants": "ctdbpy.admin.logins.grants",

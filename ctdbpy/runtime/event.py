@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 SERVICES: Final[dict[str, str]] = {
     "alerts": "ctdbpy.services.alerts.node",
     "backup": "ctdbpy.services.system.backup",
-    "database": "ctdbpy.services.system.database",
+    "database": "ctdbpy.system.database",
     "continuous": "ctdbpy.nas.hosts.continuous",
     "dcerpcd": "ctdbpy.servers.smb.dcerpcd",
     "domain": "ctdbpy.servers.domain.follower",
@@ -43,7 +43,7 @@ SERVICES: Final[dict[str, str]] = {
     "risks": "ctdbpy.services.system.risks",
     "samba": "ctdbpy.servers.smb.smbd",
     "statd": "ctdbpy.servers.nfs.statd",
-    "system": "ctdbpy.services.system.resources",
+    "system": "ctdbpy.system.resources",
     "winbind": "ctdbpy.servers.domain.winbind",
 }
 

@@ -9,8 +9,8 @@ from ctdbpy.admin.qualify.context import QUICK, QualifyOptions
 from ctdbpy.admin.qualify.pool import WorkerPool
 from ctdbpy.admin.qualify.report import Report
 from ctdbpy.admin.qualify.run import run
-from ctdbpy.admin.ssh import Host
 from ctdbpy.lab import Lab
+from ctdbpy.system.ssh import Host
 from tests.cluster.file_systems import PLACE
 
 

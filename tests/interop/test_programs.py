@@ -104,7 +104,7 @@ def locker(command: list[str], path: Path) -> Iterator[tuple[subprocess.Popen[by
             process.kill()
 
 
-OURS_LOCK: Final = [sys.executable, "-m", "ctdbpy.services.lock_programs", "fcntl"]
+OURS_LOCK: Final = [sys.executable, "-m", "ctdbpy.system.lock_programs", "fcntl"]
 
 
 @pytest.mark.release

@@ -14,13 +14,13 @@ from ctdbpy.admin.backup import creation
 from ctdbpy.admin.backup.collection import collect_files
 from ctdbpy.admin.backup.creation import NodePart, read_part
 from ctdbpy.admin.backup.manifest import DamagedBackup, Manifest, NodeEntry
-from ctdbpy.admin.commands.targets import nodes_of, require_active
-from ctdbpy.admin.ssh import Host, memory_file
 from ctdbpy.client.connection import Connection
+from ctdbpy.client.targets import nodes_of, require_active
 from ctdbpy.config.configuration import load
 from ctdbpy.config.paths import Paths
 from ctdbpy.config.schema.nodes import ConfiguredNode
 from ctdbpy.errors import ClientError, ConfigError
+from ctdbpy.system.ssh import Host, memory_file
 
 
 def check_target(target: Path, keep: int | None) -> Path:

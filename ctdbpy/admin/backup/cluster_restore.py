@@ -15,7 +15,6 @@ from ctdbpy.admin.backup.creation import SAMBA_SECRET_DATABASES, DatabasePart, N
 from ctdbpy.admin.backup.extraction import UnpackedBackup, unpack_cluster
 from ctdbpy.admin.backup.installation import scratch_directory
 from ctdbpy.admin.backup.manifest import DatabaseEntry
-from ctdbpy.admin.ssh import CHANGE_TIMEOUT_S, Host
 from ctdbpy.client import backups, databases
 from ctdbpy.client.authors import Author
 from ctdbpy.client.nodes import Cluster
@@ -26,6 +25,7 @@ from ctdbpy.nas import store
 from ctdbpy.nas.audit import trail
 from ctdbpy.servers.storage import share_database
 from ctdbpy.store.tdb import Tdb
+from ctdbpy.system.ssh import CHANGE_TIMEOUT_S, Host
 from ctdbpy.wire.constants import DbFlag
 from ctdbpy.wire.records import RecordHeader, db_id_of
 

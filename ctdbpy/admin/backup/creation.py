@@ -17,13 +17,13 @@ from ctdbpy.admin.backup.archive import COMPRESS_FAST, ArchiveReader, ArchiveWri
 from ctdbpy.admin.backup.collection import HostFile
 from ctdbpy.admin.backup.encryption import encrypt
 from ctdbpy.admin.backup.manifest import ArchiveMember, DatabaseEntry, FileEntry, Manifest, NodeEntry
-from ctdbpy.admin.ssh import memory_file
 from ctdbpy.client import databases
 from ctdbpy.client.backups import write_backup_to
 from ctdbpy.client.connection import Connection, NoDaemon
 from ctdbpy.errors import CtdbpyError
 from ctdbpy.services.system.backup_series import BackupSeries, create_backup_file
 from ctdbpy.store.databases import persistent_files
+from ctdbpy.system.ssh import memory_file
 from ctdbpy.wire.constants import DbFlag
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.records import db_id_of

@@ -41,7 +41,7 @@ from ctdbpy.programs import run_program
 from ctdbpy.runtime import script_setup
 from ctdbpy.runtime.actions import REGISTRY, action
 from ctdbpy.runtime.event import ScriptEvent
-from ctdbpy.services.system.host import UNITS
+from ctdbpy.system.host import UNITS
 from ctdbpy.waiting import readable
 from ctdbpy.wire.cluster_keys import parse_keys
 from ctdbpy.wire.controls import Control

@@ -26,7 +26,6 @@ from ctdbpy.admin.configuration import arbiter
 from ctdbpy.admin.configuration.cluster_keys import generate_key
 from ctdbpy.admin.configuration.storage_driver import NO_QUORUM, choose_driver
 from ctdbpy.admin.health.link_security import query_security_notes
-from ctdbpy.admin.ssh import Host
 from ctdbpy.client.connection import TimeUp
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.config.key_file import read_keys
@@ -38,6 +37,7 @@ from ctdbpy.config.yaml.reader import read_cluster
 from ctdbpy.config.yaml.writer import format_cluster
 from ctdbpy.errors import ClientError, ConfigError
 from ctdbpy.runtime.actions import Action
+from ctdbpy.system.ssh import Host
 from ctdbpy.wire.cluster_keys import ClusterKey, keys_text
 from ctdbpy.wire.link_security import LinkSecurity
 

@@ -14,10 +14,10 @@ from ctdbpy.admin.commands.answers import Answer, Done, format_timestamp
 from ctdbpy.admin.commands.definition import Role, command
 from ctdbpy.admin.commands.nfs_clients import NfsClient
 from ctdbpy.admin.commands.serving import PEER_TIMEOUT_S, find_serving_node
-from ctdbpy.admin.commands.targets import nodes_of, reasons_of, resolve_node
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.forwarding import kept_by_node
 from ctdbpy.client.nodes import Cluster, connected
+from ctdbpy.client.targets import nodes_of, reasons_of, resolve_node
 from ctdbpy.conditions import codes
 from ctdbpy.errors import ClientError, InvalidArgument, NotFound
 from ctdbpy.runtime.node_actions import ask_nodes, require_all, run_on_node, run_on_nodes

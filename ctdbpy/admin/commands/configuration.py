@@ -11,12 +11,12 @@ from typing import Final
 from ctdbpy.admin.checks.registry import Scope
 from ctdbpy.admin.commands.answers import Answer, Done
 from ctdbpy.admin.commands.definition import Role, command
-from ctdbpy.admin.commands.targets import resolve_node
 from ctdbpy.admin.configuration.comparison import check_nodes
 from ctdbpy.admin.configuration.rollback import ROLLBACK_AFTER_S
 from ctdbpy.admin.configuration.rollout import apply_plan, make_plan
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.nodes import Cluster
+from ctdbpy.client.targets import resolve_node
 from ctdbpy.config.facts import parse_facts
 from ctdbpy.config.parsing.loglevels import LOG_LEVELS, parse_log_level
 from ctdbpy.config.parsing.quantities import format_quantity, parse_quantity

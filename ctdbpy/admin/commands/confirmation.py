@@ -14,12 +14,12 @@ from ctdbpy.admin.checks.findings import format_nodes
 from ctdbpy.admin.commands import holders
 from ctdbpy.admin.commands.answers import Answer
 from ctdbpy.admin.commands.definition import DEFINITIONS, Command, Role, command
-from ctdbpy.admin.commands.targets import unknown_node_error
 from ctdbpy.admin.maintenance import bricks, impact
 from ctdbpy.admin.maintenance.departure import describe_deadline
 from ctdbpy.client.addresses import parse_address
 from ctdbpy.client.connection import NoDaemon, TimeUp
 from ctdbpy.client.nodes import Cluster
+from ctdbpy.client.targets import unknown_node_error
 from ctdbpy.errors import ClientError, InvalidArgument, NotFound
 from ctdbpy.wire.constants import NodeFlag
 

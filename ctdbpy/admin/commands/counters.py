@@ -10,9 +10,9 @@ from typing import Any, Final
 
 from ctdbpy.admin.commands.answers import Answer, Done, format_timestamp
 from ctdbpy.admin.commands.definition import Role, command
-from ctdbpy.admin.commands.targets import poll_connected, resolve_node
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.nodes import Cluster
+from ctdbpy.client.targets import poll_connected, resolve_node
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.nodes import Timeval
 from ctdbpy.wire.statistics import DbStatistics, HotKey, LatencyCounter, Statistics, StatisticsList

@@ -7,10 +7,10 @@ from dataclasses import dataclass
 
 from ctdbpy.admin.commands.answers import Answer
 from ctdbpy.admin.commands.definition import Role, command
-from ctdbpy.admin.commands.targets import resolve_node
 from ctdbpy.admin.configuration.rollout import check_reload_to_two_nodes
 from ctdbpy.client.nodes import Cluster, connected
 from ctdbpy.client.quorum import why_not_reload
+from ctdbpy.client.targets import resolve_node
 from ctdbpy.errors import ClientError
 from ctdbpy.wire.constants import NodeFlag, RunState
 from ctdbpy.wire.controls import Control

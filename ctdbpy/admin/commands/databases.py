@@ -14,12 +14,12 @@ from typing import Final
 from ctdbpy.admin.commands.answers import Answer
 from ctdbpy.admin.commands.counters import Counted, HotRecord, flatten_counters, to_hot_records, with_paths
 from ctdbpy.admin.commands.definition import Role, command
-from ctdbpy.admin.commands.targets import resolve_node
 from ctdbpy.client import databases
 from ctdbpy.client.connection import Connection, TimeUp
 from ctdbpy.client.databases import Database
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.client.records import locked, push_record
+from ctdbpy.client.targets import resolve_node
 from ctdbpy.client.transactions import Transaction
 from ctdbpy.errors import ClientError, InvalidArgument
 from ctdbpy.store.tdb import Tdb

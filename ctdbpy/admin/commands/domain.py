@@ -8,10 +8,10 @@ from datetime import UTC, datetime
 
 from ctdbpy.admin.commands.answers import Answer, Done
 from ctdbpy.admin.commands.definition import Role, command
-from ctdbpy.admin.commands.targets import nodes_of
 from ctdbpy.admin.nas.change import read
 from ctdbpy.admin.nas.domain_change import INCOMPLETE, MembershipChange
 from ctdbpy.client.nodes import Cluster, active
+from ctdbpy.client.targets import nodes_of
 from ctdbpy.errors import ClientError, InvalidArgument, ServiceError
 from ctdbpy.nas.entries import Export
 from ctdbpy.runtime.node_actions import run_on_nodes

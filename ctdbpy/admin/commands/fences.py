@@ -13,10 +13,10 @@ from typing import Final
 from ctdbpy.admin.commands.answers import Answer, format_timestamp
 from ctdbpy.admin.commands.definition import Role, command
 from ctdbpy.admin.commands.reasons import FenceEvent
-from ctdbpy.admin.commands.targets import nodes_of
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.nodes import Cluster, connected
 from ctdbpy.client.quorum import profiles_of
+from ctdbpy.client.targets import nodes_of
 from ctdbpy.errors import ClientError, NotFound
 from ctdbpy.wire.constants import CONTROL_TIMED_OUT, UNKNOWN_PNN
 from ctdbpy.wire.controls import Control, decode_reply

@@ -11,10 +11,10 @@ from typing import Final
 
 from ctdbpy.admin.commands.answers import Answer
 from ctdbpy.admin.commands.definition import Role, command
-from ctdbpy.admin.commands.targets import short_timeout_s
 from ctdbpy.client import forwarding
 from ctdbpy.client.connection import TimeUp
 from ctdbpy.client.nodes import Cluster, active
+from ctdbpy.client.targets import short_timeout_s
 
 #: The daemon ends connections within 3 s.
 _CUT_TIMEOUT_S: Final = 10.0

@@ -8,10 +8,10 @@ from typing import Final
 
 from ctdbpy.admin.commands.answers import Answer, Done
 from ctdbpy.admin.commands.definition import Role, command
-from ctdbpy.admin.commands.targets import nodes_of
 from ctdbpy.admin.nas.change import Changes, Current, Outcome, change, drop, put, run_here
 from ctdbpy.client.addresses import addresses_of, parse_address
 from ctdbpy.client.nodes import Cluster
+from ctdbpy.client.targets import nodes_of
 from ctdbpy.config.parsing.quantities import parse_quantity
 from ctdbpy.config.parsing.values import InvalidValue
 from ctdbpy.config.services.iscsi_targets import admits_several

@@ -10,16 +10,16 @@ from ctdbpy.admin.commands.answers import Done, Holder
 from ctdbpy.admin.commands.definition import Role, command
 from ctdbpy.admin.commands.holders import to_answer
 from ctdbpy.admin.commands.nodes import show_drain_progress
-from ctdbpy.admin.commands.targets import resolve_node
 from ctdbpy.admin.configuration import edits
 from ctdbpy.admin.configuration.interfaces import HostInterface, public_addresses
 from ctdbpy.admin.maintenance import drain, records
 from ctdbpy.client.addresses import parse_address
 from ctdbpy.client.nodes import Cluster, connected
+from ctdbpy.client.targets import resolve_node
 from ctdbpy.errors import ClientError, ConfigError, InvalidArgument, NotFound
 from ctdbpy.nas.planning import inspection
 from ctdbpy.runtime.node_actions import require_all, run_on_node, run_on_nodes
-from ctdbpy.services.system import host
+from ctdbpy.system import host
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.maintenance import CLIENTS_TIMEOUT_S
 

@@ -7,10 +7,10 @@ from dataclasses import dataclass
 
 from ctdbpy.admin.commands.answers import Answer
 from ctdbpy.admin.commands.serving import PEER_TIMEOUT_S
-from ctdbpy.admin.commands.targets import nodes_of
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.nodes import connected
 from ctdbpy.client.presence import may_exist
+from ctdbpy.client.targets import nodes_of
 from ctdbpy.runtime.node_actions import run_on_nodes
 from ctdbpy.servers.nfs import holders
 from ctdbpy.servers.nfs.handover import database

@@ -9,9 +9,9 @@ from typing import Final
 from ctdbpy.admin.commands.answers import Answer, Done
 from ctdbpy.admin.commands.cluster import Finding, judge
 from ctdbpy.admin.commands.definition import Role, command
-from ctdbpy.admin.commands.targets import require_active
 from ctdbpy.client.nodes import Cluster, active
 from ctdbpy.client.risks import RiskFiles
+from ctdbpy.client.targets import require_active
 from ctdbpy.errors import InvalidArgument, NotFound
 from ctdbpy.runtime.node_actions import require_all, run_on_node, run_on_nodes
 from ctdbpy.services.system import risks

@@ -12,10 +12,10 @@ from typing import ClassVar, Final
 
 from ctdbpy.admin.commands.answers import Answer
 from ctdbpy.admin.commands.definition import Role, command
-from ctdbpy.admin.commands.targets import resolve_node
 from ctdbpy.client import event_socket
 from ctdbpy.client.connection import answer_of
 from ctdbpy.client.nodes import Cluster
+from ctdbpy.client.targets import resolve_node
 from ctdbpy.core.events.events import EVENTS
 from ctdbpy.errors import ClientError, InvalidArgument, NotFound
 from ctdbpy.runtime.event_scripts import COMPONENT, event_paths, format_script_status

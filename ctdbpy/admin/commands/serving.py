@@ -5,9 +5,9 @@ from __future__ import annotations
 
 from typing import Final
 
-from ctdbpy.admin.commands.targets import nodes_of, reasons_of
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.nodes import active
+from ctdbpy.client.targets import nodes_of, reasons_of
 from ctdbpy.wire.constants import RecoveryMode
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.extensions import SUSPENDED

@@ -16,8 +16,8 @@ from ctdbpy.client.nodes import Cluster, connected
 from ctdbpy.config import facts
 from ctdbpy.errors import ClientError
 from ctdbpy.runtime.node_actions import run_on_nodes
-from ctdbpy.services.system import settings
-from ctdbpy.services.system.settings import Change, verb_for
+from ctdbpy.system import settings
+from ctdbpy.system.settings import Change, verb_for
 from ctdbpy.wire.constants import NodeFlag
 
 

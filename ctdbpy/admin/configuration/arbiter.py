@@ -12,7 +12,6 @@ import socket
 from contextlib import suppress
 from typing import Final
 
-from ctdbpy.admin import ssh
 from ctdbpy.admin.configuration import edits
 from ctdbpy.admin.configuration.cluster_keys import generate_key
 from ctdbpy.client.connection import TimeUp
@@ -26,6 +25,7 @@ from ctdbpy.config.schema.storage import DLM, mounts_of
 from ctdbpy.config.yaml.text_edits import with_value, without_value
 from ctdbpy.core.quorum import ARBITERS
 from ctdbpy.errors import ClientError, InvalidArgument, ProtocolError
+from ctdbpy.system import ssh
 from ctdbpy.wire import arbiter as wire
 from ctdbpy.wire.cluster_keys import ClusterKey, keys_text
 

@@ -14,7 +14,6 @@ from collections.abc import Callable, Collection, Iterable
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.admin.ssh import Host
 from ctdbpy.client.cluster_keys import NodeKeys, keys_of, newer_than
 from ctdbpy.client.connection import Connection, NoDaemon
 from ctdbpy.client.nodes import Cluster
@@ -24,6 +23,7 @@ from ctdbpy.config.parsing.addresses import is_local_address
 from ctdbpy.config.paths import Paths
 from ctdbpy.errors import ClientError
 from ctdbpy.host.files.atomic import replace_file
+from ctdbpy.system.ssh import Host
 from ctdbpy.wire.cluster_keys import SECRET_BYTES, ClusterKey, keys_text, new_key, next_ids
 from ctdbpy.wire.controls import Control
 

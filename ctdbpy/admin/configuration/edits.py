@@ -15,7 +15,7 @@ from ctdbpy.config.yaml.text_edits import with_items
 from ctdbpy.config.yaml.writer import format_address, format_node
 from ctdbpy.errors import ClientError
 from ctdbpy.runtime.node_actions import run_on_node
-from ctdbpy.services.system import host
+from ctdbpy.system import host
 
 
 def read_file(cluster: Cluster) -> ClusterFile:

@@ -21,7 +21,6 @@ from ctdbpy.admin.configuration.rollback import (
     STABLE_S,
     UnconfirmedChange,
 )
-from ctdbpy.admin.ssh import Host
 from ctdbpy.client import addresses
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.names import format_pnns
@@ -41,7 +40,8 @@ from ctdbpy.config.yaml.reader import read_cluster
 from ctdbpy.core.quorum import Quorum, QuorumRule
 from ctdbpy.errors import ClientError
 from ctdbpy.runtime.node_actions import run_on_nodes
-from ctdbpy.services.system import host
+from ctdbpy.system import host
+from ctdbpy.system.ssh import Host
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.extensions import NEEDS_ADMINISTRATOR, ConfigurationAction, ConfigurationRequest

@@ -25,18 +25,18 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from ctdbpy.admin.commands import addresses, domain
 from ctdbpy.admin.commands.definition import Role
-from ctdbpy.admin.commands.targets import require_active
 from ctdbpy.admin.logins.replica import Replica, update_replica
 from ctdbpy.admin.remote.channels import SERVER_NAME
 from ctdbpy.admin.remote.credentials import Credentials
 from ctdbpy.client.connection import TimeUp
 from ctdbpy.client.databases import attach
 from ctdbpy.client.nodes import Cluster
+from ctdbpy.client.targets import require_active
 from ctdbpy.client.transactions import Transaction
 from ctdbpy.errors import ClientError, InvalidArgument
 from ctdbpy.runtime.node_actions import run_on_nodes
 from ctdbpy.servers.api.api_database import DATABASE, GRANT_PREFIX
-from ctdbpy.services.system.host import names_and_addresses
+from ctdbpy.system.host import names_and_addresses
 from ctdbpy.wire.constants import DbFlag, NodeFlag
 
 AUDIT_LOG: Final = "/var/log/ctdb/api-audit.log"

@@ -14,17 +14,17 @@ from typing import Final
 
 from ctdbpy.admin.commands import addresses
 from ctdbpy.admin.commands.definition import Role
-from ctdbpy.admin.commands.targets import require_active
 from ctdbpy.admin.logins import grants
 from ctdbpy.admin.logins.grants import CertificateAuthority, Grant
 from ctdbpy.admin.remote.channels import PORT
 from ctdbpy.client.nodes import Cluster, absent, active, connected
+from ctdbpy.client.targets import require_active
 from ctdbpy.client.transactions import Transaction
 from ctdbpy.errors import ClientError
 from ctdbpy.runtime.node_actions import run_on_node, run_on_nodes
 from ctdbpy.servers.api import api_server
 from ctdbpy.servers.api.api_database import PORT_KEY, PortSetting, parse_port_setting, read_local_copy
-from ctdbpy.services.system.host import names_and_addresses
+from ctdbpy.system.host import names_and_addresses
 from ctdbpy.waiting import attempts
 
 LOGIN_DAYS: Final = 365

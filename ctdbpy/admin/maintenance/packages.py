@@ -16,9 +16,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.admin import ssh
 from ctdbpy.errors import ClientError, ProgramError
 from ctdbpy.programs import run_program
+from ctdbpy.system import ssh
 from ctdbpy.waiting import readable
 
 _STAGE: Final = "/var/cache/ctdbpy-upgrade"

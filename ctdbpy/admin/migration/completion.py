@@ -16,7 +16,6 @@ from typing import Final
 from ctdbpy.admin.checks.host import paths_in_directory
 from ctdbpy.admin.configuration import cluster_keys, edits
 from ctdbpy.admin.configuration.rollout import make_plan
-from ctdbpy.admin.ssh import Host
 from ctdbpy.client.cluster_keys import keys_of
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.nodes import Cluster
@@ -27,6 +26,7 @@ from ctdbpy.config.yaml.text_edits import with_value
 from ctdbpy.config.yaml.writer import format_cluster
 from ctdbpy.errors import ClientError
 from ctdbpy.programs import run_program
+from ctdbpy.system.ssh import Host
 from ctdbpy.wire.constants import NodeFlag
 
 _TIMEOUT_S: Final = 60.0

@@ -14,8 +14,8 @@ from pathlib import Path
 from typing import Any, Final
 
 from ctdbpy.admin.migration import agent
-from ctdbpy.admin.ssh import Host, Session
 from ctdbpy.errors import ClientError
+from ctdbpy.system.ssh import Host, Session
 from ctdbpy.waiting import readable
 
 Step = Callable[..., object]

@@ -14,8 +14,8 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 
 from ctdbpy.admin.qualify.protocol import HEARTBEAT_INTERVAL_S, PROTOCOL_VERSION
-from ctdbpy.admin.ssh import Host, Session
 from ctdbpy.errors import ClientError
+from ctdbpy.system.ssh import Host, Session
 from ctdbpy.waiting import readable
 
 #: How long an answer may take, besides the time that the action needs by itself.

@@ -12,9 +12,9 @@ from ctdbpy.admin.commands import addresses, nodes, reasons
 from ctdbpy.admin.commands.answers import Answer
 from ctdbpy.admin.commands.nodes import Running
 from ctdbpy.admin.commands.reasons import AddressReason, NodeReasons
-from ctdbpy.admin.commands.targets import nodes_of, short_timeout_s
 from ctdbpy.client.forwarding import why_not_kept
 from ctdbpy.client.nodes import Cluster
+from ctdbpy.client.targets import nodes_of, short_timeout_s
 from ctdbpy.errors import ClientError
 from ctdbpy.wire.addresses import SockAddr
 from ctdbpy.wire.controls import Control

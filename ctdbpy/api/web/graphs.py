@@ -13,8 +13,8 @@ from typing import Any, Final
 
 from ctdbpy.admin.commands.answers import Answer, format_timestamp
 from ctdbpy.admin.commands.counters import HotRecord, hot_records, with_paths
-from ctdbpy.admin.commands.targets import poll_connected
 from ctdbpy.client.nodes import Cluster
+from ctdbpy.client.targets import poll_connected
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.statistics import Statistics
 

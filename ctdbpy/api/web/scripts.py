@@ -7,8 +7,8 @@ from dataclasses import dataclass
 
 from ctdbpy.admin.commands.answers import Answer
 from ctdbpy.admin.commands.scripts import ScriptRun, to_script_runs
-from ctdbpy.admin.commands.targets import poll_connected
 from ctdbpy.client.nodes import Cluster
+from ctdbpy.client.targets import poll_connected
 from ctdbpy.wire.controls import Control
 
 

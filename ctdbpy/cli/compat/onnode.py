@@ -16,12 +16,12 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.admin.ssh import Host
 from ctdbpy.cli.compat.ctdb.nodes_file import configured_nodes, nodes_path
 from ctdbpy.config.parsing.files import decode_text
 from ctdbpy.config.paths import Paths
 from ctdbpy.errors import ClientError, CtdbpyError, ProgramError
 from ctdbpy.programs import run_program
+from ctdbpy.system.ssh import Host
 
 _USAGE: Final = """\
 Usage: onnode [OPTION] ... <NODES> <COMMAND> ...

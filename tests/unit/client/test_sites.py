@@ -8,9 +8,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from ctdbpy.admin.commands.targets import SHORT_TIMEOUT_S, short_timeout_s
 from ctdbpy.client.addresses import address_hosts, unreported
 from ctdbpy.client.nfs_grace import GraceFile
+from ctdbpy.client.targets import SHORT_TIMEOUT_S, short_timeout_s
 from ctdbpy.wire.constants import UNKNOWN_PNN
 from ctdbpy.wire.extensions import ConfigurationReport
 from ctdbpy.wire.profiles import Profile, Profiles

@@ -59,7 +59,7 @@ def _should_tell_pacemaker() -> bool:
     """True under the agent, unless Pacemaker fences a node: the cluster lock may be waiting for that."""
     # Imported late, because scripts run `ctdb` often.
     from ctdbpy.config.schema.settings import is_written_by_agent
-    from ctdbpy.services import pacemaker
+    from ctdbpy.system import pacemaker
 
     if not is_written_by_agent(Paths.from_environment(os.environ).conf):
         return False

@@ -10,12 +10,12 @@ import click
 
 from ctdbpy.admin.backup import cluster_restore
 from ctdbpy.admin.backup.creation import SECRET_DATABASES
-from ctdbpy.admin.ssh import LOCAL
 from ctdbpy.cli.ctdbctl.backup.group import backup, creation_time, secrets_option
 from ctdbpy.cli.ctdbctl.framework.commands import Answer, wait_option, yes_option
 from ctdbpy.cli.ctdbctl.framework.session import Session, current_author
 from ctdbpy.config.paths import Paths
 from ctdbpy.errors import ClientError
+from ctdbpy.system.ssh import LOCAL
 
 
 @backup.command("restore")

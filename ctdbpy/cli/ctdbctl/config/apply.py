@@ -21,7 +21,7 @@ from ctdbpy.client.nodes import Cluster
 from ctdbpy.config.parsing.files import decode_text
 from ctdbpy.config.paths import Paths
 from ctdbpy.config.yaml.reader import read_cluster
-from ctdbpy.services.system.settings import verb_for
+from ctdbpy.system.settings import verb_for
 
 _ROLLED_BACK: Final = "rolled back; the nodes keep the new file as cluster.yaml.rejected\n"
 

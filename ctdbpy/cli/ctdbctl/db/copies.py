@@ -7,11 +7,11 @@ from typing import Final
 
 import click
 
-from ctdbpy.admin.commands.targets import resolve_node
 from ctdbpy.cli.ctdbctl.db.group import db
 from ctdbpy.cli.ctdbctl.framework.commands import Answer, NodeType, prints_result, yes_option
 from ctdbpy.cli.ctdbctl.framework.session import Session
 from ctdbpy.client.nodes import Cluster, connected
+from ctdbpy.client.targets import resolve_node
 from ctdbpy.errors import ClientError
 from ctdbpy.store.kept_copies import database_of
 from ctdbpy.wire.controls import Control, decode_reply

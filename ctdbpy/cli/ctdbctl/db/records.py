@@ -14,12 +14,12 @@ from typing import Any, Final
 import click
 
 from ctdbpy.admin.commands import databases as commands
-from ctdbpy.admin.commands.targets import require_active
 from ctdbpy.cli.ctdbctl.db.group import db
 from ctdbpy.cli.ctdbctl.framework.commands import database_argument, yes_option
 from ctdbpy.cli.ctdbctl.framework.remote import supports_api
 from ctdbpy.cli.ctdbctl.framework.session import Session
 from ctdbpy.client import databases
+from ctdbpy.client.targets import require_active
 from ctdbpy.config.parsing.files import decode_text
 from ctdbpy.errors import ClientError
 from ctdbpy.wire.constants import RecordFlag

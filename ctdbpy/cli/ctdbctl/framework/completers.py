@@ -14,9 +14,9 @@ from typing import Final
 
 import click
 
-from ctdbpy.admin.commands.targets import SHORT_TIMEOUT_S
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.names import node_names
+from ctdbpy.client.targets import SHORT_TIMEOUT_S
 from ctdbpy.config.paths import Paths
 from ctdbpy.errors import CtdbpyError
 from ctdbpy.wire.addresses import IfaceList, PublicIpList

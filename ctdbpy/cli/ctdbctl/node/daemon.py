@@ -11,7 +11,6 @@ import click
 
 from ctdbpy.admin.commands import daemons
 from ctdbpy.admin.commands import nodes as commands
-from ctdbpy.admin.commands.targets import resolve_node
 from ctdbpy.cli.ctdbctl.framework import tables
 from ctdbpy.cli.ctdbctl.framework.commands import NODE, Answer, node_argument, node_option, prints_result
 from ctdbpy.cli.ctdbctl.framework.derived import derive
@@ -19,6 +18,7 @@ from ctdbpy.cli.ctdbctl.framework.remote import supports_api
 from ctdbpy.cli.ctdbctl.framework.session import Session, terminal_width
 from ctdbpy.cli.ctdbctl.node.group import node as nodes
 from ctdbpy.client.connection import TimeUp
+from ctdbpy.client.targets import resolve_node
 from ctdbpy.errors import ClientError
 from ctdbpy.wire.constants import RunState
 from ctdbpy.wire.controls import Control

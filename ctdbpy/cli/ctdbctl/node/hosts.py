@@ -13,8 +13,6 @@ from pathlib import Path
 import click
 
 from ctdbpy.admin.commands import daemons
-from ctdbpy.admin.commands.targets import nodes_of
-from ctdbpy.admin.ssh import Host, write_file_script
 from ctdbpy.cli.ctdbctl.framework.commands import Answer, prints_result, wait_option, yes_option
 from ctdbpy.cli.ctdbctl.framework.completers import complete_nodes
 from ctdbpy.cli.ctdbctl.framework.remote import supports_api
@@ -23,10 +21,12 @@ from ctdbpy.cli.ctdbctl.node.group import node as nodes
 from ctdbpy.cli.ctdbctl.node.remote_command import RemoteCommand
 from ctdbpy.client.connection import NoDaemon
 from ctdbpy.client.names import no_such_node
+from ctdbpy.client.targets import nodes_of
 from ctdbpy.config.configuration import load
 from ctdbpy.config.paths import Paths
 from ctdbpy.config.schema.nodes import ConfiguredNode, load_nodes
 from ctdbpy.errors import ClientError, ConfigError
+from ctdbpy.system.ssh import Host, write_file_script
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.nodes import NodeEntry
 

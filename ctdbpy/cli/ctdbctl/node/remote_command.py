@@ -9,9 +9,9 @@ import threading
 import time
 from typing import IO, Final
 
-from ctdbpy.admin.ssh import Host
 from ctdbpy.errors import ClientError
 from ctdbpy.programs import kill_program
+from ctdbpy.system.ssh import Host
 
 #: ssh exits with this code if it did not reach the host. The command itself has not run then.
 _EXIT_UNREACHABLE: Final = 255

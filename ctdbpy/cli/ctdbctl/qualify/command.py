@@ -24,12 +24,12 @@ from ctdbpy.admin.qualify.pool import WorkerPool
 from ctdbpy.admin.qualify.report import Report
 from ctdbpy.admin.qualify.report import compare as compare_reports
 from ctdbpy.admin.qualify.worker import main as run_worker
-from ctdbpy.admin.ssh import Host
 from ctdbpy.cli.ctdbctl.framework.commands import NODE, CtlCommand, yes_option
 from ctdbpy.cli.ctdbctl.framework.session import Session
 from ctdbpy.cli.ctdbctl.node.hosts import select_hosts
 from ctdbpy.cli.ctdbctl.qualify.text_report import format_changes, format_report
 from ctdbpy.errors import ClientError
+from ctdbpy.system.ssh import Host
 
 #: Exit codes by verdict.
 _EXIT_CODES: Final = {"qualified": 0, "not qualified": 3, "not tested": 4}

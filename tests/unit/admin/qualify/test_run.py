@@ -19,8 +19,8 @@ from ctdbpy.admin.qualify.pool import ActionFailed, ActionTimeout, NodeLost, Wor
 from ctdbpy.admin.qualify.protocol import PROTOCOL_VERSION
 from ctdbpy.admin.qualify.report import CheckOutcome, QualifyVerdict, Report
 from ctdbpy.admin.qualify.run import PREFIX, run
-from ctdbpy.admin.ssh import Host
 from ctdbpy.errors import ClientError
+from ctdbpy.system.ssh import Host
 
 WORKER = [sys.executable, "-P", "-m", "ctdbpy.cli", "qualify", "--worker"]
 PACE = Pace("test", seconds=0.1, agents_per_node=1, pause_s=0, rounds=3, files=5, timeout_s=10.0)

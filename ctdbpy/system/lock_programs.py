@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """Cluster mutex helpers with CTDB's names, for `cluster lock = !PROGRAM ARGUMENTS` in ctdbpyd or ctdbd.
 
-    python -m ctdbpy.services.lock_programs fcntl FILE
-    python -m ctdbpy.services.lock_programs rados CLUSTER USER POOL OBJECT [SECONDS] [-n NAMESPACE] [-R]
+    python -m ctdbpy.system.lock_programs fcntl FILE
+    python -m ctdbpy.system.lock_programs rados CLUSTER USER POOL OBJECT [SECONDS] [-n NAMESPACE] [-R]
 
 The program writes 0 (it holds the lock), 1 (another node holds it) or 3 (error) to standard output. It holds
 the lock until it gets SIGTERM or its parent exits. Error texts go to standard error, which the daemon logs.

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """Pacemaker as a fence device, for hosts that run both clusters.
 
-    python -m ctdbpy.services.pacemaker wait ACTION PNN ADDRESS
-    python -m ctdbpy.services.pacemaker fence ACTION PNN ADDRESS
+    python -m ctdbpy.system.pacemaker wait ACTION PNN ADDRESS
+    python -m ctdbpy.system.pacemaker fence ACTION PNN ADDRESS
 
 Only one side may decide which nodes are fenced. With `wait`, Pacemaker decides: this program exits when
 Pacemaker has fenced the node. With `fence`, ctdbpyd decides, and Pacemaker's fence devices carry it out;

@@ -11,7 +11,7 @@ from ctdbpy.config.parsing.inifile import with_option, without_option
 from ctdbpy.config.paths import Paths
 from ctdbpy.errors import ConfigError
 from ctdbpy.runtime.event import ScriptEvent
-from ctdbpy.services.system.settings import (
+from ctdbpy.system.settings import (
     set_unprivileged_value,
     set_value,
     unset_unprivileged_value,

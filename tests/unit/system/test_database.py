@@ -96,8 +96,8 @@ def test_a_persistent_database_that_crashes_libtdb_is_moved_before_the_daemon_op
     stand: Stand, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     from ctdbpy.runtime.event import ScriptEvent
-    from ctdbpy.services.system import database
     from ctdbpy.store.kept_copies import kept_copies
+    from ctdbpy.system import database
 
     path = stand.directory / "persistent" / "one.tdb.0"
     path.write_bytes(b"crashes")
@@ -129,7 +129,7 @@ def test_a_locked_persistent_database_is_left_to_the_daemon(
     stand: Stand, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     from ctdbpy.runtime.event import ScriptEvent
-    from ctdbpy.services.system import database
+    from ctdbpy.system import database
 
     path = stand.directory / "persistent" / "one.tdb.0"
     make(path)

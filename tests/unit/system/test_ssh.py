@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import pytest
 
-from ctdbpy.admin.ssh import extract_error
+from ctdbpy.system.ssh import extract_error
 
 
 @pytest.mark.parametrize(

@@ -7,7 +7,7 @@ import pytest
 
 from ctdbpy.admin.checks import pacemaker as check
 from ctdbpy.daemon.helpers.storage_drivers import dlm
-from ctdbpy.services.pacemaker import (
+from ctdbpy.system.pacemaker import (
     FenceEvent,
     PacemakerStatus,
     is_fencing,
