@@ -5,10 +5,10 @@ from __future__ import annotations
 
 from typing import Final
 
-from ctdbpy.admin import risk_survey
 from ctdbpy.admin.alerts import watcher
 from ctdbpy.agent.job_process import JobFunction
 from ctdbpy.client.connection import Connection
+from ctdbpy.diagnosis import risk_survey, risks
 from ctdbpy.nas import previous_versions
 from ctdbpy.nas.domain import domain_names
 from ctdbpy.nas.grants import walker, walks
@@ -23,7 +23,7 @@ from ctdbpy.servers.nfs import kerberos
 from ctdbpy.servers.smb import configuration_cache
 from ctdbpy.servers.storage import mount_watcher
 from ctdbpy.services.alerts import node as alerts
-from ctdbpy.services.system import backup, maintenance, nightly_backup, risks
+from ctdbpy.services.system import backup, maintenance, nightly_backup
 
 
 def _watch_address(event: ScriptEvent) -> None:

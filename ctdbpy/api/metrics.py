@@ -18,11 +18,7 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Histo
 from prometheus_client.metrics_core import Metric
 from prometheus_client.registry import Collector
 
-from ctdbpy.admin.checks.findings import Finding, Level
 from ctdbpy.admin.commands.counters import IMPOSSIBLE_COUNT
-from ctdbpy.admin.health.link_security import link_of, link_states
-from ctdbpy.admin.health.snapshot import collect
-from ctdbpy.admin.health.verdict import evaluate
 from ctdbpy.api.space_metrics import SpaceMetrics
 from ctdbpy.api.traffic_metrics import TrafficMetrics
 from ctdbpy.client import databases, event_socket
@@ -31,6 +27,10 @@ from ctdbpy.client.connection import Connection
 from ctdbpy.client.names import node_names
 from ctdbpy.client.quorum import arbiter_views, profiles_of
 from ctdbpy.client.targets import nodes_of
+from ctdbpy.diagnosis.checks.findings import Finding, Level
+from ctdbpy.diagnosis.health.link_security import link_of, link_states
+from ctdbpy.diagnosis.health.snapshot import collect
+from ctdbpy.diagnosis.health.verdict import evaluate
 from ctdbpy.errors import CtdbpyError
 from ctdbpy.wire.arbiter import ArbiterStatus
 from ctdbpy.wire.constants import UNKNOWN_PNN, NodeFlag, RecoveryMode

@@ -41,7 +41,7 @@ MOVED_MODULES: Final = {
     "configurations": "ctdbpy.admin.configuration.compat",
     "drain": "ctdbpy.admin.maintenance.drain",
     "grants": "ctdbpy.admin.logins.grants",
-    "link_security": "ctdbpy.admin.health.link_security",
+    "link_security": "ctdbpy.diagnosis.health.link_security",
     "page_links": "ctdbpy.admin.logins.login_links",
     "remote": "ctdbpy.admin.remote",
     "remote.blocking": "ctdbpy.admin.remote.blocking",
@@ -54,8 +54,8 @@ MOVED_MODULES: Final = {
     "remote.targets": "ctdbpy.admin.remote.channels",
     "remote.waiting": "ctdbpy.admin.remote.aio",
     "rollback": "ctdbpy.admin.configuration.rollback",
-    "sight": "ctdbpy.admin.health.snapshot",
-    "verdict": "ctdbpy.admin.health.verdict",
+    "sight": "ctdbpy.diagnosis.health.snapshot",
+    "verdict": "ctdbpy.diagnosis.health.verdict",
     "witness": "ctdbpy.admin.maintenance.witness",
 }
 
@@ -147,7 +147,7 @@ RENAMED: Final[dict[str, dict[str, str]]] = {
         "judge": "evaluate",
         "why_nowhere": "why_unserved",
         **{
-            name: f"ctdbpy.admin.health.older_releases:{name}"
+            name: f"ctdbpy.diagnosis.health.older_releases:{name}"
             for name in ("CUT_OFF", "FAILING", "NO_LOCK", "STALE", "STARTED")
         },
     },

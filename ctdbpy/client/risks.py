@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """The standing risks of all nodes, and those that are muted, as files beside this node's socket.
 
-So the status shows them without a database, privileges or another node. `services.system.risks` writes them.
+So the status shows them without a database, privileges or another node. `diagnosis.risks` writes them.
 """
 
 from __future__ import annotations

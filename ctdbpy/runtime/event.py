@@ -40,7 +40,7 @@ SERVICES: Final[dict[str, str]] = {
     "nlm": "ctdbpy.servers.nfs.locking.nlm",
     "policy_routing": "ctdbpy.servers.network.policy_routing",
     "reclock": "ctdbpy.servers.storage.reclock",
-    "risks": "ctdbpy.services.system.risks",
+    "risks": "ctdbpy.diagnosis.risks",
     "samba": "ctdbpy.servers.smb.smbd",
     "statd": "ctdbpy.servers.nfs.statd",
     "system": "ctdbpy.system.resources",

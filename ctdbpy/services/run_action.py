@@ -48,7 +48,7 @@ SUBJECTS: Final = {
     "survey": "ctdbpy.nas.planning.survey",
     "preview": "ctdbpy.nas.grants.preview",
     "reach": "ctdbpy.nas.grants.reach",
-    "risks": "ctdbpy.services.system.risks",
+    "risks": "ctdbpy.diagnosis.risks",
     "samba": "ctdbpy.servers.smb.setup",
     "script": "ctdbpy.runtime.script_setup",
     "settings": "ctdbpy.system.settings",

@@ -156,7 +156,7 @@ def test_an_ordinary_join_is_never_an_error() -> None:
     """A member and the joining node ask for the verdict without a pause."""
     watch = """
 import sys
-from ctdbpy.admin.health import snapshot, verdict
+from ctdbpy.diagnosis.health import snapshot, verdict
 from ctdbpy.client.connection import Connection
 from ctdbpy.errors import ClientError
 while True:

@@ -8,10 +8,10 @@ from collections.abc import Iterator
 
 import pytest
 
-from ctdbpy.admin.checks.findings import Cause
-from ctdbpy.admin.health.snapshot import collect
-from ctdbpy.admin.health.verdict import evaluate
 from ctdbpy.client.connection import Connection
+from ctdbpy.diagnosis.checks.findings import Cause
+from ctdbpy.diagnosis.health.snapshot import collect
+from ctdbpy.diagnosis.health.verdict import evaluate
 from ctdbpy.lab import Lab, wait_until
 from ctdbpy.lab.services import Cluster
 from ctdbpy.wire.controls import Control

@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from ctdbpy.admin.alerts.journal import FAILING, Journal, Record
 from ctdbpy.admin.alerts.view import LOST, View
-from ctdbpy.admin.checks.findings import Finding
+from ctdbpy.diagnosis.checks.findings import Finding
 
 #: `step` is called at this interval, and each node then tells the others its `heartbeat`.
 INTERVAL_S: Final = 5.0

@@ -7,9 +7,9 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
-from ctdbpy.admin.checks.findings import Cause, Finding, Level
-from ctdbpy.admin.health import verdict
-from ctdbpy.admin.health.verdict import Snapshot
+from ctdbpy.diagnosis.checks.findings import Cause, Finding, Level
+from ctdbpy.diagnosis.health import verdict
+from ctdbpy.diagnosis.health.verdict import Snapshot
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.extensions import SUSPENDED
 

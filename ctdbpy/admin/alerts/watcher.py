@@ -15,10 +15,10 @@ from typing import Final
 from ctdbpy.admin.alerts.journal import Journal
 from ctdbpy.admin.alerts.machine import INTERVAL_S, Alerter, Send
 from ctdbpy.admin.alerts.view import View, view_of
-from ctdbpy.admin.checks.findings import Level
-from ctdbpy.admin.health import snapshot
 from ctdbpy.client.connection import Connection, NoDaemon
 from ctdbpy.client.names import node_names
+from ctdbpy.diagnosis.checks.findings import Level
+from ctdbpy.diagnosis.health import snapshot
 from ctdbpy.errors import CheckError, ClientError
 from ctdbpy.nas.entries import Receiver
 from ctdbpy.runtime import checks, configured

@@ -20,7 +20,6 @@ from ctdbpy.admin.backup.collection import collect_files
 from ctdbpy.admin.bootstrap import host_steps, nas_needs, second_addresses, setup
 from ctdbpy.admin.bootstrap.host_steps import CopiedFile
 from ctdbpy.admin.bootstrap.plan import HostReport, NewNode, missing_mounts
-from ctdbpy.admin.checks.network import firewall_problems
 from ctdbpy.admin.configuration import arbiter, edits
 from ctdbpy.admin.configuration.rollout import RolloutPlan
 from ctdbpy.admin.maintenance import drain, records
@@ -35,6 +34,7 @@ from ctdbpy.config.schema.cluster_file import ClusterFile, ClusterNode
 from ctdbpy.config.schema.nodes import PORT_DEFAULT
 from ctdbpy.config.yaml.reader import read_cluster
 from ctdbpy.daemon.files import own_address
+from ctdbpy.diagnosis.checks.network import firewall_problems
 from ctdbpy.errors import ClientError, HostError, InvalidArgument, NotFound
 from ctdbpy.nas.entries import LOCK_FORWARDING, Service
 from ctdbpy.nas.kinds.target.kind import why_not_grow

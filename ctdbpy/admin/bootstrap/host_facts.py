@@ -15,9 +15,6 @@ from typing import Final
 
 import ctdbpy
 from ctdbpy.admin.bootstrap.plan import SOURCE, HostReport, strip_location
-from ctdbpy.admin.checks.host import Host
-from ctdbpy.admin.checks.programs import output_of, read_or_empty
-from ctdbpy.admin.checks.registry import Scope, run_checks
 from ctdbpy.admin.configuration.interfaces import HostInterface
 from ctdbpy.client.connection import Connection, NoDaemon
 from ctdbpy.config.configuration import load_cluster
@@ -25,6 +22,9 @@ from ctdbpy.config.key_file import read_keys
 from ctdbpy.config.parsing.files import read_text
 from ctdbpy.config.paths import Paths
 from ctdbpy.config.schema.mounts import cluster_mounts
+from ctdbpy.diagnosis.checks.host import Host
+from ctdbpy.diagnosis.checks.programs import output_of, read_or_empty
+from ctdbpy.diagnosis.checks.registry import Scope, run_checks
 from ctdbpy.errors import ClientError, ConfigError, HostError
 from ctdbpy.host.ip import netlink
 from ctdbpy.host.ip.announcements import format_address

@@ -21,8 +21,6 @@ from ctdbpy.admin.backup.collection import HostFile
 from ctdbpy.admin.backup.installation import write_files
 from ctdbpy.admin.bootstrap import host_facts, lost_majority, nas_needs
 from ctdbpy.admin.bootstrap.plan import SOURCE
-from ctdbpy.admin.checks.programs import output_of
-from ctdbpy.admin.checks.second_path import find_obstacle
 from ctdbpy.admin.configuration.storage_driver import probe_driver
 from ctdbpy.client.connection import Connection, NoDaemon
 from ctdbpy.config.key_file import MODE
@@ -33,6 +31,8 @@ from ctdbpy.config.yaml.reader import read_cluster
 from ctdbpy.daemon.files import own_address
 from ctdbpy.daemon.files.history_file import formed_marker, mark_formed
 from ctdbpy.daemon.files.rollback_file import restore_at_start
+from ctdbpy.diagnosis.checks.programs import output_of
+from ctdbpy.diagnosis.checks.second_path import find_obstacle
 from ctdbpy.errors import ClientError, CtdbpyError, ProgramError
 from ctdbpy.host.files.atomic import replace_file
 from ctdbpy.host.process.file_users import end_users

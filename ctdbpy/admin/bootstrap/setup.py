@@ -20,12 +20,9 @@ from typing import Any, Final, ParamSpec
 
 from ctdbpy.admin.bootstrap import host_steps
 from ctdbpy.admin.bootstrap.plan import SOURCE, HostReport, InitAnswers, NewNode, cluster_file, strip_location
-from ctdbpy.admin.checks.peers import Clocks, Versions, clock_ahead_s
-from ctdbpy.admin.checks.registry import Scope, run_checks
 from ctdbpy.admin.configuration import arbiter
 from ctdbpy.admin.configuration.cluster_keys import generate_key
 from ctdbpy.admin.configuration.storage_driver import NO_QUORUM, choose_driver
-from ctdbpy.admin.health.link_security import query_security_notes
 from ctdbpy.client.connection import TimeUp
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.config.key_file import read_keys
@@ -35,6 +32,9 @@ from ctdbpy.config.paths import Paths
 from ctdbpy.config.schema.cluster_file import ClusterFile, ClusterNode, RawSetting
 from ctdbpy.config.yaml.reader import read_cluster
 from ctdbpy.config.yaml.writer import format_cluster
+from ctdbpy.diagnosis.checks.peers import Clocks, Versions, clock_ahead_s
+from ctdbpy.diagnosis.checks.registry import Scope, run_checks
+from ctdbpy.diagnosis.health.link_security import query_security_notes
 from ctdbpy.errors import ClientError, ConfigError
 from ctdbpy.runtime.actions import Action
 from ctdbpy.system.ssh import Host

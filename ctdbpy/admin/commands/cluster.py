@@ -7,17 +7,17 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from typing import ClassVar, Final
 
-from ctdbpy.admin.checks import findings
-from ctdbpy.admin.checks.peers import differing_values
 from ctdbpy.admin.commands.answers import Answer, format_timestamp, pnn_or_none
 from ctdbpy.admin.commands.definition import Role, command
 from ctdbpy.admin.commands.states import NodeState, node_states
-from ctdbpy.admin.health import snapshot, verdict
-from ctdbpy.admin.health.link_security import link_states, security_notes
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.client.quorum import ArbiterView, QuorumState, arbiter_views, profiles_of, quorum_of
 from ctdbpy.client.targets import require_active, resolve_node
+from ctdbpy.diagnosis.checks import findings
+from ctdbpy.diagnosis.checks.peers import differing_values
+from ctdbpy.diagnosis.health import snapshot, verdict
+from ctdbpy.diagnosis.health.link_security import link_states, security_notes
 from ctdbpy.wire.arbiter import ArbiterStatus
 from ctdbpy.wire.constants import INVALID_GENERATION, RecoveryMode, RunState
 from ctdbpy.wire.controls import Control

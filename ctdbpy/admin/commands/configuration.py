@@ -8,10 +8,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.admin.checks.registry import Scope
 from ctdbpy.admin.commands.answers import Answer, Done
 from ctdbpy.admin.commands.definition import Role, command
-from ctdbpy.admin.configuration.comparison import check_nodes
 from ctdbpy.admin.configuration.rollback import ROLLBACK_AFTER_S
 from ctdbpy.admin.configuration.rollout import apply_plan, make_plan
 from ctdbpy.client.connection import Connection
@@ -21,6 +19,8 @@ from ctdbpy.config.facts import parse_facts
 from ctdbpy.config.parsing.loglevels import LOG_LEVELS, parse_log_level
 from ctdbpy.config.parsing.quantities import format_quantity, parse_quantity
 from ctdbpy.config.parsing.values import InvalidValue
+from ctdbpy.diagnosis.checks.registry import Scope
+from ctdbpy.diagnosis.configuration.comparison import check_nodes
 from ctdbpy.errors import ClientError, InvalidArgument, NotFound
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.extensions import GIVEN_FILE, ConfigurationAction, ConfigurationReport, ConfigurationRequest

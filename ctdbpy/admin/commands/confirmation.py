@@ -10,7 +10,6 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
-from ctdbpy.admin.checks.findings import format_nodes
 from ctdbpy.admin.commands import holders
 from ctdbpy.admin.commands.answers import Answer
 from ctdbpy.admin.commands.definition import DEFINITIONS, Command, Role, command
@@ -20,6 +19,7 @@ from ctdbpy.client.addresses import parse_address
 from ctdbpy.client.connection import NoDaemon, TimeUp
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.client.targets import unknown_node_error
+from ctdbpy.diagnosis.checks.findings import format_nodes
 from ctdbpy.errors import ClientError, InvalidArgument, NotFound
 from ctdbpy.wire.constants import NodeFlag
 

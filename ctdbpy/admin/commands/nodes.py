@@ -15,7 +15,6 @@ from ctdbpy.admin.commands.confirmation import predict, warned
 from ctdbpy.admin.commands.definition import Command, Role, command
 from ctdbpy.admin.commands.holders import to_answer
 from ctdbpy.admin.commands.states import NodeState, node_states
-from ctdbpy.admin.health.snapshot import find_outage
 from ctdbpy.admin.maintenance import drain as draining
 from ctdbpy.admin.maintenance import impact, records
 from ctdbpy.client.addresses import all_addresses
@@ -23,6 +22,7 @@ from ctdbpy.client.connection import Connection, NoDaemon, Refused, TimeUp
 from ctdbpy.client.nodes import Cluster, active
 from ctdbpy.client.quorum import profiles_of
 from ctdbpy.client.targets import nodes_of, reasons_of, resolve_node, short_timeout_s
+from ctdbpy.diagnosis.health.snapshot import find_outage
 from ctdbpy.errors import ClientError, InvalidArgument
 from ctdbpy.wire.constants import Capability, NodeFlag, RunState
 from ctdbpy.wire.controls import Control

@@ -14,9 +14,6 @@ from ctdbpy.admin.commands.cluster import Verdict, verdict_of
 from ctdbpy.admin.commands.definition import Role, command
 from ctdbpy.admin.commands.forwarded import ForwardedClients
 from ctdbpy.admin.commands.states import ban_seconds_left, link_to
-from ctdbpy.admin.health import verdict
-from ctdbpy.admin.health.older_releases import condition_of
-from ctdbpy.admin.health.snapshot import collect
 from ctdbpy.client.addresses import address_hosts, all_addresses, unreported
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.names import node_sites
@@ -24,6 +21,9 @@ from ctdbpy.client.nodes import Cluster, active, connected
 from ctdbpy.client.quorum import profiles_of
 from ctdbpy.client.targets import nodes_of, short_timeout_s, unknown_node_error
 from ctdbpy.conditions import codes
+from ctdbpy.diagnosis.health import verdict
+from ctdbpy.diagnosis.health.older_releases import condition_of
+from ctdbpy.diagnosis.health.snapshot import collect
 from ctdbpy.errors import ClientError, NotFound
 from ctdbpy.nas.audit import trail
 from ctdbpy.nas.audit.model import Record

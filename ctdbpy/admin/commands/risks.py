@@ -12,9 +12,9 @@ from ctdbpy.admin.commands.definition import Role, command
 from ctdbpy.client.nodes import Cluster, active
 from ctdbpy.client.risks import RiskFiles
 from ctdbpy.client.targets import require_active
+from ctdbpy.diagnosis import risks
 from ctdbpy.errors import InvalidArgument, NotFound
 from ctdbpy.runtime.node_actions import require_all, run_on_node, run_on_nodes
-from ctdbpy.services.system import risks
 
 _REASON_MAX: Final = 200
 

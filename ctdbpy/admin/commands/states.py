@@ -9,12 +9,12 @@ from dataclasses import dataclass
 from typing import ClassVar
 
 from ctdbpy.admin.commands.answers import Answer, format_timestamp
-from ctdbpy.admin.health.link_security import link_of
-from ctdbpy.admin.health.older_releases import condition_of
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.maintenance import maintenance_of
 from ctdbpy.client.names import node_sites
 from ctdbpy.client.targets import short_timeout_s
+from ctdbpy.diagnosis.health.link_security import link_of
+from ctdbpy.diagnosis.health.older_releases import condition_of
 from ctdbpy.wire.constants import NodeFlag, flag_names
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.extensions import SUSPENDED, TROUBLE, Reason

@@ -7,9 +7,9 @@ from collections.abc import Callable, Collection, Iterable, Iterator
 from dataclasses import dataclass
 from typing import ParamSpec
 
-from ctdbpy.admin.checks import findings, peers
-from ctdbpy.admin.configuration import comparison
 from ctdbpy.client.connection import Connection
+from ctdbpy.diagnosis.checks import findings, peers
+from ctdbpy.diagnosis.configuration import comparison
 from ctdbpy.wire.extensions import ConfigurationReport, ConfigurationRequest
 
 _P = ParamSpec("_P")

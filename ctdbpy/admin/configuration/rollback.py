@@ -11,10 +11,10 @@ import time
 from collections.abc import Collection
 from typing import Final
 
-from ctdbpy.admin.health import snapshot
-from ctdbpy.admin.health.verdict import Snapshot, evaluate, why_unserved
 from ctdbpy.client.connection import TimeUp
 from ctdbpy.client.nodes import Cluster, active
+from ctdbpy.diagnosis.health import snapshot
+from ctdbpy.diagnosis.health.verdict import Snapshot, evaluate, why_unserved
 from ctdbpy.errors import ClientError
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.extensions import SUSPENDED, TRIAL_S_MAX, TrialRequest, TrialStep

@@ -14,7 +14,6 @@ from itertools import product
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.admin.configuration.comparison import request_reports, with_file_name
 from ctdbpy.admin.configuration.rollback import (
     ROLLBACK_AFTER_S,
     ROLLBACK_AFTER_S_MAX,
@@ -38,6 +37,7 @@ from ctdbpy.config.validation.plausibility import file_errors
 from ctdbpy.config.validation.secrets import has_secrets
 from ctdbpy.config.yaml.reader import read_cluster
 from ctdbpy.core.quorum import Quorum, QuorumRule
+from ctdbpy.diagnosis.configuration.comparison import request_reports, with_file_name
 from ctdbpy.errors import ClientError
 from ctdbpy.runtime.node_actions import run_on_nodes
 from ctdbpy.system import host

@@ -25,8 +25,6 @@ from ipaddress import IPv4Address, IPv6Address, ip_address
 from itertools import count
 from typing import Final
 
-from ctdbpy.admin.checks.findings import Finding
-from ctdbpy.admin.health import snapshot, verdict
 from ctdbpy.admin.maintenance import records, witness
 from ctdbpy.admin.maintenance.departure import UNKNOWN_COUNT, Departure, GaveUp, new_terms
 from ctdbpy.admin.maintenance.holders import HeldFiles
@@ -36,6 +34,8 @@ from ctdbpy.client.names import node_texts
 from ctdbpy.client.nodes import Cluster, active
 from ctdbpy.client.presence import Unreadable
 from ctdbpy.client.quorum import profiles_of
+from ctdbpy.diagnosis.checks.findings import Finding
+from ctdbpy.diagnosis.health import snapshot, verdict
 from ctdbpy.errors import ClientError, InvalidArgument, NeedsForce
 from ctdbpy.wire.addresses import PublicIp, PublicIpList
 from ctdbpy.wire.constants import BROADCAST_CONNECTED, ControlFlag, NodeFlag

@@ -11,8 +11,6 @@ from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, replace
 from typing import Any, Final
 
-from ctdbpy.admin.checks.findings import format_nodes
-from ctdbpy.admin.health.older_releases import condition_of
 from ctdbpy.client.addresses import parse_address
 from ctdbpy.client.connection import Connection, answer_of
 from ctdbpy.client.names import node_sites, node_texts
@@ -20,6 +18,8 @@ from ctdbpy.client.nodes import Cluster, connected
 from ctdbpy.client.quorum import arbiter_views, profiles_of
 from ctdbpy.conditions import codes
 from ctdbpy.core.quorum import ARBITER, QuorumConfig, parse_quorum_config
+from ctdbpy.diagnosis.checks.findings import format_nodes
+from ctdbpy.diagnosis.health.older_releases import condition_of
 from ctdbpy.wire.constants import UNKNOWN_PNN, Capability, ControlFlag, NodeFlag
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.extensions import ReasonReport

@@ -14,10 +14,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import Final
 
-from ctdbpy.admin.checks.findings import Level
 from ctdbpy.admin.configuration import arbiter
-from ctdbpy.admin.health import snapshot
-from ctdbpy.admin.health.verdict import evaluate
 from ctdbpy.admin.maintenance import bricks, drain, impact
 from ctdbpy.admin.maintenance.departure import DrainEnded
 from ctdbpy.admin.maintenance.packages import MARKER, ArbiterHost, Host, Installation, Package
@@ -29,6 +26,9 @@ from ctdbpy.conditions import codes
 from ctdbpy.config.key_file import read_keys
 from ctdbpy.config.paths import Paths
 from ctdbpy.core.quorum import ARBITER
+from ctdbpy.diagnosis.checks.findings import Level
+from ctdbpy.diagnosis.health import snapshot
+from ctdbpy.diagnosis.health.verdict import evaluate
 from ctdbpy.errors import ClientError
 from ctdbpy.runtime.node_actions import run_on_node
 from ctdbpy.servers.facts.locations import CEPH_NEW, direct_module

@@ -13,7 +13,6 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.admin.checks.host import paths_in_directory
 from ctdbpy.admin.configuration import cluster_keys, edits
 from ctdbpy.admin.configuration.rollout import make_plan
 from ctdbpy.client.cluster_keys import keys_of
@@ -24,6 +23,7 @@ from ctdbpy.config.key_file import read_keys
 from ctdbpy.config.paths import Paths
 from ctdbpy.config.yaml.text_edits import with_value
 from ctdbpy.config.yaml.writer import format_cluster
+from ctdbpy.diagnosis.checks.host import paths_in_directory
 from ctdbpy.errors import ClientError
 from ctdbpy.programs import run_program
 from ctdbpy.system.ssh import Host

@@ -9,14 +9,14 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from pathlib import Path
 
-from ctdbpy.admin.checks.findings import Level, finding
-from ctdbpy.admin.checks.host import check_host
 from ctdbpy.admin.configuration.storage_driver import NO_QUORUM, probe_driver
 from ctdbpy.admin.migration.programs import TIMEOUT_S, ctdb_table, run
 from ctdbpy.config.configuration import Configuration, load
 from ctdbpy.config.importer import keepalive_tolerance_s
 from ctdbpy.config.parsing.values import QuorumSetting
 from ctdbpy.config.paths import Paths
+from ctdbpy.diagnosis.checks.findings import Level, finding
+from ctdbpy.diagnosis.checks.host import check_host
 from ctdbpy.servers.smb import testparm
 from ctdbpy.servers.storage.mount_options import find_risks
 from ctdbpy.wire.timeouts import extended

@@ -8,8 +8,8 @@ import shutil
 from typing import Final
 
 import ctdbpy
-from ctdbpy.admin.checks.programs import output_of
 from ctdbpy.config.schema.mounts import mount_of
+from ctdbpy.diagnosis.checks.programs import output_of
 
 #: Packages whose versions matter. `*` stands for any text.
 _PACKAGES: Final = (

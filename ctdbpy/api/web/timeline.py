@@ -13,14 +13,14 @@ from collections.abc import Hashable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final
 
-from ctdbpy.admin.checks.findings import Level
 from ctdbpy.admin.commands.answers import Answer, format_timestamp
-from ctdbpy.admin.health.older_releases import condition_of
-from ctdbpy.admin.health.snapshot import collect
-from ctdbpy.admin.health.verdict import DATA_WAITS, HealthVerdict, Snapshot, evaluate
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Code
+from ctdbpy.diagnosis.checks.findings import Level
+from ctdbpy.diagnosis.health.older_releases import condition_of
+from ctdbpy.diagnosis.health.snapshot import collect
+from ctdbpy.diagnosis.health.verdict import DATA_WAITS, HealthVerdict, Snapshot, evaluate
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.extensions import FLAGS, HEALTH, SUSPENDED, TROUBLE, Reason
 from ctdbpy.wire.maintenance import Maintenance

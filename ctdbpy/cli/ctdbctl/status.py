@@ -11,10 +11,8 @@ from typing import Any, Final
 
 import click
 
-from ctdbpy.admin.checks.findings import Cause, Level, finding
 from ctdbpy.admin.commands import cluster
 from ctdbpy.admin.commands.answers import to_json_data
-from ctdbpy.admin.health.verdict import HealthVerdict
 from ctdbpy.admin.qualify.drift import with_qualification
 from ctdbpy.cli.ctdbctl.framework import tables
 from ctdbpy.cli.ctdbctl.framework.commands import Answer, CtlCommand, watch_option
@@ -22,6 +20,8 @@ from ctdbpy.cli.ctdbctl.framework.remote import supports_api
 from ctdbpy.cli.ctdbctl.framework.session import Session, colourize, terminal_width
 from ctdbpy.cli.ctdbctl.framework.tables import format_findings
 from ctdbpy.conditions import codes
+from ctdbpy.diagnosis.checks.findings import Cause, Level, finding
+from ctdbpy.diagnosis.health.verdict import HealthVerdict
 from ctdbpy.errors import ClientError
 from ctdbpy.wire.constants import RunState
 from ctdbpy.wire.link_security import PLAIN

@@ -11,10 +11,10 @@ from pathlib import Path
 
 import click
 
-from ctdbpy.admin.support_bundle.archive import write_bundle
 from ctdbpy.cli.ctdbctl.framework.commands import CtlCommand
 from ctdbpy.cli.ctdbctl.framework.session import Session
 from ctdbpy.cli.ctdbctl.program import ctdbctl, main
+from ctdbpy.diagnosis.support_bundle.archive import write_bundle
 
 
 @click.command("support-bundle", cls=CtlCommand)

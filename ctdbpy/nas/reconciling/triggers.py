@@ -13,6 +13,7 @@ from typing import Final
 from ctdbpy.client.connection import Connection
 from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition
+from ctdbpy.diagnosis import risks
 from ctdbpy.errors import CtdbpyError
 from ctdbpy.nas import previous_versions, store
 from ctdbpy.nas.domain import domain_names
@@ -25,7 +26,6 @@ from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.runtime.jobs import Job, Outcome
 from ctdbpy.servers.smb import configuration_cache
 from ctdbpy.services.alerts import node as alerts_node
-from ctdbpy.services.system import risks
 from ctdbpy.wire.constants import RunState
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.records import db_id_of

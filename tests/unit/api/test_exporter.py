@@ -16,11 +16,11 @@ import pytest
 from prometheus_client import Metric
 from prometheus_client.parser import text_string_to_metric_families
 
-from ctdbpy.admin.checks.findings import Cause
 from ctdbpy.api.exporter import IDLE_MAX, ExporterServer, main
 from ctdbpy.api.metrics import FLAG_NAMES
 from ctdbpy.client import databases
 from ctdbpy.client.connection import VOLATILE
+from ctdbpy.diagnosis.checks.findings import Cause
 from ctdbpy.wire.controls import Control
 from tests.unit.daemon.conftest import LIMIT_S, Cluster, Daemon, wait_until
 

@@ -13,10 +13,10 @@ import pytest
 
 from ctdbpy.admin.backup.collection import collect_files
 from ctdbpy.admin.configuration import cluster_keys
-from ctdbpy.admin.support_bundle.masking import MASK, mask_text
 from ctdbpy.client.nodes import Cluster as Nodes
 from ctdbpy.config.key_file import read_keys
 from ctdbpy.config.paths import Paths
+from ctdbpy.diagnosis.support_bundle.masking import MASK, mask_text
 from ctdbpy.wire.cluster_keys import ClusterKey
 from tests.unit.cli.conftest import Run
 from tests.unit.daemon.conftest import Cluster, Daemon, wait_until

@@ -10,13 +10,13 @@ from pathlib import Path
 
 import pytest
 
-from ctdbpy.admin.checks import o2cb as o2cb_advice
-from ctdbpy.admin.checks.multipath import DiskStall, parse_queues, shared_disks
 from ctdbpy.cli.ctdbctl.o2cb import group
 from ctdbpy.cli.ctdbctl.program import main
 from ctdbpy.config.schema.mounts import Mount
 from ctdbpy.config.schema.nodes import ConfiguredNode
 from ctdbpy.config.services import o2cb
+from ctdbpy.diagnosis.checks import o2cb as o2cb_advice
+from ctdbpy.diagnosis.checks.multipath import DiskStall, parse_queues, shared_disks
 from ctdbpy.servers.storage.ocfs2 import o2cb as kernel
 
 HOST = socket.gethostname().partition(".")[0]

@@ -12,8 +12,8 @@ from pathlib import Path
 
 import pytest
 
-from ctdbpy.admin.support_bundle.archive import MAX_SAMBA_LOGS, samba_logs
-from ctdbpy.admin.support_bundle.masking import MASK, mask_data, mask_text
+from ctdbpy.diagnosis.support_bundle.archive import MAX_SAMBA_LOGS, samba_logs
+from ctdbpy.diagnosis.support_bundle.masking import MASK, mask_data, mask_text
 from tests.unit.cli.conftest import Run
 from tests.unit.daemon.conftest import LIMIT_S, Daemon
 
@@ -191,7 +191,7 @@ def test_a_question_that_hangs_or_crashes_does_not_cost_the_bundle(tmp_path: Pat
     code = (
         "import signal, sys\nfrom ctdbpy.cli import ctdbctl\n"
         "from ctdbpy.cli.ctdbctl import support_bundle as bundle\n"
-        "from ctdbpy.admin.support_bundle import archive\n"
+        "from ctdbpy.diagnosis.support_bundle import archive\n"
         "archive._TIMEOUT_S, archive._SYSTEM_COMMANDS = 0.5, ()\n"
         "bundle.main = lambda words: signal.pause() if 'status' in words else 1 / 0\n"
         "sys.exit(ctdbctl.main())"

@@ -5,8 +5,8 @@ from __future__ import annotations
 
 import pytest
 
-from ctdbpy.admin.checks import pacemaker as check
 from ctdbpy.daemon.helpers.storage_drivers import dlm
+from ctdbpy.diagnosis.checks import pacemaker as check
 from ctdbpy.system.pacemaker import (
     FenceEvent,
     PacemakerStatus,

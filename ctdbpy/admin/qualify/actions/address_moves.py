@@ -11,8 +11,8 @@ import time
 from contextlib import suppress
 from typing import Final
 
-from ctdbpy.admin.checks.network import assigned_addresses
 from ctdbpy.admin.qualify.actions.state import AgentState
+from ctdbpy.diagnosis.checks.network import assigned_addresses
 from ctdbpy.errors import ProgramError
 from ctdbpy.host.ip import netlink
 from ctdbpy.host.ip.announcements import Announcer, format_address, pack_address

@@ -11,14 +11,14 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
-from ctdbpy.admin.checks.disks import o2cb_timeout_s
-from ctdbpy.admin.checks.multipath import paths_of
 from ctdbpy.admin.qualify.actions.state import AgentState
 from ctdbpy.admin.qualify.saved_reports import save
 from ctdbpy.admin.qualify.versions import mount_facts, versions
 from ctdbpy.config.configuration import load
 from ctdbpy.config.paths import Paths
 from ctdbpy.config.schema.nodes import PORT_DEFAULT
+from ctdbpy.diagnosis.checks.disks import o2cb_timeout_s
+from ctdbpy.diagnosis.checks.multipath import paths_of
 from ctdbpy.errors import ConfigError
 from ctdbpy.host.process import realtime
 

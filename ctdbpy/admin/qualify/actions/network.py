@@ -16,8 +16,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.admin.checks.network import assigned_addresses
 from ctdbpy.admin.qualify.actions.state import AgentState
+from ctdbpy.diagnosis.checks.network import assigned_addresses
 from ctdbpy.host.ip import netlink
 from ctdbpy.host.ip.announcements import Announcer, pack_address
 from ctdbpy.host.ip.duplicate_ip import DuplicateIpDetector

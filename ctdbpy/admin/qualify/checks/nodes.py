@@ -7,12 +7,12 @@ from collections.abc import Iterator, Mapping
 from statistics import median
 from typing import Any, Final
 
-from ctdbpy.admin.checks.findings import format_nodes
-from ctdbpy.admin.checks.peers import Clocks, Versions, differing_values
-from ctdbpy.admin.checks.registry import Scope, run_checks
 from ctdbpy.admin.qualify.context import CheckFailed, Measurement, NotTested, RunContext, Test
 from ctdbpy.admin.qualify.pool import measure_offset
 from ctdbpy.config.services import o2cb
+from ctdbpy.diagnosis.checks.findings import format_nodes
+from ctdbpy.diagnosis.checks.peers import Clocks, Versions, differing_values
+from ctdbpy.diagnosis.checks.registry import Scope, run_checks
 
 #: A commit to a persistent database waits for several syncs, and Samba commits at logins of new users.
 _SYNC_SLOW_MS: Final = 50.0

@@ -18,9 +18,6 @@ from ctdbpy.admin.bootstrap.host_steps import handle_request
 from ctdbpy.admin.commands import shares
 from ctdbpy.admin.commands.answers import to_json_data
 from ctdbpy.admin.commands.cluster import verdict_of
-from ctdbpy.admin.health import snapshot
-from ctdbpy.admin.health.link_security import query_security_notes
-from ctdbpy.admin.health.verdict import evaluate
 from ctdbpy.cli.ctdbctl.cluster.group import cluster
 from ctdbpy.cli.ctdbctl.cluster.questions import InitOptions, Questions
 from ctdbpy.cli.ctdbctl.framework.commands import Answer, LegacyNOption, wait_option, yes_option
@@ -29,6 +26,9 @@ from ctdbpy.cli.ctdbctl.framework.tables import format_findings
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.config.paths import Paths
 from ctdbpy.config.schema import storage
+from ctdbpy.diagnosis.health import snapshot
+from ctdbpy.diagnosis.health.link_security import query_security_notes
+from ctdbpy.diagnosis.health.verdict import evaluate
 from ctdbpy.errors import ClientError, ConfigError
 from ctdbpy.nas.kinds.share.model import check_share_name
 from ctdbpy.servers.facts.directories import normalize

@@ -11,7 +11,6 @@ from typing import Final
 
 import click
 
-from ctdbpy.admin.checks.host import read_cluster_text
 from ctdbpy.admin.commands import configuration
 from ctdbpy.admin.configuration import agent_settings, rollout
 from ctdbpy.admin.configuration.rollback import ROLLBACK_AFTER_S
@@ -21,6 +20,7 @@ from ctdbpy.client.nodes import Cluster
 from ctdbpy.config.parsing.files import decode_text
 from ctdbpy.config.paths import Paths
 from ctdbpy.config.yaml.reader import read_cluster
+from ctdbpy.diagnosis.checks.host import read_cluster_text
 from ctdbpy.system.settings import verb_for
 
 _ROLLED_BACK: Final = "rolled back; the nodes keep the new file as cluster.yaml.rejected\n"

@@ -10,10 +10,7 @@ from typing import Any
 
 import click
 
-from ctdbpy.admin.checks.findings import Level
-from ctdbpy.admin.checks.host import check_host, paths_in_directory, read_cluster_text
 from ctdbpy.admin.commands import configuration as commands
-from ctdbpy.admin.configuration.check import check_configuration
 from ctdbpy.admin.configuration.rollback import ROLLBACK_AFTER_S, ROLLBACK_AFTER_S_MAX
 from ctdbpy.cli.ctdbctl.config.apply import ApplyOptions, apply_file, apply_text, set_under_agent
 from ctdbpy.cli.ctdbctl.framework.commands import NODE, LegacyNOption, group, yes_option
@@ -27,6 +24,9 @@ from ctdbpy.config.schema.settings import is_written_by_agent
 from ctdbpy.config.validation.secrets import has_secrets
 from ctdbpy.config.yaml.edits import HEADINGS, resolve_name, with_setting, without_setting
 from ctdbpy.config.yaml.writer import cluster_data, format_cluster
+from ctdbpy.diagnosis.checks.findings import Level
+from ctdbpy.diagnosis.checks.host import check_host, paths_in_directory, read_cluster_text
+from ctdbpy.diagnosis.configuration.check import check_configuration
 from ctdbpy.errors import ClientError, ConfigError
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.extensions import ConfigurationAction, ConfigurationRequest

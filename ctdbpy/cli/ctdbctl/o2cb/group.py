@@ -14,17 +14,6 @@ from typing import Any, Final, TypeVar
 
 import click
 
-from ctdbpy.admin.checks.multipath import shared_disks
-from ctdbpy.admin.checks.o2cb import (
-    devices,
-    is_addable,
-    kernel_notes,
-    link_note,
-    own_node,
-    panic_notes,
-    port_notes,
-    threshold_notes,
-)
 from ctdbpy.cli.ctdbctl.framework.commands import group
 from ctdbpy.cli.ctdbctl.framework.session import Session, print_note
 from ctdbpy.cli.ctdbctl.framework.tables import format_table
@@ -37,6 +26,17 @@ from ctdbpy.config.paths import Paths
 from ctdbpy.config.schema.mounts import mounts_of_type
 from ctdbpy.config.services import o2cb as files
 from ctdbpy.config.services.o2cb import StackCluster, StackNode
+from ctdbpy.diagnosis.checks.multipath import shared_disks
+from ctdbpy.diagnosis.checks.o2cb import (
+    devices,
+    is_addable,
+    kernel_notes,
+    link_note,
+    own_node,
+    panic_notes,
+    port_notes,
+    threshold_notes,
+)
 from ctdbpy.errors import ClientError, ConfigError, HostError
 from ctdbpy.host.files.atomic import replace_file
 from ctdbpy.servers.storage.ocfs2 import o2cb as kernel

@@ -8,7 +8,7 @@ import pytest
 from ctdbpy.admin.alerts.journal import Journal
 from ctdbpy.admin.alerts.machine import BEGIN_S, INTERVAL_S, Alerter
 from ctdbpy.admin.alerts.view import OUTAGE, View
-from ctdbpy.admin.checks.findings import Cause, Finding, Level
+from ctdbpy.diagnosis.checks.findings import Cause, Finding, Level
 from ctdbpy.services.alerts.delivery import mask
 
 

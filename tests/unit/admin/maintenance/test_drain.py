@@ -8,9 +8,9 @@ from unittest.mock import Mock
 
 import pytest
 
-from ctdbpy.admin.checks.findings import finding
 from ctdbpy.admin.maintenance import drain, records
 from ctdbpy.conditions import codes
+from ctdbpy.diagnosis.checks.findings import finding
 from ctdbpy.errors import ClientError
 from ctdbpy.services.system.maintenance import replaces
 from ctdbpy.wire.constants import NodeFlag

@@ -9,13 +9,13 @@ from typing import Any
 
 import pytest
 
-from ctdbpy.admin.checks.disks import disks_of, o2cb_timeout_s
-from ctdbpy.admin.checks.multipath import paths_of
 from ctdbpy.admin.qualify import table
 from ctdbpy.admin.qualify.checks import attributes, network, nodes
 from ctdbpy.admin.qualify.context import CheckFailed, NotTested, QualifyOptions, RunContext
 from ctdbpy.admin.qualify.pool import WorkerPool
 from ctdbpy.admin.qualify.remedies import file_system_type, remedy
+from ctdbpy.diagnosis.checks.disks import disks_of, o2cb_timeout_s
+from ctdbpy.diagnosis.checks.multipath import paths_of
 from ctdbpy.errors import ClientError
 
 FACTS: dict[str, Any] = {

@@ -5,8 +5,8 @@ from __future__ import annotations
 
 import pytest
 
-from ctdbpy.admin.health.verdict import Snapshot
 from ctdbpy.api.web.timeline import replay
+from ctdbpy.diagnosis.health.verdict import Snapshot
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.structures import NodeEntry, Reason, SockAddr
 from ctdbpy.wire.text import reason_text

@@ -7,7 +7,6 @@ from dataclasses import replace
 
 import pytest
 
-from ctdbpy.admin.health.verdict import HealthVerdict, Snapshot, evaluate
 from ctdbpy.conditions import codes
 from ctdbpy.core.effects import CheckFence, Fence, StopFence
 from ctdbpy.core.fencing.device_monitor import STARTED_AFTER_S
@@ -24,6 +23,7 @@ from ctdbpy.core.inputs import (
 )
 from ctdbpy.core.model.node_history import WARNINGS_MAX
 from ctdbpy.core.state import Quorum
+from ctdbpy.diagnosis.health.verdict import HealthVerdict, Snapshot, evaluate
 from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import UNKNOWN_PNN, NodeFlag, RecoveryMode
 from ctdbpy.wire.controls import Control, decode_reply

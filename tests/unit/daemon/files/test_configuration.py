@@ -7,12 +7,12 @@ from pathlib import Path
 
 import pytest
 
-from ctdbpy.admin.configuration.comparison import reported_warnings
 from ctdbpy.config.configuration import load
 from ctdbpy.config.facts import changes, parse_facts
 from ctdbpy.config.paths import Paths
 from ctdbpy.core.effects import InspectConfiguration
 from ctdbpy.daemon.files.configuration import ConfigurationFiles, to_core_nodes
+from ctdbpy.diagnosis.configuration.comparison import reported_warnings
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.link_security import LinkStates
 from ctdbpy.wire.structures import (

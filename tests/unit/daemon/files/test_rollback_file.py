@@ -5,8 +5,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from ctdbpy.admin.configuration.comparison import reported_warnings
 from ctdbpy.daemon.files.rollback_file import RollbackFile, restore_at_start
+from ctdbpy.diagnosis.configuration.comparison import reported_warnings
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.extensions import TrialRequest, TrialStep
 from ctdbpy.wire.structures import ConfigurationAction, TunableValue

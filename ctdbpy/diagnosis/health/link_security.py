@@ -5,11 +5,11 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping
 
-from ctdbpy.admin.checks.findings import format_nodes
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.names import format_pnns
 from ctdbpy.client.nodes import Cluster, connected
 from ctdbpy.client.quorum import profiles_of
+from ctdbpy.diagnosis.checks.findings import format_nodes
 from ctdbpy.wire.link_security import PLAIN, REFUSED, LinkSecurity, LinkStates
 from ctdbpy.wire.profiles import Profile
 

@@ -10,9 +10,6 @@ from ipaddress import ip_address
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.admin.checks.findings import Finding
-from ctdbpy.admin.health.older_releases import condition_of
-from ctdbpy.admin.health.verdict import TRANSIENT_S, Snapshot, evaluate
 from ctdbpy.client.addresses import address_hosts, addresses_of, unreported
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.maintenance import maintenance_of
@@ -22,6 +19,9 @@ from ctdbpy.client.quorum import profiles_of
 from ctdbpy.client.risks import RiskFiles
 from ctdbpy.client.sites import wan_allowance_s
 from ctdbpy.conditions import codes
+from ctdbpy.diagnosis.checks.findings import Finding
+from ctdbpy.diagnosis.health.older_releases import condition_of
+from ctdbpy.diagnosis.health.verdict import TRANSIENT_S, Snapshot, evaluate
 from ctdbpy.errors import HostError
 from ctdbpy.host.ip import netlink
 from ctdbpy.wire.addresses import Iface, SockAddr

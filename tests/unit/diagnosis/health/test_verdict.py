@@ -7,14 +7,14 @@ from dataclasses import replace
 
 import pytest
 
-from ctdbpy.admin.checks.findings import Level
 from ctdbpy.admin.configuration.rollback import find_regression
-from ctdbpy.admin.health.verdict import SUSPENDED, TRANSIENT_S, TROUBLE, evaluate
 from ctdbpy.conditions import codes
+from ctdbpy.diagnosis.checks.findings import Level
+from ctdbpy.diagnosis.health.verdict import SUSPENDED, TRANSIENT_S, TROUBLE, evaluate
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.maintenance import DrainTerms, Maintenance
 from ctdbpy.wire.structures import Reason
-from tests.unit.admin.health.snapshots import DOWN, GONE, ONE, TWO, UP, sight
+from tests.unit.diagnosis.health.snapshots import DOWN, GONE, ONE, TWO, UP, sight
 
 #: The text of each reason would mean something else, if the verdict read it.
 DECOY = "50.samba: clients cannot work: UDP port 1 is blocked, wrong MTU, no space left"

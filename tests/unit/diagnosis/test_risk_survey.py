@@ -9,8 +9,8 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from ctdbpy.admin.logins import grants
-from ctdbpy.admin.risk_survey import select_risks
 from ctdbpy.conditions import codes
+from ctdbpy.diagnosis.risk_survey import select_risks
 from ctdbpy.servers.api.expiry import find_expiring
 
 NOW = datetime.now(UTC)

@@ -16,8 +16,8 @@ from collections.abc import Callable, Iterable
 from enum import Flag, auto
 from typing import Any, Final, TypeVar
 
-from ctdbpy.admin.checks.findings import Finding, finding
 from ctdbpy.conditions import codes
+from ctdbpy.diagnosis.checks.findings import Finding, finding
 from ctdbpy.errors import HostError
 
 _Facts = TypeVar("_Facts")

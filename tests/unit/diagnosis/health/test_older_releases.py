@@ -7,11 +7,11 @@ from dataclasses import replace
 
 import pytest
 
-from ctdbpy.admin.health.older_releases import condition_of
-from ctdbpy.admin.health.verdict import SUSPENDED, TROUBLE, evaluate
+from ctdbpy.diagnosis.health.older_releases import condition_of
+from ctdbpy.diagnosis.health.verdict import SUSPENDED, TROUBLE, evaluate
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.structures import Reason
-from tests.unit.admin.health.snapshots import DOWN, GONE, ONE, TWO, UP, sight
+from tests.unit.diagnosis.health.snapshots import DOWN, GONE, ONE, TWO, UP, sight
 
 MINORITY = "1 of 3 nodes is up, 2 are needed (leader 1 cannot be reached: the connection was closed)"
 HANGS = "cluster lock '/c' does not answer: its file system or its service is slow or hangs"

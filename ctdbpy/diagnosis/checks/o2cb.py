@@ -9,16 +9,16 @@ from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.admin.checks.findings import Finding, finding
-from ctdbpy.admin.checks.multipath import DiskStall, disk_stalls, shared_disks
-from ctdbpy.admin.checks.network import firewall_problems
-from ctdbpy.admin.checks.programs import read_or_empty
 from ctdbpy.conditions import codes
 from ctdbpy.config.parsing.addresses import is_local_address
 from ctdbpy.config.schema.mounts import mounts_of_type
 from ctdbpy.config.schema.nodes import ConfiguredNode
 from ctdbpy.config.services import o2cb
 from ctdbpy.config.services.o2cb import StackCluster, StackNode
+from ctdbpy.diagnosis.checks.findings import Finding, finding
+from ctdbpy.diagnosis.checks.multipath import DiskStall, disk_stalls, shared_disks
+from ctdbpy.diagnosis.checks.network import firewall_problems
+from ctdbpy.diagnosis.checks.programs import read_or_empty
 from ctdbpy.errors import ConfigError
 from ctdbpy.servers.storage.ocfs2 import o2cb as kernel
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 
 import pytest
 
-from ctdbpy.admin.checks import registry
-from ctdbpy.admin.checks.findings import invalid
-from ctdbpy.admin.checks.peers import Clocks, Versions
-from ctdbpy.admin.checks.registry import Scope, check, run_checks
+from ctdbpy.diagnosis.checks import registry
+from ctdbpy.diagnosis.checks.findings import invalid
+from ctdbpy.diagnosis.checks.peers import Clocks, Versions
+from ctdbpy.diagnosis.checks.registry import Scope, check, run_checks
 from ctdbpy.errors import HostError
 
 

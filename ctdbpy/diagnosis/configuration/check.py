@@ -6,15 +6,15 @@ from __future__ import annotations
 from collections.abc import Callable
 from pathlib import Path
 
-from ctdbpy.admin.checks.findings import Finding, finding, note
-from ctdbpy.admin.checks.host import check_host, read_cluster_text
-from ctdbpy.admin.checks.registry import Scope
-from ctdbpy.admin.configuration.comparison import check_nodes
-from ctdbpy.admin.health.link_security import NO_KEY, query_security_notes
 from ctdbpy.client.connection import Connection, NoDaemon, TimeUp
 from ctdbpy.conditions import codes
 from ctdbpy.config.paths import Paths
 from ctdbpy.config.yaml.reader import read_cluster
+from ctdbpy.diagnosis.checks.findings import Finding, finding, note
+from ctdbpy.diagnosis.checks.host import check_host, read_cluster_text
+from ctdbpy.diagnosis.checks.registry import Scope
+from ctdbpy.diagnosis.configuration.comparison import check_nodes
+from ctdbpy.diagnosis.health.link_security import NO_KEY, query_security_notes
 from ctdbpy.errors import ConfigError
 
 

@@ -7,9 +7,9 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any, Final
 
-from ctdbpy.admin.checks.findings import Finding, finding
-from ctdbpy.admin.checks.registry import Scope, check
 from ctdbpy.conditions import codes
+from ctdbpy.diagnosis.checks.findings import Finding, finding
+from ctdbpy.diagnosis.checks.registry import Scope, check
 
 #: Kerberos allows five minutes. File times and logs are confusing long before.
 CLOCK_SKEW_MAX_S: Final = 1.0

@@ -17,9 +17,9 @@ from pathlib import Path
 from typing import Any, Final
 
 import ctdbpy
-from ctdbpy.admin.support_bundle.masking import mask_data, mask_text
 from ctdbpy.config.configuration import load
 from ctdbpy.config.paths import Paths
+from ctdbpy.diagnosis.support_bundle.masking import mask_data, mask_text
 from ctdbpy.errors import ClientError, ConfigError, ProgramError
 from ctdbpy.programs import run_forked, run_program
 from ctdbpy.servers.smb import testparm

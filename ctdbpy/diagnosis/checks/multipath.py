@@ -5,7 +5,7 @@ A host on OCFS2 resets itself if it cannot write its heartbeat for longer than i
 threshold has to be longer than this.
 
 Source: `multipathd show maps format` of multipath-tools, libmultipath/print.c; sysfs, as in
-`ctdbpy.admin.checks.disks`.
+`ctdbpy.diagnosis.checks.disks`.
 """
 
 from __future__ import annotations
@@ -17,8 +17,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.admin.checks.disks import disks_of
-from ctdbpy.admin.checks.programs import output_of, read_or_empty
+from ctdbpy.diagnosis.checks.disks import disks_of
+from ctdbpy.diagnosis.checks.programs import output_of, read_or_empty
 
 _SYS: Final = Path("/sys")
 _COMMAND_TIMEOUT_S: Final = 5.0

@@ -10,17 +10,17 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.admin.checks.findings import Finding, Level, doubtful, finding, format_nodes, invalid
-from ctdbpy.admin.checks.network import diagnose_port
-from ctdbpy.admin.checks.peers import Clocks, clock_ahead_s
-from ctdbpy.admin.checks.registry import Scope, check, run_checks
-from ctdbpy.admin.health import older_releases
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.nodes import Cluster, connected
 from ctdbpy.conditions import codes
 from ctdbpy.config.facts import ADDRESS, NODE, TUNABLE, changes, is_shared, parse_facts
 from ctdbpy.config.parsing.notes import Ignored
 from ctdbpy.config.schema.nodes import PORT_DEFAULT
+from ctdbpy.diagnosis.checks.findings import Finding, Level, doubtful, finding, format_nodes, invalid
+from ctdbpy.diagnosis.checks.network import diagnose_port
+from ctdbpy.diagnosis.checks.peers import Clocks, clock_ahead_s
+from ctdbpy.diagnosis.checks.registry import Scope, check, run_checks
+from ctdbpy.diagnosis.health import older_releases
 from ctdbpy.runtime.node_actions import ask_nodes
 from ctdbpy.wire.constants import UNKNOWN_PNN, NodeFlag
 from ctdbpy.wire.controls import Control, decode_reply

@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from ctdbpy.admin.checks.network import Packet, blocking_rules, diagnose_port
 from ctdbpy.client.configurations import compare, skewed_clocks
+from ctdbpy.diagnosis.checks.network import Packet, blocking_rules, diagnose_port
 from ctdbpy.wire.structures import ConfigurationReport
 
 Expressions = list[dict[str, Any]]

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from ctdbpy.admin.health.verdict import Snapshot
+from ctdbpy.diagnosis.health.verdict import Snapshot
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.structures import Iface, NodeEntry, SockAddr
 

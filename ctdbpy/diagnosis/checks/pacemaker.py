@@ -8,10 +8,10 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.admin.checks.findings import Finding, finding, note
-from ctdbpy.admin.checks.programs import output_of
 from ctdbpy.conditions import codes
 from ctdbpy.config.schema.fence_devices import WAIT_PROGRAM, FenceDevice, FenceKind
+from ctdbpy.diagnosis.checks.findings import Finding, finding, note
+from ctdbpy.diagnosis.checks.programs import output_of
 
 FENCE_PROGRAM: Final = "ctdb_fence_with_pacemaker"
 #: Pacemaker's configuration. It exists once Pacemaker has run on this host.

@@ -3,7 +3,7 @@
 
 from __future__ import annotations
 
-from ctdbpy.admin.health.link_security import NO_KEY, security_notes
+from ctdbpy.diagnosis.health.link_security import NO_KEY, security_notes
 from ctdbpy.wire.profiles import Profile
 
 

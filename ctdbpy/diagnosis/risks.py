@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """Keeps the standing risks of `client.risks` current on all nodes.
 
-A job of the agent runs `config check` for that: `admin.risk_survey`.
+A job of the agent runs `config check` for that: `diagnosis.risk_survey`.
 """
 
 from __future__ import annotations

@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from contextlib import closing, suppress
 from ipaddress import ip_address
 
-from ctdbpy.admin.checks.network import CONNECT_TIMEOUT_S, firewall_problems
+from ctdbpy.diagnosis.checks.network import CONNECT_TIMEOUT_S, firewall_problems
 from ctdbpy.errors import HostError
 from ctdbpy.host.ip import netlink
 

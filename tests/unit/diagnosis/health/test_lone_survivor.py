@@ -5,11 +5,11 @@ from __future__ import annotations
 
 import pytest
 
-from ctdbpy.admin.health.verdict import evaluate
 from ctdbpy.conditions import codes
+from ctdbpy.diagnosis.health.verdict import evaluate
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.maintenance import Maintenance
-from tests.unit.admin.health.snapshots import GONE, ONE, UP, sight
+from tests.unit.diagnosis.health.snapshots import GONE, ONE, UP, sight
 
 DRAINED = {0: Maintenance("fan", "anna", 1)}
 

@@ -11,14 +11,6 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.admin.checks import ceph_release
-from ctdbpy.admin.checks.findings import Finding, Level, doubtful, finding, invalid, note
-from ctdbpy.admin.checks.network import firewall_problems, interface_of, web_ui_blocks
-from ctdbpy.admin.checks.o2cb import check_ocfs2
-from ctdbpy.admin.checks.pacemaker import check_fencing_owner, is_stonith_enabled
-from ctdbpy.admin.checks.pause_tolerance import pause_warnings
-from ctdbpy.admin.checks.registry import Scope, check, run_checks
-from ctdbpy.admin.checks.second_path import fixed_addresses
 from ctdbpy.conditions import codes
 from ctdbpy.config.configuration import (
     Configuration,
@@ -43,6 +35,14 @@ from ctdbpy.config.validation.plausibility import configuration_errors, static_a
 from ctdbpy.config.validation.secrets import world_readable_warning
 from ctdbpy.config.validation.service_files import check_service_files
 from ctdbpy.config.yaml.reader import read_cluster_leniently
+from ctdbpy.diagnosis.checks import ceph_release
+from ctdbpy.diagnosis.checks.findings import Finding, Level, doubtful, finding, invalid, note
+from ctdbpy.diagnosis.checks.network import firewall_problems, interface_of, web_ui_blocks
+from ctdbpy.diagnosis.checks.o2cb import check_ocfs2
+from ctdbpy.diagnosis.checks.pacemaker import check_fencing_owner, is_stonith_enabled
+from ctdbpy.diagnosis.checks.pause_tolerance import pause_warnings
+from ctdbpy.diagnosis.checks.registry import Scope, check, run_checks
+from ctdbpy.diagnosis.checks.second_path import fixed_addresses
 from ctdbpy.errors import ConfigError, ProgramError
 from ctdbpy.host.interface_script import skipped_code_warnings
 from ctdbpy.programs import run_program

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
 """Runs `config check` for this node, and tells all nodes the findings that are standing risks.
 
-`services.system.risks` declares this job.
+`diagnosis.risks` declares this job.
 """
 
 from __future__ import annotations
@@ -12,7 +12,6 @@ from collections.abc import Collection
 from datetime import UTC, datetime
 from typing import Final
 
-from ctdbpy.admin.configuration.check import check_configuration
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.nodes import Cluster, connected
 from ctdbpy.client.presence import Unreadable
@@ -20,6 +19,8 @@ from ctdbpy.client.risks import RiskFiles
 from ctdbpy.conditions import codes, encoding
 from ctdbpy.conditions.condition import Condition
 from ctdbpy.config.paths import Paths
+from ctdbpy.diagnosis import risks
+from ctdbpy.diagnosis.configuration.check import check_configuration
 from ctdbpy.errors import CtdbpyError
 from ctdbpy.nas import store
 from ctdbpy.nas.entries import Export
@@ -32,7 +33,6 @@ from ctdbpy.servers.api.api_database import read_local_copy
 from ctdbpy.servers.nfs import default_acls
 from ctdbpy.servers.smb import agreement, configuration_cache
 from ctdbpy.servers.storage import location_agreement
-from ctdbpy.services.system import risks
 from ctdbpy.wire.constants import NodeFlag
 
 _NICE: Final = 10

@@ -5,9 +5,9 @@ from __future__ import annotations
 
 import pytest
 
-from ctdbpy.admin.checks.host import check_host
 from ctdbpy.config.paths import Paths
 from ctdbpy.config.schema.mounts import read_mounts
+from ctdbpy.diagnosis.checks.host import check_host
 from ctdbpy.servers.storage import mount_options
 
 
