@@ -5,8 +5,9 @@ from __future__ import annotations
 
 from typing import Final
 
-from ctdbpy.admin.alerts import watcher
 from ctdbpy.agent.job_process import JobFunction
+from ctdbpy.alerts import node_files as alerts
+from ctdbpy.alerts import watcher
 from ctdbpy.client.connection import Connection
 from ctdbpy.diagnosis import risk_survey, risks
 from ctdbpy.nas import previous_versions
@@ -22,7 +23,6 @@ from ctdbpy.servers.network import address_conflict, natgw
 from ctdbpy.servers.nfs import kerberos
 from ctdbpy.servers.smb import configuration_cache
 from ctdbpy.servers.storage import mount_watcher
-from ctdbpy.services.alerts import node as alerts
 from ctdbpy.services.system import backup, maintenance, nightly_backup
 
 

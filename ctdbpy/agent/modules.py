@@ -15,7 +15,7 @@ from ctdbpy.agent.calls import PROGRAMS
 
 #: Separate programs, or rare work that needs large libraries. A child that needs one imports it.
 _NOT_LOADED: Final = (
-    "ctdbpy.services.alerts.certificates",
+    "ctdbpy.alerts.certificates",
     "ctdbpy.servers.iscsi.portal",
     "ctdbpy.servers.iscsi.supervisor",
     "ctdbpy.system.lock_programs",

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 #: Name of a service -> its module, which has `run(event: Event) -> None` and raises ServiceError.
 #: Names and their events must not change: processes from before a package upgrade still use them.
 SERVICES: Final[dict[str, str]] = {
-    "alerts": "ctdbpy.services.alerts.node",
+    "alerts": "ctdbpy.alerts.node_files",
     "backup": "ctdbpy.services.system.backup",
     "database": "ctdbpy.system.database",
     "continuous": "ctdbpy.nas.hosts.continuous",

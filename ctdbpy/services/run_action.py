@@ -27,7 +27,7 @@ SUBJECTS: Final = {
     "access": "ctdbpy.nas.grants.query",
     "accounts": "ctdbpy.nas.accounts",
     "adoption": "ctdbpy.nas.adoption.share_adoption",
-    "alerts": "ctdbpy.services.alerts.receivers",
+    "alerts": "ctdbpy.alerts.receivers",
     "availability": "ctdbpy.servers.storage.availability",
     "maintenance": "ctdbpy.services.system.maintenance",
     "bricks": "ctdbpy.servers.storage.bricks",

@@ -15,7 +15,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
 
-from ctdbpy.admin.alerts.machine import END_S, INTERVAL_S
+from ctdbpy.alerts.machine import END_S, INTERVAL_S
 from ctdbpy.lab import wait_until
 from ctdbpy.lab.bed import Bed
 from ctdbpy.lab.services import PASSWORD

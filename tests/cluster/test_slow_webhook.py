@@ -7,7 +7,7 @@ import asyncio
 
 import pytest
 
-from ctdbpy.services.alerts import delivery
+from ctdbpy.alerts import delivery
 
 
 @pytest.mark.release

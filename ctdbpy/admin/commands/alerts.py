@@ -10,11 +10,11 @@ from typing import Final
 from ctdbpy.admin.commands.answers import Answer, Done
 from ctdbpy.admin.commands.definition import Role, command
 from ctdbpy.admin.nas.change import Changes, Current, change, drop, put, require_ready, run_here
+from ctdbpy.alerts import receivers
 from ctdbpy.client.nodes import Cluster, active, connected
 from ctdbpy.errors import ClientError, InvalidArgument, NotFound
 from ctdbpy.nas.entries import Receiver
 from ctdbpy.runtime.node_actions import run_on_nodes
-from ctdbpy.services.alerts import receivers
 
 _URL_MAX: Final = 2000
 

@@ -16,6 +16,7 @@ from ctdbpy.admin.nas import change
 from ctdbpy.admin.nas.change import Current, EntryRefused, Outcome
 from ctdbpy.admin.nas.file import Domain, NasFile, format_file, format_value, parse
 from ctdbpy.admin.nas.preview import preview
+from ctdbpy.alerts import receivers
 from ctdbpy.client.nodes import Cluster, active
 from ctdbpy.errors import ClientError, InvalidArgument
 from ctdbpy.nas import entries, store
@@ -34,7 +35,6 @@ from ctdbpy.nas.kinds.account.model import NextId
 from ctdbpy.nas.planning import inspection
 from ctdbpy.servers.domain import steps
 from ctdbpy.servers.nfs import managed_exports
-from ctdbpy.services.alerts import receivers
 
 
 @dataclass(frozen=True, slots=True)

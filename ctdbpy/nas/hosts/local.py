@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import Final
 
+from ctdbpy.alerts import receivers
 from ctdbpy.client.nodes import Cluster, absent, active, connected
 from ctdbpy.client.quorum import profiles_of
 from ctdbpy.nas import store
@@ -27,7 +28,6 @@ from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.servers import stored_needs
 from ctdbpy.servers.storage.cephfs_sessions import Sessions
 from ctdbpy.servers.stored_needs import StoredNeeds
-from ctdbpy.services.alerts import receivers
 from ctdbpy.wire.controls import Control
 
 _LOGGER: Final = logging.getLogger("ctdbpy.reconciler")

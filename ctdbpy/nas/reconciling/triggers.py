@@ -10,6 +10,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
+from ctdbpy.alerts import node_files as alerts_node
 from ctdbpy.client.connection import Connection
 from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition
@@ -25,7 +26,6 @@ from ctdbpy.runtime.actions import action
 from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.runtime.jobs import Job, Outcome
 from ctdbpy.servers.smb import configuration_cache
-from ctdbpy.services.alerts import node as alerts_node
 from ctdbpy.wire.constants import RunState
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.records import db_id_of

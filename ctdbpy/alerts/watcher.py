@@ -12,9 +12,10 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
 from typing import Final
 
-from ctdbpy.admin.alerts.journal import Journal
-from ctdbpy.admin.alerts.machine import INTERVAL_S, Alerter, Send
-from ctdbpy.admin.alerts.view import View, view_of
+from ctdbpy.alerts import delivery, node_files
+from ctdbpy.alerts.journal import Journal
+from ctdbpy.alerts.machine import INTERVAL_S, Alerter, Send
+from ctdbpy.alerts.view import View, view_of
 from ctdbpy.client.connection import Connection, NoDaemon
 from ctdbpy.client.names import node_names
 from ctdbpy.diagnosis.checks.findings import Level
@@ -23,7 +24,6 @@ from ctdbpy.errors import CheckError, ClientError
 from ctdbpy.nas.entries import Receiver
 from ctdbpy.runtime import checks, configured
 from ctdbpy.runtime.event import ScriptEvent
-from ctdbpy.services.alerts import delivery, node
 from ctdbpy.wire.constants import BROADCAST_CONNECTED
 from ctdbpy.wire.srvids import SRVID_ALERTS
 from ctdbpy.wire.text import printable
@@ -55,7 +55,7 @@ class _Watcher:
     def __init__(self, event: ScriptEvent, connection: Connection, pool: ThreadPoolExecutor) -> None:
         self._event, self._connection, self._pool = event, connection, pool
         self._journal = Journal()
-        if stored := node.DELIVERIES.read(event):
+        if stored := node_files.DELIVERIES.read(event):
             with suppress(ValueError, TypeError):
                 self._journal.merge(stored.journal)
         self._alerter = Alerter(connection.pnn, self._journal)
@@ -66,7 +66,7 @@ class _Watcher:
     def run(self) -> None:
         """Raises NoDaemon."""
         self._connection.listen(SRVID_ALERTS)
-        while urls := node.urls(self._event):
+        while urls := node_files.urls(self._event):
             view, receivers = self._collect(), [name for name, url in urls.items() if url]
             for send in self._alerter.step(time.monotonic(), int(time.time()), view, receivers):
                 message = format_message(send, socket.gethostname(), self._names)
@@ -95,10 +95,10 @@ class _Watcher:
 
     def _publish(self) -> None:
         self._connection.message(BROADCAST_CONNECTED, SRVID_ALERTS, self._alerter.heartbeat())
-        content = node.Deliveries(self._journal.rows(), self._alerter.failing)
+        content = node_files.Deliveries(self._journal.rows(), self._alerter.failing)
         if content != self._saved:
             with suppress(CheckError):  # The disk may be full.
-                node.DELIVERIES.write(self._event, content)
+                node_files.DELIVERIES.write(self._event, content)
                 self._saved = content
 
 
@@ -107,7 +107,7 @@ def watch(event: ScriptEvent) -> None:
     with (
         ThreadPoolExecutor(Receiver.LIMIT) as pool,
         suppress(BlockingIOError, NoDaemon),
-        checks.locked(node.lock_file(event), blocking=False),
+        checks.locked(node_files.lock_file(event), blocking=False),
         Connection(configured.daemon_socket(event)) as connection,
     ):
         _Watcher(event, connection, pool).run()

@@ -10,8 +10,8 @@ from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any, Final
 
-from ctdbpy.admin.alerts.journal import FAILING, Journal, Record
-from ctdbpy.admin.alerts.view import LOST, View
+from ctdbpy.alerts.journal import FAILING, Journal, Record
+from ctdbpy.alerts.view import LOST, View
 from ctdbpy.diagnosis.checks.findings import Finding
 
 #: `step` is called at this interval, and each node then tells the others its `heartbeat`.

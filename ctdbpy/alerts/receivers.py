@@ -11,6 +11,7 @@ import json
 import socket
 from collections.abc import Collection
 
+from ctdbpy.alerts import delivery, node_files
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.databases import attach, read_locked
 from ctdbpy.client.transactions import Transaction
@@ -21,7 +22,6 @@ from ctdbpy.nas.audit.model import CHANGED, HIDDEN, Change, Difference
 from ctdbpy.runtime import configured, jobs
 from ctdbpy.runtime.actions import action
 from ctdbpy.runtime.event import ScriptEvent
-from ctdbpy.services.alerts import delivery, node
 from ctdbpy.wire.constants import DbFlag
 from ctdbpy.wire.records import RecordHeader
 
@@ -37,10 +37,12 @@ def store(event: ScriptEvent, *, urls: dict[str, str], is_dry_run: bool = False)
     """Store URLs by name; "" deletes one. Returns the names that had another one."""
     changed = [name for name, url in _fetch(event, urls).items() if url != urls[name]]
     if changed and not is_dry_run:
-        known = node.urls(event)
+        known = node_files.urls(event)
         with (
             _connect(event) as connection,
-            Transaction(connection, attach(connection, node.DATABASE, DbFlag.PERSISTENT)) as transaction,
+            Transaction(
+                connection, attach(connection, node_files.DATABASE, DbFlag.PERSISTENT)
+            ) as transaction,
         ):
             for name in changed:
                 transaction.store(_key(name), urls[name].encode())
@@ -54,14 +56,14 @@ def store(event: ScriptEvent, *, urls: dict[str, str], is_dry_run: bool = False)
 @action("alerts.list", script="00.ctdb", needs_trust=False)
 def list_(event: ScriptEvent) -> dict[str, tuple[str, bool]]:
     """By name: the scheme of the URL, and whether the last delivery has failed."""
-    failing = node.failing(event)
-    return {name: (url.partition("://")[0], name in failing) for name, url in node.urls(event).items()}
+    failing = node_files.failing(event)
+    return {name: (url.partition("://")[0], name in failing) for name, url in node_files.urls(event).items()}
 
 
 @action("alerts.test", script="00.ctdb")
 def test(event: ScriptEvent, *, name: str) -> None:
     """Send a test message from this node."""
-    if not (url := node.urls(event).get(name)):
+    if not (url := node_files.urls(event).get(name)):
         raise ServiceError("this node has no URL for it")
     host = socket.gethostname()
     body = f"An administrator has asked {host} to test the receiver '{name}'."
@@ -71,18 +73,18 @@ def test(event: ScriptEvent, *, name: str) -> None:
 def follow(event: ScriptEvent, names: Collection[str]) -> None:
     """Bring this node's copy up to date, and start its watcher. Raises OSError, too."""
     if not names:
-        node.URLS.delete(event)
-        node.DELIVERIES.delete(event)
+        node_files.URLS.delete(event)
+        node_files.DELIVERIES.delete(event)
         return
-    if (urls := _fetch(event, names)) != node.urls(event):
-        replace_file(node.URLS.path(event), json.dumps(urls).encode(), 0o600)
-    jobs.follow(event, node.JOB)
+    if (urls := _fetch(event, names)) != node_files.urls(event):
+        replace_file(node_files.URLS.path(event), json.dumps(urls).encode(), 0o600)
+    jobs.follow(event, node_files.JOB)
 
 
 def _fetch(event: ScriptEvent, names: Collection[str]) -> dict[str, str]:
     with (
         _connect(event) as connection,
-        read_locked(connection, attach(connection, node.DATABASE, DbFlag.PERSISTENT)) as tdb,
+        read_locked(connection, attach(connection, node_files.DATABASE, DbFlag.PERSISTENT)) as tdb,
     ):
         return {name: bytes(tdb.fetch(_key(name)) or b"")[RecordHeader.SIZE :].decode() for name in names}
 

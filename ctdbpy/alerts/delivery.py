@@ -63,7 +63,7 @@ def _deliver(url: str, message: Message | None) -> str:
 
     import apprise
 
-    from ctdbpy.services.alerts import certificates
+    from ctdbpy.alerts import certificates
 
     receivers, log = apprise.Apprise(asset=apprise.AppriseAsset(app_id="ctdbpy")), io.StringIO()
     # This loads the plug-in. Perhaps only root can read its file.

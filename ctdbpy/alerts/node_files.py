@@ -14,13 +14,13 @@ from ctdbpy.runtime.jobs import Job
 from ctdbpy.runtime.state import Lifetime, StateFile
 
 DATABASE: Final = "ctdbpy_alerts.tdb"
-#: `admin.alerts.watcher`.
+#: `alerts.watcher`.
 JOB: Final = Job("alerts", timeout_s=None, is_essential=True)
 
 
 @dataclass(frozen=True, slots=True)
 class Deliveries:
-    """What the watcher has sent. journal: the rows of `admin.alerts.journal`. failing: see that function."""
+    """What the watcher has sent. journal: the rows of `alerts.journal`. failing: see that function."""
 
     journal: list[Any]
     failing: list[str]

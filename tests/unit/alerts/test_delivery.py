@@ -12,8 +12,8 @@ from pathlib import Path
 
 import pytest
 
+from ctdbpy.alerts import delivery
 from ctdbpy.errors import ServiceError
-from ctdbpy.services.alerts import delivery
 
 smtp = pytest.importorskip("aiosmtpd.smtp")
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 
 import pytest
 
-from ctdbpy.admin.alerts.journal import Journal
-from ctdbpy.admin.alerts.machine import BEGIN_S, INTERVAL_S, Alerter
-from ctdbpy.admin.alerts.view import OUTAGE, View
+from ctdbpy.alerts.delivery import mask
+from ctdbpy.alerts.journal import Journal
+from ctdbpy.alerts.machine import BEGIN_S, INTERVAL_S, Alerter
+from ctdbpy.alerts.view import OUTAGE, View
 from ctdbpy.diagnosis.checks.findings import Cause, Finding, Level
-from ctdbpy.services.alerts.delivery import mask
 
 
 def seeing(*keys, reporters=(), **fields):
