@@ -8,6 +8,7 @@ from typing import Final
 from ctdbpy.agent.job_process import JobFunction
 from ctdbpy.alerts import node_files as alerts
 from ctdbpy.alerts import watcher
+from ctdbpy.backup import database_backup, nightly_backup
 from ctdbpy.client.connection import Connection
 from ctdbpy.diagnosis import risk_survey, risks
 from ctdbpy.nas import previous_versions
@@ -23,7 +24,7 @@ from ctdbpy.servers.network import address_conflict, natgw
 from ctdbpy.servers.nfs import kerberos
 from ctdbpy.servers.smb import configuration_cache
 from ctdbpy.servers.storage import mount_watcher
-from ctdbpy.services.system import backup, maintenance, nightly_backup
+from ctdbpy.services.system import maintenance
 
 
 def _watch_address(event: ScriptEvent) -> None:
@@ -48,7 +49,7 @@ def _finish_drain(event: ScriptEvent) -> None:
 
 def _back_up_cluster(event: ScriptEvent) -> Outcome:
     # Many clusters never need this.
-    from ctdbpy.admin.backup.nightly import back_up_if_due
+    from ctdbpy.backup.nightly import back_up_if_due
 
     return back_up_if_due(event)
 
@@ -66,7 +67,7 @@ JOBS: Final[dict[Job, JobFunction]] = {
     user_groups.JOB: user_groups.run,
     domain_names.JOB: domain_names.run,
     keytabs.JOB: keytabs.update,
-    backup.JOB: backup.back_up_if_due,
+    database_backup.JOB: database_backup.back_up_if_due,
     nightly_backup.JOB: _back_up_cluster,
     maintenance.FINISH_DRAIN: _finish_drain,
     supervisor.JOB: supervisor.run_exit_event,

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 #: Names and their events must not change: processes from before a package upgrade still use them.
 SERVICES: Final[dict[str, str]] = {
     "alerts": "ctdbpy.alerts.node_files",
-    "backup": "ctdbpy.services.system.backup",
+    "backup": "ctdbpy.backup.database_backup",
     "database": "ctdbpy.system.database",
     "continuous": "ctdbpy.nas.hosts.continuous",
     "dcerpcd": "ctdbpy.servers.smb.dcerpcd",
@@ -36,7 +36,7 @@ SERVICES: Final[dict[str, str]] = {
     "new_node": "ctdbpy.nas.reconciling.triggers",
     "nfs": "ctdbpy.servers.nfs.events",
     "nfs_addresses": "ctdbpy.servers.nfs.address_events",
-    "nightly_backup": "ctdbpy.services.system.nightly_backup",
+    "nightly_backup": "ctdbpy.backup.nightly_backup",
     "nlm": "ctdbpy.servers.nfs.locking.nlm",
     "policy_routing": "ctdbpy.servers.network.policy_routing",
     "reclock": "ctdbpy.servers.storage.reclock",

@@ -16,7 +16,6 @@ from ipaddress import ip_address
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.admin.backup.collection import collect_files
 from ctdbpy.admin.bootstrap import host_steps, nas_needs, second_addresses, setup
 from ctdbpy.admin.bootstrap.host_steps import CopiedFile
 from ctdbpy.admin.bootstrap.plan import HostReport, NewNode, missing_mounts
@@ -24,6 +23,7 @@ from ctdbpy.admin.configuration import arbiter, edits
 from ctdbpy.admin.configuration.rollout import RolloutPlan
 from ctdbpy.admin.maintenance import drain, records
 from ctdbpy.admin.nas import change
+from ctdbpy.backup.collection import collect_files
 from ctdbpy.client.connection import Refused, TimeUp
 from ctdbpy.client.nodes import Cluster, connected
 from ctdbpy.config.configuration import load

@@ -17,11 +17,11 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import Any, Final, TypedDict
 
-from ctdbpy.admin.backup.collection import HostFile
-from ctdbpy.admin.backup.installation import write_files
 from ctdbpy.admin.bootstrap import host_facts, lost_majority, nas_needs
 from ctdbpy.admin.bootstrap.plan import SOURCE
 from ctdbpy.admin.configuration.storage_driver import probe_driver
+from ctdbpy.backup.collection import HostFile
+from ctdbpy.backup.installation import write_files
 from ctdbpy.client.connection import Connection, NoDaemon
 from ctdbpy.config.key_file import MODE
 from ctdbpy.config.parsing.addresses import is_local_address

@@ -11,8 +11,8 @@ from typing import Any
 
 import pytest
 
-from ctdbpy.admin.backup.collection import collect_files
 from ctdbpy.admin.configuration import cluster_keys
+from ctdbpy.backup.collection import collect_files
 from ctdbpy.client.nodes import Cluster as Nodes
 from ctdbpy.config.key_file import read_keys
 from ctdbpy.config.paths import Paths

@@ -9,10 +9,10 @@ from typing import Any, Final
 
 import click
 
-from ctdbpy.admin.backup import cluster_backup, extraction
-from ctdbpy.admin.backup.encryption import read_key
-from ctdbpy.admin.backup.extraction import read_manifest
-from ctdbpy.admin.backup.manifest import Manifest
+from ctdbpy.backup import cluster_backup, extraction
+from ctdbpy.backup.encryption import read_key
+from ctdbpy.backup.extraction import read_manifest
+from ctdbpy.backup.manifest import Manifest
 from ctdbpy.cli.ctdbctl.framework import tables
 from ctdbpy.cli.ctdbctl.framework.commands import Answer, group, wait_option
 from ctdbpy.cli.ctdbctl.framework.session import Session, colourize, print_note, terminal_width

@@ -13,9 +13,9 @@ from dataclasses import asdict
 
 import click
 
-from ctdbpy.admin.backup.cluster_backup import collect_local_part
-from ctdbpy.admin.backup.creation import write_part
-from ctdbpy.admin.backup.installation import find_restore_obstacle, install
+from ctdbpy.backup.cluster_backup import collect_local_part
+from ctdbpy.backup.creation import write_part
+from ctdbpy.backup.installation import find_restore_obstacle, install
 from ctdbpy.cli.ctdbctl.backup.group import backup
 from ctdbpy.config.paths import Paths
 from ctdbpy.errors import ClientError

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import click
 
-from ctdbpy.admin.backup import cluster_restore
-from ctdbpy.admin.backup.creation import SECRET_DATABASES
+from ctdbpy.backup import cluster_restore
+from ctdbpy.backup.creation import SECRET_DATABASES
 from ctdbpy.cli.ctdbctl.backup.group import backup, creation_time, secrets_option
 from ctdbpy.cli.ctdbctl.framework.commands import Answer, wait_option, yes_option
 from ctdbpy.cli.ctdbctl.framework.session import Session, current_author

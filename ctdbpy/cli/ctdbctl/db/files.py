@@ -64,7 +64,7 @@ def restore(session: Session, file: str, name: str | None) -> None:
 
 def _restore(session: Session, source: Backup, name: str | None) -> None:
     # Imported here, because it loads the desired state's modules, which no other command of `db` needs.
-    from ctdbpy.admin.backup import restore_audit
+    from ctdbpy.backup import restore_audit
 
     backups.check_backup(source)
     target = name or source.name

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from ctdbpy.admin.backup.creation import read_databases
+from ctdbpy.backup.creation import read_databases
 from ctdbpy.client import local_copies
 from ctdbpy.client.maintenance import find_record
 from ctdbpy.client.nodes import Cluster, silent

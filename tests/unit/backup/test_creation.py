@@ -11,10 +11,10 @@ from pathlib import Path
 
 import pytest
 
-from ctdbpy.admin.backup.collection import HostFile
-from ctdbpy.admin.backup.creation import DatabasePart, NodePart, new_path, prune_backups, write_cluster
-from ctdbpy.admin.backup.extraction import read_manifest, unpack_cluster, verify
-from ctdbpy.admin.backup.manifest import NodeEntry
+from ctdbpy.backup.collection import HostFile
+from ctdbpy.backup.creation import DatabasePart, NodePart, new_path, prune_backups, write_cluster
+from ctdbpy.backup.extraction import read_manifest, unpack_cluster, verify
+from ctdbpy.backup.manifest import NodeEntry
 from ctdbpy.client.backups import write_backup
 from ctdbpy.errors import ClientError
 from ctdbpy.store.tdb import Tdb

@@ -11,9 +11,9 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final
 
-from ctdbpy.admin.backup.collection import HostFile
-from ctdbpy.admin.backup.creation import NodePart
-from ctdbpy.admin.backup.manifest import NodeEntry
+from ctdbpy.backup.collection import HostFile
+from ctdbpy.backup.creation import NodePart
+from ctdbpy.backup.manifest import NodeEntry
 from ctdbpy.config.parsing.addresses import parse_address
 from ctdbpy.config.parsing.files import decode_text
 from ctdbpy.config.paths import Paths

@@ -11,11 +11,11 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import IO
 
-from ctdbpy.admin.backup.archive import ArchiveReader, Readable, unpack
-from ctdbpy.admin.backup.collection import HostFile
-from ctdbpy.admin.backup.creation import NodePart, to_host_file
-from ctdbpy.admin.backup.encryption import decrypt
-from ctdbpy.admin.backup.manifest import DamagedBackup, DatabaseEntry, Manifest
+from ctdbpy.backup.archive import ArchiveReader, Readable, unpack
+from ctdbpy.backup.collection import HostFile
+from ctdbpy.backup.creation import NodePart, to_host_file
+from ctdbpy.backup.encryption import decrypt
+from ctdbpy.backup.manifest import DamagedBackup, DatabaseEntry, Manifest
 from ctdbpy.client.backups import read_backup
 from ctdbpy.errors import ClientError
 

@@ -8,10 +8,10 @@ from dataclasses import replace
 
 import pytest
 
-from ctdbpy.admin.backup.collection import HostFile
-from ctdbpy.admin.backup.creation import NodePart
-from ctdbpy.admin.backup.manifest import NodeEntry
-from ctdbpy.admin.backup.remapping import Replacements, parse_replacements, plan_remapping, remap_part
+from ctdbpy.backup.collection import HostFile
+from ctdbpy.backup.creation import NodePart
+from ctdbpy.backup.manifest import NodeEntry
+from ctdbpy.backup.remapping import Replacements, parse_replacements, plan_remapping, remap_part
 from ctdbpy.config.paths import Paths
 from ctdbpy.config.schema.nodes import parse_nodes
 from ctdbpy.config.yaml.reader import read_cluster

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from types import SimpleNamespace
 
-from ctdbpy.admin.backup import cluster_restore
+from ctdbpy.backup import cluster_restore
 from ctdbpy.client import backups
 from ctdbpy.client.authors import Author
 from ctdbpy.nas.audit import trail

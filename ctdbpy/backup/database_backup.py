@@ -16,12 +16,12 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from ctdbpy.backup.backup_series import CLOCK_SKEW_S, BackupSeries, create_backup_file
 from ctdbpy.conditions import codes
 from ctdbpy.errors import ServiceError
 from ctdbpy.runtime import ctdb_tool, jobs
 from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.runtime.jobs import Job, Outcome
-from ctdbpy.services.system.backup_series import CLOCK_SKEW_S, BackupSeries, create_backup_file
 
 _PREFIX: Final = "persistent-databases."
 _DAY_S: Final = 24 * 3600

@@ -13,10 +13,10 @@ from dataclasses import dataclass, replace
 from enum import Enum
 from typing import Final
 
+from ctdbpy.backup.backup_series import CLOCK_SKEW_S
+from ctdbpy.backup.nightly_backup import INTERVAL_S, TIMEOUT_S
 from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition
-from ctdbpy.services.system.backup_series import CLOCK_SKEW_S
-from ctdbpy.services.system.nightly_backup import INTERVAL_S, TIMEOUT_S
 
 #: The time between two attempts. It is longer than `TIMEOUT_S`, so they do not overlap.
 RETRY_S: Final = 3600

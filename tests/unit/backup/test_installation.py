@@ -12,10 +12,10 @@ from threading import Thread
 
 import pytest
 
-from ctdbpy.admin.backup.collection import HostFile
-from ctdbpy.admin.backup.creation import DatabasePart, NodePart, write_part
-from ctdbpy.admin.backup.installation import install, scratch_directory
-from ctdbpy.admin.backup.manifest import NodeEntry
+from ctdbpy.backup.collection import HostFile
+from ctdbpy.backup.creation import DatabasePart, NodePart, write_part
+from ctdbpy.backup.installation import install, scratch_directory
+from ctdbpy.backup.manifest import NodeEntry
 from ctdbpy.client.backups import write_backup_to
 from ctdbpy.config.paths import Paths
 from ctdbpy.errors import ClientError

@@ -18,10 +18,10 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import IO, Final
 
-from ctdbpy.admin.backup.archive import ArchiveReader, unpack
-from ctdbpy.admin.backup.collection import HostFile
-from ctdbpy.admin.backup.creation import to_host_file
-from ctdbpy.admin.backup.manifest import DatabaseEntry, Manifest
+from ctdbpy.backup.archive import ArchiveReader, unpack
+from ctdbpy.backup.collection import HostFile
+from ctdbpy.backup.creation import to_host_file
+from ctdbpy.backup.manifest import DatabaseEntry, Manifest
 from ctdbpy.client import backups
 from ctdbpy.client.connection import Connection, NoDaemon
 from ctdbpy.config.configuration import host_problems, host_warnings, load

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import pytest
 
-from ctdbpy.admin.backup.cluster_backup import check_target
+from ctdbpy.backup.cluster_backup import check_target
 from ctdbpy.errors import ClientError
 
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""Makes the cluster's nightly backup. `services.system.nightly_backup` declares this job.
+"""Makes the cluster's nightly backup. `backup.nightly_backup` declares this job.
 
 Each node checks its directory and its key in each run, so a mistake shows before a backup is due.
 """
@@ -18,10 +18,11 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.admin.backup import cluster_backup
-from ctdbpy.admin.backup.creation import NodePart, prune_backups
-from ctdbpy.admin.backup.encryption import read_key
-from ctdbpy.admin.backup.nightly_schedule import Result, Schedule, Series
+from ctdbpy.backup import cluster_backup
+from ctdbpy.backup.creation import NodePart, prune_backups
+from ctdbpy.backup.encryption import read_key
+from ctdbpy.backup.nightly_backup import NightlyOptions, read_options
+from ctdbpy.backup.nightly_schedule import Result, Schedule, Series
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.nodes import Cluster, active
 from ctdbpy.conditions import codes
@@ -34,7 +35,6 @@ from ctdbpy.runtime.jobs import Outcome
 from ctdbpy.runtime.script_database import Record
 from ctdbpy.servers.nfs.servers.selection import configured_server
 from ctdbpy.servers.smb import configuration_cache
-from ctdbpy.services.system.nightly_backup import NightlyOptions, read_options
 
 log = logging.getLogger(__name__)
 

@@ -9,9 +9,9 @@ from dataclasses import replace
 
 import pytest
 
-from ctdbpy.admin.backup.nightly_schedule import RETRY_S, SAME_NODE_RETRY_S, Result, Schedule, Series
+from ctdbpy.backup.nightly_backup import INTERVAL_S, TIMEOUT_S
+from ctdbpy.backup.nightly_schedule import RETRY_S, SAME_NODE_RETRY_S, Result, Schedule, Series
 from ctdbpy.conditions import codes
-from ctdbpy.services.system.nightly_backup import INTERVAL_S, TIMEOUT_S
 
 DAY_S = 24 * 3600
 NEW = Series("/backups", has_secrets=True, number=1)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The options of the cluster's nightly backup, and its job. `admin.backup.nightly` makes the backup.
+"""The options of the cluster's nightly backup, and its job. `backup.nightly` makes the backup.
 
 They are options of 00.ctdb, which runs on each node. An earlier release ignores an option that it does not
 know, but would not start with an unknown setting.

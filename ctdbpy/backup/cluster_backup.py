@@ -10,10 +10,10 @@ from contextlib import ExitStack
 from dataclasses import replace
 from pathlib import Path
 
-from ctdbpy.admin.backup import creation
-from ctdbpy.admin.backup.collection import collect_files
-from ctdbpy.admin.backup.creation import NodePart, read_part
-from ctdbpy.admin.backup.manifest import DamagedBackup, Manifest, NodeEntry
+from ctdbpy.backup import creation
+from ctdbpy.backup.collection import collect_files
+from ctdbpy.backup.creation import NodePart, read_part
+from ctdbpy.backup.manifest import DamagedBackup, Manifest, NodeEntry
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.targets import nodes_of, require_active
 from ctdbpy.config.configuration import load

@@ -10,7 +10,7 @@ from typing import IO
 
 import pytest
 
-from ctdbpy.admin.backup.encryption import decrypt, encrypt, read_key
+from ctdbpy.backup.encryption import decrypt, encrypt, read_key
 from ctdbpy.errors import ClientError
 
 pytestmark = pytest.mark.release

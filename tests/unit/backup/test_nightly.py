@@ -10,12 +10,12 @@ from unittest.mock import MagicMock
 
 import pytest
 
-from ctdbpy.admin.backup import cluster_backup, creation, nightly
-from ctdbpy.admin.backup.collection import HostFile
-from ctdbpy.admin.backup.creation import NodePart
-from ctdbpy.admin.backup.extraction import read_manifest, verify
-from ctdbpy.admin.backup.manifest import NodeEntry
-from ctdbpy.admin.backup.nightly_schedule import SAME_NODE_RETRY_S, Series
+from ctdbpy.backup import cluster_backup, creation, nightly
+from ctdbpy.backup.collection import HostFile
+from ctdbpy.backup.creation import NodePart
+from ctdbpy.backup.extraction import read_manifest, verify
+from ctdbpy.backup.manifest import NodeEntry
+from ctdbpy.backup.nightly_schedule import SAME_NODE_RETRY_S, Series
 from ctdbpy.runtime import typed_json
 from ctdbpy.runtime.event import ScriptEvent
 from ctdbpy.servers.facts.locations import Share

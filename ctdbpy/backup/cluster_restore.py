@@ -10,11 +10,11 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any
 
-from ctdbpy.admin.backup import remapping, restore_audit
-from ctdbpy.admin.backup.creation import SAMBA_SECRET_DATABASES, DatabasePart, NodePart, write_part
-from ctdbpy.admin.backup.extraction import UnpackedBackup, unpack_cluster
-from ctdbpy.admin.backup.installation import scratch_directory
-from ctdbpy.admin.backup.manifest import DatabaseEntry
+from ctdbpy.backup import remapping, restore_audit
+from ctdbpy.backup.creation import SAMBA_SECRET_DATABASES, DatabasePart, NodePart, write_part
+from ctdbpy.backup.extraction import UnpackedBackup, unpack_cluster
+from ctdbpy.backup.installation import scratch_directory
+from ctdbpy.backup.manifest import DatabaseEntry
 from ctdbpy.client import backups, databases
 from ctdbpy.client.authors import Author
 from ctdbpy.client.nodes import Cluster

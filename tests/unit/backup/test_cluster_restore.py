@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from types import SimpleNamespace as Fake
 
-from ctdbpy.admin.backup.cluster_restore import remaining_steps
+from ctdbpy.backup.cluster_restore import remaining_steps
 from ctdbpy.wire.constants import DbFlag
 
 

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from ctdbpy.admin.backup.collection import HostFile, collect_files
+from ctdbpy.backup.collection import HostFile, collect_files
 from ctdbpy.config.paths import Paths
 from ctdbpy.nas.entries import Target
 from ctdbpy.nas.kinds.target.model import declare

@@ -19,8 +19,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import IO, Any, Final, Protocol
 
-from ctdbpy.admin.backup import manifest as manifests
-from ctdbpy.admin.backup.manifest import ArchiveMember, DamagedBackup, Manifest
+from ctdbpy.backup import manifest as manifests
+from ctdbpy.backup.manifest import ArchiveMember, DamagedBackup, Manifest
 from ctdbpy.errors import ClientError
 
 _BLOCK: Final = 512

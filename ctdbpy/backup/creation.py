@@ -13,15 +13,15 @@ from pathlib import Path
 from typing import IO, Final
 
 import ctdbpy
-from ctdbpy.admin.backup.archive import COMPRESS_FAST, ArchiveReader, ArchiveWriter
-from ctdbpy.admin.backup.collection import HostFile
-from ctdbpy.admin.backup.encryption import encrypt
-from ctdbpy.admin.backup.manifest import ArchiveMember, DatabaseEntry, FileEntry, Manifest, NodeEntry
+from ctdbpy.backup.archive import COMPRESS_FAST, ArchiveReader, ArchiveWriter
+from ctdbpy.backup.backup_series import BackupSeries, create_backup_file
+from ctdbpy.backup.collection import HostFile
+from ctdbpy.backup.encryption import encrypt
+from ctdbpy.backup.manifest import ArchiveMember, DatabaseEntry, FileEntry, Manifest, NodeEntry
 from ctdbpy.client import databases
 from ctdbpy.client.backups import write_backup_to
 from ctdbpy.client.connection import Connection, NoDaemon
 from ctdbpy.errors import CtdbpyError
-from ctdbpy.services.system.backup_series import BackupSeries, create_backup_file
 from ctdbpy.store.databases import persistent_files
 from ctdbpy.system.ssh import memory_file
 from ctdbpy.wire.constants import DbFlag

@@ -16,9 +16,9 @@ from typing import Any
 
 import pytest
 
-from ctdbpy.admin.backup import extraction
-from ctdbpy.admin.backup.archive import ArchiveReader, ArchiveWriter, unpack
-from ctdbpy.admin.backup.manifest import (
+from ctdbpy.backup import extraction
+from ctdbpy.backup.archive import ArchiveReader, ArchiveWriter, unpack
+from ctdbpy.backup.manifest import (
     ArchiveMember,
     DamagedBackup,
     DatabaseEntry,

@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from ctdbpy.admin.backup.manifest import FILE_BYTES_MAX, is_system_path
+from ctdbpy.backup.manifest import FILE_BYTES_MAX, is_system_path
 from ctdbpy.config.configuration import load
 from ctdbpy.config.legacy.script_options import parse_plain_options
 from ctdbpy.config.parsing.files import BYTE_ORDER_MARK
