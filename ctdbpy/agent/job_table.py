@@ -11,6 +11,7 @@ from ctdbpy.alerts import watcher
 from ctdbpy.backup import database_backup, nightly_backup
 from ctdbpy.client.connection import Connection
 from ctdbpy.diagnosis import risk_survey, risks
+from ctdbpy.maintenance import own_record
 from ctdbpy.nas import previous_versions
 from ctdbpy.nas.domain import domain_names
 from ctdbpy.nas.grants import walker, walks
@@ -24,7 +25,6 @@ from ctdbpy.servers.network import address_conflict, natgw
 from ctdbpy.servers.nfs import kerberos
 from ctdbpy.servers.smb import configuration_cache
 from ctdbpy.servers.storage import mount_watcher
-from ctdbpy.services.system import maintenance
 
 
 def _watch_address(event: ScriptEvent) -> None:
@@ -33,14 +33,14 @@ def _watch_address(event: ScriptEvent) -> None:
 
 def _finish_drain(event: ScriptEvent) -> None:
     # Few nodes ever need this.
-    from ctdbpy.admin.maintenance.departure import DrainEnded
-    from ctdbpy.admin.maintenance.drain import Drain
+    from ctdbpy.maintenance.departure import DrainEnded
+    from ctdbpy.maintenance.drain import Drain
 
     with Connection(configured.daemon_socket(event)) as connection:
-        if not maintenance.is_draining(event, connection):
+        if not own_record.is_draining(event, connection):
             return
         try:
-            warning = Drain(connection, connection.pnn).finish(force=maintenance.is_forced(event))
+            warning = Drain(connection, connection.pnn).finish(force=own_record.is_forced(event))
         except DrainEnded as error:
             warning = str(error)
         if warning:
@@ -69,7 +69,7 @@ JOBS: Final[dict[Job, JobFunction]] = {
     keytabs.JOB: keytabs.update,
     database_backup.JOB: database_backup.back_up_if_due,
     nightly_backup.JOB: _back_up_cluster,
-    maintenance.FINISH_DRAIN: _finish_drain,
+    own_record.FINISH_DRAIN: _finish_drain,
     supervisor.JOB: supervisor.run_exit_event,
     # Watchers.
     alerts.JOB: watcher.watch,

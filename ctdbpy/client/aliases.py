@@ -39,7 +39,7 @@ MOVED_MODULES: Final = {
     "commands.table": "ctdbpy.admin.commands.table",
     "commands.targets": "ctdbpy.client.targets",
     "configurations": "ctdbpy.admin.configuration.compat",
-    "drain": "ctdbpy.admin.maintenance.drain",
+    "drain": "ctdbpy.maintenance.drain",
     "grants": "ctdbpy.admin.logins.grants",
     "link_security": "ctdbpy.diagnosis.health.link_security",
     "page_links": "ctdbpy.admin.logins.login_links",
@@ -56,7 +56,7 @@ MOVED_MODULES: Final = {
     "rollback": "ctdbpy.admin.configuration.rollback",
     "sight": "ctdbpy.diagnosis.health.snapshot",
     "verdict": "ctdbpy.diagnosis.health.verdict",
-    "witness": "ctdbpy.admin.maintenance.witness",
+    "witness": "ctdbpy.maintenance.witness",
 }
 
 #: By old module and old name: the name in the moved module, or `MODULE:NAME` if it is in another module.

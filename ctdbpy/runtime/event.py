@@ -28,7 +28,7 @@ SERVICES: Final[dict[str, str]] = {
     "iscsi": "ctdbpy.servers.iscsi.events",
     "keytabs": "ctdbpy.servers.domain.keytabs",
     "lvs": "ctdbpy.servers.network.lvs",
-    "maintenance": "ctdbpy.services.system.maintenance",
+    "maintenance": "ctdbpy.maintenance.own_record",
     "multipath": "ctdbpy.servers.storage.multipath",
     "nas": "ctdbpy.nas.reconciling.triggers",
     "natgw": "ctdbpy.servers.network.natgw",

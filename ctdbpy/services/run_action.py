@@ -29,7 +29,7 @@ SUBJECTS: Final = {
     "adoption": "ctdbpy.nas.adoption.share_adoption",
     "alerts": "ctdbpy.alerts.receivers",
     "availability": "ctdbpy.servers.storage.availability",
-    "maintenance": "ctdbpy.services.system.maintenance",
+    "maintenance": "ctdbpy.maintenance.own_record",
     "bricks": "ctdbpy.servers.storage.bricks",
     "clients": "ctdbpy.servers.smb.clients.actions",
     "directory": "ctdbpy.servers.storage.shared_directory",

@@ -20,10 +20,10 @@ from typing import Final
 
 from ctdbpy.errors import ProgramTimeout, ServiceError, StoreError
 from ctdbpy.host.files.atomic import replace_file
+from ctdbpy.maintenance import own_record
 from ctdbpy.programs import run_forked
 from ctdbpy.runtime import configured, state
 from ctdbpy.runtime.event import ScriptEvent
-from ctdbpy.services.system import maintenance
 from ctdbpy.store import tdb, volatile_copies
 
 #: Timeout for all files together. The event has 30 s, and if it fails the daemon exits.
@@ -37,7 +37,7 @@ def run(event: ScriptEvent) -> None:
     if event.name == "init":
         clear_state(event)
         check_files(event)
-        maintenance.note_start(event)
+        own_record.note_start(event)
         # Lets shell scripts see whether a database exists, without starting a program.
         (event.state / "persistent-databases").symlink_to(configured.paths(event).persistent)
 

@@ -15,11 +15,11 @@ from pathlib import Path
 
 import pytest
 
-from ctdbpy.admin.maintenance.drain import Progress, Step, drain, resume
 from ctdbpy.client.connection import Connection
 from ctdbpy.errors import ClientError
 from ctdbpy.lab import HostProcess, Lab, wait_until
 from ctdbpy.lab.services import Cluster
+from ctdbpy.maintenance.drain import Progress, Step, drain, resume
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.structures import SockAddr

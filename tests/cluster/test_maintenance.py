@@ -8,9 +8,9 @@ import sys
 
 import pytest
 
-from ctdbpy.admin.maintenance.drain import drain
 from ctdbpy.lab import Lab, wait_until
 from ctdbpy.lab.services import Cluster
+from ctdbpy.maintenance.drain import drain
 from ctdbpy.store.maintenance import read_maintenance
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.controls import Control

@@ -8,12 +8,12 @@ from unittest import mock
 
 import pytest
 
-from ctdbpy.admin.maintenance import departure, drain
 from ctdbpy.client import connection, nodes
 from ctdbpy.core.effects import JobKind
 from ctdbpy.core.inputs import ClientConnected
 from ctdbpy.core.membership import profiles
 from ctdbpy.errors import ClientError
+from ctdbpy.maintenance import departure, drain
 from ctdbpy.wire.codecs import U32
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.controls import Control

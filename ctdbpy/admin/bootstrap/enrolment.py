@@ -21,7 +21,6 @@ from ctdbpy.admin.bootstrap.host_steps import CopiedFile
 from ctdbpy.admin.bootstrap.plan import HostReport, NewNode, missing_mounts
 from ctdbpy.admin.configuration import arbiter, edits
 from ctdbpy.admin.configuration.rollout import RolloutPlan
-from ctdbpy.admin.maintenance import drain, records
 from ctdbpy.admin.nas import change
 from ctdbpy.backup.collection import collect_files
 from ctdbpy.client.connection import Refused, TimeUp
@@ -36,6 +35,7 @@ from ctdbpy.config.yaml.reader import read_cluster
 from ctdbpy.daemon.files import own_address
 from ctdbpy.diagnosis.checks.network import firewall_problems
 from ctdbpy.errors import ClientError, HostError, InvalidArgument, NotFound
+from ctdbpy.maintenance import drain, records
 from ctdbpy.nas.entries import LOCK_FORWARDING, Service
 from ctdbpy.nas.kinds.target.kind import why_not_grow
 from ctdbpy.runtime import event_scripts

@@ -14,7 +14,6 @@ from ctdbpy.admin.commands.confirmation import predict, warned
 from ctdbpy.admin.commands.definition import Role, command
 from ctdbpy.admin.commands.holders import HolderList, to_answer
 from ctdbpy.admin.commands.pause import is_paused
-from ctdbpy.admin.maintenance import holders, impact
 from ctdbpy.client import addresses
 from ctdbpy.client.connection import Refused
 from ctdbpy.client.forwarding import kept_by_node, why_not_kept
@@ -23,6 +22,7 @@ from ctdbpy.client.quorum import profiles_of
 from ctdbpy.client.targets import reasons_of, resolve_node, short_timeout_s
 from ctdbpy.conditions import codes
 from ctdbpy.errors import ClientError, InvalidArgument, NotFound
+from ctdbpy.maintenance import holders, impact
 from ctdbpy.wire.addresses import AddrInfo, Connection, IfaceList, PublicIpInfo, SockAddr, TickleList
 from ctdbpy.wire.constants import UNKNOWN_PNN, NodeFlag, flag_names
 from ctdbpy.wire.controls import Control

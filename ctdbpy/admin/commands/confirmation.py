@@ -13,14 +13,14 @@ from typing import Any
 from ctdbpy.admin.commands import holders
 from ctdbpy.admin.commands.answers import Answer
 from ctdbpy.admin.commands.definition import DEFINITIONS, Command, Role, command
-from ctdbpy.admin.maintenance import bricks, impact
-from ctdbpy.admin.maintenance.departure import describe_deadline
 from ctdbpy.client.addresses import parse_address
 from ctdbpy.client.connection import NoDaemon, TimeUp
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.client.targets import unknown_node_error
 from ctdbpy.diagnosis.checks.findings import format_nodes
 from ctdbpy.errors import ClientError, InvalidArgument, NotFound
+from ctdbpy.maintenance import bricks, impact
+from ctdbpy.maintenance.departure import describe_deadline
 from ctdbpy.wire.constants import NodeFlag
 
 

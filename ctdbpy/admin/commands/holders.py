@@ -7,12 +7,12 @@ from dataclasses import astuple, dataclass
 
 from ctdbpy.admin.commands.answers import Answer, Holder
 from ctdbpy.admin.commands.definition import Role, command
-from ctdbpy.admin.maintenance import holders as held
-from ctdbpy.admin.maintenance.holders import HeldFile, HeldFiles
 from ctdbpy.client import addresses
 from ctdbpy.client.nodes import Cluster, active
 from ctdbpy.client.targets import resolve_node, short_timeout_s
 from ctdbpy.errors import NotFound
+from ctdbpy.maintenance import holders as held
+from ctdbpy.maintenance.holders import HeldFile, HeldFiles
 
 
 @dataclass(frozen=True, slots=True)

@@ -12,11 +12,11 @@ from ctdbpy.admin.commands.holders import to_answer
 from ctdbpy.admin.commands.nodes import show_drain_progress
 from ctdbpy.admin.configuration import edits
 from ctdbpy.admin.configuration.interfaces import HostInterface, public_addresses
-from ctdbpy.admin.maintenance import drain, records
 from ctdbpy.client.addresses import parse_address
 from ctdbpy.client.nodes import Cluster, connected
 from ctdbpy.client.targets import resolve_node
 from ctdbpy.errors import ClientError, ConfigError, InvalidArgument, NotFound
+from ctdbpy.maintenance import drain, records
 from ctdbpy.nas.planning import inspection
 from ctdbpy.runtime.node_actions import require_all, run_on_node, run_on_nodes
 from ctdbpy.system import host

@@ -15,8 +15,6 @@ from ctdbpy.admin.commands.confirmation import predict, warned
 from ctdbpy.admin.commands.definition import Command, Role, command
 from ctdbpy.admin.commands.holders import to_answer
 from ctdbpy.admin.commands.states import NodeState, node_states
-from ctdbpy.admin.maintenance import drain as draining
-from ctdbpy.admin.maintenance import impact, records
 from ctdbpy.client.addresses import all_addresses
 from ctdbpy.client.connection import Connection, NoDaemon, Refused, TimeUp
 from ctdbpy.client.nodes import Cluster, active
@@ -24,6 +22,8 @@ from ctdbpy.client.quorum import profiles_of
 from ctdbpy.client.targets import nodes_of, reasons_of, resolve_node, short_timeout_s
 from ctdbpy.diagnosis.health.snapshot import find_outage
 from ctdbpy.errors import ClientError, InvalidArgument
+from ctdbpy.maintenance import drain as draining
+from ctdbpy.maintenance import impact, records
 from ctdbpy.wire.constants import Capability, NodeFlag, RunState
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.maintenance import CLIENTS_TIMEOUT_S, DEFAULT_REASON, TEXT_MAX

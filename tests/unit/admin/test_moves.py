@@ -11,7 +11,7 @@ import pytest
 from ctdbpy.admin.commands import addresses, forwarded
 from ctdbpy.admin.commands.answers import Holder
 from ctdbpy.admin.commands.forwarded import ForwardedClients
-from ctdbpy.admin.maintenance import holders
+from ctdbpy.maintenance import holders
 from ctdbpy.wire.addresses import PublicIp, SockAddr
 from ctdbpy.wire.forwarding import KeptClients
 

@@ -6,7 +6,6 @@ from __future__ import annotations
 import errno
 from contextlib import suppress
 
-from ctdbpy.admin.maintenance import records
 from ctdbpy.cli.compat.ctdb.nodes_file import nodes_file
 from ctdbpy.cli.compat.ctdb.tool import CommandFailed, Tool, parse_number, warn
 from ctdbpy.client.connection import NoDaemon, TimeUp
@@ -14,6 +13,7 @@ from ctdbpy.client.nodes import connected
 from ctdbpy.client.quorum import why_not_reload
 from ctdbpy.config.schema.nodes import ConfiguredNode
 from ctdbpy.errors import ClientError
+from ctdbpy.maintenance import records
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.nodes import BanState, NodeMap

@@ -49,9 +49,9 @@ def upgrade(
     the first doubt. Repeat it to go on: it skips the nodes that are done. An arbiter gets the package first.
     """
     # Imported here because they load libtdb, which the other commands of this group do not need.
-    from ctdbpy.admin.maintenance.departure import describe_deadline
-    from ctdbpy.admin.maintenance.packages import Package
-    from ctdbpy.admin.maintenance.upgrade import RollingUpgrade
+    from ctdbpy.maintenance.departure import describe_deadline
+    from ctdbpy.maintenance.packages import Package
+    from ctdbpy.maintenance.upgrade import RollingUpgrade
 
     if not (file or samba or reboot):
         raise click.UsageError("give a PACKAGE, --samba or --reboot")

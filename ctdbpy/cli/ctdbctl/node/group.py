@@ -6,7 +6,6 @@ from __future__ import annotations
 import click
 
 from ctdbpy.admin.commands import confirmation, nodes
-from ctdbpy.admin.maintenance.drain import HEALTH_TIMEOUT_S
 from ctdbpy.cli.ctdbctl.framework.commands import (
     NODE,
     group,
@@ -22,6 +21,7 @@ from ctdbpy.cli.ctdbctl.framework.remote import supports_api
 from ctdbpy.cli.ctdbctl.framework.session import Session
 from ctdbpy.cli.ctdbctl.status import format_nodes
 from ctdbpy.client.names import no_such_node
+from ctdbpy.maintenance.drain import HEALTH_TIMEOUT_S
 from ctdbpy.wire.constants import flags_named
 
 node = group(

@@ -7,7 +7,7 @@ from xml.etree import ElementTree
 
 import pytest
 
-from ctdbpy.admin.maintenance.bricks import dangers
+from ctdbpy.maintenance.bricks import dangers
 from ctdbpy.servers.storage.bricks import subvolumes
 
 TWO, THREE = "<replicaCount>2</replicaCount>", "<replicaCount>3</replicaCount>"

@@ -15,9 +15,6 @@ from functools import partial
 from typing import Final
 
 from ctdbpy.admin.configuration import arbiter
-from ctdbpy.admin.maintenance import bricks, drain, impact
-from ctdbpy.admin.maintenance.departure import DrainEnded
-from ctdbpy.admin.maintenance.packages import MARKER, ArbiterHost, Host, Installation, Package
 from ctdbpy.client.connection import Connection, TimeUp
 from ctdbpy.client.databases import describe, list_databases
 from ctdbpy.client.nodes import Cluster, Progress, connected
@@ -30,6 +27,9 @@ from ctdbpy.diagnosis.checks.findings import Level
 from ctdbpy.diagnosis.health import snapshot
 from ctdbpy.diagnosis.health.verdict import evaluate
 from ctdbpy.errors import ClientError
+from ctdbpy.maintenance import bricks, drain, impact
+from ctdbpy.maintenance.departure import DrainEnded
+from ctdbpy.maintenance.packages import MARKER, ArbiterHost, Host, Installation, Package
 from ctdbpy.runtime.node_actions import run_on_node
 from ctdbpy.servers.facts.locations import CEPH_NEW, direct_module
 from ctdbpy.servers.smb import share_list

@@ -26,8 +26,8 @@ def begin(connection: Connection, pnn: int, reason: str, by: str, terms: DrainTe
     The terms are recorded only if an active node's release knows them.
     """
     # Imported here because they load libtdb, which most commands do not need.
+    from ctdbpy.maintenance import own_record
     from ctdbpy.runtime.node_actions import run_on_node
-    from ctdbpy.services.system import maintenance
 
     by = by or _user_name()
     able = forwarding_nodes(connection)
@@ -35,10 +35,10 @@ def begin(connection: Connection, pnn: int, reason: str, by: str, terms: DrainTe
     def write(writer: int) -> None:
         if terms and writer in able:
             run_on_node(
-                connection, writer, maintenance.begin, node=pnn, reason=reason, by=by, terms=asdict(terms)
+                connection, writer, own_record.begin, node=pnn, reason=reason, by=by, terms=asdict(terms)
             )
         else:
-            run_on_node(connection, writer, maintenance.begin, node=pnn, reason=reason, by=by)
+            run_on_node(connection, writer, own_record.begin, node=pnn, reason=reason, by=by)
 
     _on_active_node(connection, f"record the maintenance of node {pnn}", write, preferred=able)
 
@@ -46,11 +46,11 @@ def begin(connection: Connection, pnn: int, reason: str, by: str, terms: DrainTe
 @contextmanager
 def draining(connection: Connection, pnn: int, *, force: bool) -> Iterator[None]:
     """If this process is interrupted or dies within the block, a node that it has disabled drains itself."""
+    from ctdbpy.maintenance import own_record
     from ctdbpy.runtime.node_actions import run_on_nodes
-    from ctdbpy.services.system import maintenance
 
     def expect(process: list[int] | None) -> bool:
-        return bool(run_on_nodes(connection, [pnn], maintenance.expect, process=process, force=force)[0])
+        return bool(run_on_nodes(connection, [pnn], own_record.expect, process=process, force=force)[0])
 
     goes_on = expect([connection.pnn, os.getpid()])
     try:
@@ -85,14 +85,14 @@ def end(connection: Connection, pnn: int) -> None:
 
 def delete(connection: Connection, pnn: int) -> None:
     """Delete a node's record, whatever its state. Raises ClientError."""
+    from ctdbpy.maintenance import own_record
     from ctdbpy.runtime.node_actions import run_on_node
-    from ctdbpy.services.system import maintenance
 
     if may_exist(connection, DATABASE):
         _on_active_node(
             connection,
             f"end the maintenance of node {pnn}",
-            lambda writer: run_on_node(connection, writer, maintenance.end, node=pnn),
+            lambda writer: run_on_node(connection, writer, own_record.end, node=pnn),
         )
 
 

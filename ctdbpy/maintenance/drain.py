@@ -25,9 +25,6 @@ from ipaddress import IPv4Address, IPv6Address, ip_address
 from itertools import count
 from typing import Final
 
-from ctdbpy.admin.maintenance import records, witness
-from ctdbpy.admin.maintenance.departure import UNKNOWN_COUNT, Departure, GaveUp, new_terms
-from ctdbpy.admin.maintenance.holders import HeldFiles
 from ctdbpy.client.connection import Connection, TimeUp, answer_of
 from ctdbpy.client.maintenance import find_record
 from ctdbpy.client.names import node_texts
@@ -37,6 +34,9 @@ from ctdbpy.client.quorum import profiles_of
 from ctdbpy.diagnosis.checks.findings import Finding
 from ctdbpy.diagnosis.health import snapshot, verdict
 from ctdbpy.errors import ClientError, InvalidArgument, NeedsForce
+from ctdbpy.maintenance import records, witness
+from ctdbpy.maintenance.departure import UNKNOWN_COUNT, Departure, GaveUp, new_terms
+from ctdbpy.maintenance.holders import HeldFiles
 from ctdbpy.wire.addresses import PublicIp, PublicIpList
 from ctdbpy.wire.constants import BROADCAST_CONNECTED, ControlFlag, NodeFlag
 from ctdbpy.wire.controls import Control, decode_reply

@@ -9,10 +9,10 @@ from types import SimpleNamespace
 
 import pytest
 
-from ctdbpy.admin.maintenance import departure, holders
-from ctdbpy.admin.maintenance.departure import Departure, DrainEnded, GaveUp, new_terms
-from ctdbpy.admin.maintenance.holders import HeldFile, HeldFiles
 from ctdbpy.errors import ProtocolError
+from ctdbpy.maintenance import departure, holders
+from ctdbpy.maintenance.departure import Departure, DrainEnded, GaveUp, new_terms
+from ctdbpy.maintenance.holders import HeldFile, HeldFiles
 from ctdbpy.runtime import node_actions
 from ctdbpy.wire.addresses import Connection, PublicIp, SockAddr
 from ctdbpy.wire.constants import NodeFlag

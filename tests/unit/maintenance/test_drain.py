@@ -8,11 +8,11 @@ from unittest.mock import Mock
 
 import pytest
 
-from ctdbpy.admin.maintenance import drain, records
 from ctdbpy.conditions import codes
 from ctdbpy.diagnosis.checks.findings import finding
 from ctdbpy.errors import ClientError
-from ctdbpy.services.system.maintenance import replaces
+from ctdbpy.maintenance import drain, records
+from ctdbpy.maintenance.own_record import replaces
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.maintenance import DEFAULT_REASON, Maintenance

@@ -5,8 +5,8 @@ from __future__ import annotations
 
 import pytest
 
-from ctdbpy.admin.maintenance.impact import ClusterFacts, NodeFacts, after, dangers
 from ctdbpy.core.quorum import QuorumConfig
+from ctdbpy.maintenance.impact import ClusterFacts, NodeFacts, after, dangers
 from ctdbpy.wire.constants import Capability, NodeFlag
 
 UP, OFF = NodeFacts(), NodeFacts(NodeFlag.DISCONNECTED)

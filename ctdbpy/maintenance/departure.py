@@ -15,14 +15,14 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
-from ctdbpy.admin.maintenance import holders
-from ctdbpy.admin.maintenance.holders import HeldFiles
 from ctdbpy.client import forwarding
 from ctdbpy.client.addresses import addresses_of, forwarding_nodes
 from ctdbpy.client.connection import Connection
 from ctdbpy.client.maintenance import find_record
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.errors import ClientError
+from ctdbpy.maintenance import holders
+from ctdbpy.maintenance.holders import HeldFiles
 from ctdbpy.wire.constants import NodeFlag
 from ctdbpy.wire.controls import Control
 from ctdbpy.wire.extensions import ServedConnections
