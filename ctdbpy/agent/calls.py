@@ -66,7 +66,7 @@ class Program:
 #: The first one that fits counts.
 PROGRAMS: Final = (
     Program(("ctdbpy.services", "statd", "handover"), "ctdbpy.services.__main__", Mode.DETACHED),
-    Program(("ctdbpy.servers.iscsi.supervisor",), "ctdbpy.servers.iscsi.supervisor", Mode.DETACHED),
+    Program(("ctdbpy.services.iscsi.supervisor",), "ctdbpy.servers.iscsi.supervisor", Mode.DETACHED),
     Program(("ctdbpy.services",), "ctdbpy.services.__main__", Mode.REPEATABLE),
     Program(("ctdbpy.services.run_action",), "ctdbpy.services.run_action", Mode.ONCE),
     Program(("ctdb",), "ctdbpy.cli.compat.ctdb.program", Mode.REPEATABLE, "start"),

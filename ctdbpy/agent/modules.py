@@ -10,7 +10,7 @@ import pkgutil
 from contextlib import suppress
 from typing import Final
 
-import ctdbpy.services
+import ctdbpy
 from ctdbpy.agent.calls import PROGRAMS
 
 #: Separate programs, or rare work that needs large libraries. A child that needs one imports it.
@@ -35,8 +35,9 @@ _ALSO_LOADED: Final = (
 def load() -> None:
     """Import all that the agent's children usually need."""
     names = [each.module for each in PROGRAMS]
-    for module in pkgutil.walk_packages(ctdbpy.services.__path__, "ctdbpy.services."):
-        names.append(module.name)
+    for package in ("runtime", "servers", "nas"):
+        for module in pkgutil.walk_packages([f"{ctdbpy.__path__[0]}/{package}"], f"ctdbpy.{package}."):
+            names.append(module.name)
     for name in (*names, *_ALSO_LOADED):
         if name not in _NOT_LOADED:
             importlib.import_module(name)

@@ -40,7 +40,7 @@ def send(url: str, message: Message | None) -> None:
     if not find_spec("apprise"):
         raise ServiceError("install the package apprise")
     result = commands.run(
-        [sys.executable, "-P", "-m", __name__],
+        [sys.executable, "-P", "-m", "ctdbpy.services.alerts.delivery"],
         timeout_s=TIMEOUT_S,
         check=False,
         input=json.dumps([url, message]),
@@ -95,6 +95,8 @@ def _deliver(url: str, message: Message | None) -> str:
     return mask(log.getvalue().partition("\n")[0], url)[:_REASON_MAX] or "the receiver has not accepted it"
 
 
-if __name__ == "__main__":
-    print(reason := _deliver(*json.load(sys.stdin)))
-    sys.exit(bool(reason))
+def main() -> int:
+    """Deliver the message on stdin, and print why that has failed. Returns the exit status."""
+    reason = _deliver(*json.load(sys.stdin))
+    print(reason)
+    return 1 if reason else 0

@@ -19,16 +19,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from ctdbpy.admin.commands.definition import Role
-from ctdbpy.admin.logins.grants import (
-    CertificateAuthority,
-    Grant,
-    SharedCertificate,
-    get_or_create_ca,
-    hash_token,
-    parse_ca,
-    parse_grants,
-    parse_shared_certificate,
-)
+from ctdbpy.admin.logins.grants import get_or_create_ca, hash_token
 from ctdbpy.admin.logins.replica import Replica, update_replica
 from ctdbpy.admin.remote.channels import READY_TIMEOUT_S
 from ctdbpy.api.admission import Peer
@@ -37,6 +28,14 @@ from ctdbpy.client.connection import Connection, NoDaemon
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.client.tasks import spawn
 from ctdbpy.errors import ClientError, CtdbpyError
+from ctdbpy.servers.api.records import (
+    CertificateAuthority,
+    Grant,
+    SharedCertificate,
+    parse_ca,
+    parse_grants,
+    parse_shared_certificate,
+)
 
 log = logging.getLogger("ctdbpy.api")
 

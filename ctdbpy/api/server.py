@@ -23,7 +23,7 @@ from typing import Final
 import grpc
 
 from ctdbpy.admin.commands import daemons
-from ctdbpy.admin.logins.grants import AUDIT_LOG, CertificateAuthority
+from ctdbpy.admin.logins.grants import AUDIT_LOG
 from ctdbpy.admin.remote.channels import PORT
 from ctdbpy.api import network_port
 from ctdbpy.api.admission import STREAMS_MAX
@@ -39,6 +39,7 @@ from ctdbpy.config.paths import Paths
 from ctdbpy.errors import ClientError, CtdbpyError, HostError
 from ctdbpy.host.unix_socket import ListeningSocket
 from ctdbpy.servers.api.api_server import PAGE_SOCKET
+from ctdbpy.servers.api.records import CertificateAuthority
 from ctdbpy.store.tdb import robust_mutexes_supported
 from ctdbpy.system.host import host_names
 from ctdbpy.wire.text import printable

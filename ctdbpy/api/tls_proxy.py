@@ -23,18 +23,13 @@ from typing import Any, Final
 
 from OpenSSL import SSL, crypto
 
-from ctdbpy.admin.logins.grants import (
-    CertificateAuthority,
-    SharedCertificate,
-    browser_hosts,
-    constrained_ca,
-    issue_certificate,
-)
+from ctdbpy.admin.logins.grants import browser_hosts, constrained_ca, issue_certificate
 from ctdbpy.admin.remote.channels import SERVER_NAME
 from ctdbpy.api.admission import CONNECTIONS_MAX, Admission, Peer
 from ctdbpy.api.authorization import Authenticator
 from ctdbpy.client.tasks import until_one_ends
 from ctdbpy.errors import HostError
+from ctdbpy.servers.api.records import CertificateAuthority, SharedCertificate
 
 log = logging.getLogger("ctdbpy.api")
 

@@ -14,7 +14,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import Final
 
-from ctdbpy.admin.configuration import arbiter
+from ctdbpy.client import arbiter
 from ctdbpy.client.connection import Connection, TimeUp
 from ctdbpy.client.databases import describe, list_databases
 from ctdbpy.client.nodes import Cluster, Progress, connected

@@ -1,2 +1,5 @@
 # SPDX-License-Identifier: GPL-3.0-or-later
-"""The logic of the event scripts: each `eventscripts/NN.name.script` hands its event to a module here."""
+"""The entry points of a node's services, under the names that all releases use. They contain no logic.
+
+A process that still runs after an upgrade or a downgrade starts these files, or watches them.
+"""

@@ -6,7 +6,6 @@ The arbiter has a key of its own. With the cluster key it could join the links b
 
 from __future__ import annotations
 
-import secrets
 import shlex
 import socket
 from contextlib import suppress
@@ -14,6 +13,7 @@ from typing import Final
 
 from ctdbpy.admin.configuration import edits
 from ctdbpy.admin.configuration.cluster_keys import generate_key
+from ctdbpy.client.arbiter import probe
 from ctdbpy.client.connection import TimeUp
 from ctdbpy.client.names import format_pnns
 from ctdbpy.client.nodes import Cluster
@@ -24,15 +24,12 @@ from ctdbpy.config.schema.cluster_file import ClusterFile
 from ctdbpy.config.schema.storage import DLM, mounts_of
 from ctdbpy.config.yaml.text_edits import with_value, without_value
 from ctdbpy.core.quorum import ARBITERS
-from ctdbpy.errors import ClientError, InvalidArgument, ProtocolError
+from ctdbpy.errors import ClientError, InvalidArgument
 from ctdbpy.system import ssh
 from ctdbpy.wire import arbiter as wire
-from ctdbpy.wire.cluster_keys import ClusterKey, keys_text
+from ctdbpy.wire.cluster_keys import keys_text
 
 _START: Final = "if [ -d /run/systemd/system ]; then systemctl enable --now ctdbpy-arbiter; fi"
-#: A probe is sent again after this time, so many times in all. The arbiter may still be starting.
-_PROBE_WAIT_S: Final = 0.5
-_PROBES: Final = 30
 
 
 def parse_host(text: str) -> str:
@@ -75,24 +72,6 @@ def install(paths: Paths, endpoint: str, file: ClusterFile) -> None:
         _run(address, "store the arbiter's key", script, text)
     _run(wire.split_endpoint(endpoint)[0], "set up the arbiter", f"ctdbpy-arbiter add; {_START}", text)
     probe(endpoint, key)
-
-
-def probe(endpoint: str, key: ClusterKey) -> wire.VoteReply:
-    """Send a request without a ticket, which changes nothing. Raises ClientError if no reply comes."""
-    host, port = wire.split_endpoint(endpoint)
-    request = wire.VoteRequest(secrets.randbits(64), 1, 0, 0, 0, 0, 0, 0, 0)
-    datagram = wire.seal(key, wire.Kind.REQUEST, request.pack())
-    with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET, socket.SOCK_DGRAM) as udp:
-        udp.settimeout(_PROBE_WAIT_S)
-        for _ in range(_PROBES):
-            with suppress(OSError, ProtocolError):
-                udp.sendto(datagram, (host, port))
-                body = wire.unseal(udp.recv(wire.DATAGRAM_BYTES_MAX), wire.Kind.REPLY, lambda _id: key)[1]
-                return wire.VoteReply.unpack(body)
-    raise ClientError(
-        f"cannot reach the arbiter {endpoint}: check that 'ctdbpy-arbiter serve' runs there, and that "
-        f"firewalls let UDP through to port {port}"
-    )
 
 
 def add(cluster: Cluster, paths: Paths, endpoint: str) -> None:

@@ -11,9 +11,9 @@ import hashlib
 import json
 import re
 import secrets
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
-from dataclasses import asdict, dataclass
+from dataclasses import asdict
 from datetime import UTC, datetime, timedelta
 from ipaddress import IPv4Network, IPv6Network, ip_address, ip_network
 from typing import Final
@@ -36,6 +36,15 @@ from ctdbpy.client.transactions import Transaction
 from ctdbpy.errors import ClientError, InvalidArgument
 from ctdbpy.runtime.node_actions import run_on_nodes
 from ctdbpy.servers.api.api_database import DATABASE, GRANT_PREFIX
+from ctdbpy.servers.api.records import (
+    BROWSER_CA_KEY,
+    CA_KEY,
+    SHARED_CERTIFICATE_KEY,
+    CertificateAuthority,
+    Grant,
+    SharedCertificate,
+    parse_grants,
+)
 from ctdbpy.system.host import names_and_addresses
 from ctdbpy.wire.constants import DbFlag, NodeFlag
 
@@ -44,9 +53,6 @@ AUDIT_LOG: Final = "/var/log/ctdb/api-audit.log"
 _CA_LIFETIME_DAYS: Final = 3650
 #: Certificates are backdated by this much, to allow for clock skew.
 _BACKDATE: Final = timedelta(hours=1)
-_CA_KEY: Final = b"authority"
-_BROWSER_CA_KEY: Final = b"browser-ca"
-_SHARED_CERTIFICATE_KEY: Final = b"browser-certificate"
 #: It outlasts the login that is made with it. No browser refuses this lifetime.
 _SHARED_CERTIFICATE_DAYS: Final = 397
 _DNS_NAME: Final = re.compile(r"([a-z0-9][a-z0-9-]{0,62}\.){0,20}[a-z][a-z0-9-]{0,62}")
@@ -63,86 +69,19 @@ _CA_KEY_USAGE: Final = x509.KeyUsage(
 )
 
 
-@dataclass(frozen=True, slots=True)
-class Grant:
-    """A role for the holder of a certificate or token.
-
-    mark: The serial number of the certificate, or the hash of the token.
-    """
-
-    name: str
-    role: str
-    kind: str
-    mark: str
-    made_at: str
-    ends_at: str
-
-    @property
-    def is_over(self) -> bool:
-        return datetime.fromisoformat(self.ends_at) <= datetime.now(UTC)
-
-
-@dataclass(frozen=True, slots=True)
-class CertificateAuthority:
-    """The CA certificate and its private key, both in PEM."""
-
-    certificate: str
-    key: str
-
-
-@dataclass(frozen=True, slots=True)
-class SharedCertificate:
-    """The certificate that all nodes show to browsers, with its key and its CA's certificate, all in PEM.
-
-    A user who has not imported the CA accepts one certificate. Another one would fail after a failover.
-    """
-
-    certificate: str
-    key: str
-    issuer: str
-    hosts: tuple[str, ...]
-    ends_at: str
-
-    def is_usable(self, ca: CertificateAuthority, hosts: Sequence[str], until: datetime) -> bool:
-        """Whether it can stand in for a new certificate of this CA for these hosts."""
-        is_valid = self.issuer == ca.certificate and until < datetime.fromisoformat(self.ends_at)
-        return is_valid and set(hosts) <= set(self.hosts)
-
-
 def find_grants(cluster: Cluster) -> tuple[Grant, ...]:
     """List the grants that this node knows, sorted by name. Raises ClientError."""
     return parse_grants(update_replica(cluster.connection, Replica()).records)
 
 
-def parse_grants(records: Mapping[bytes, bytes]) -> tuple[Grant, ...]:
-    """The grants among the database's records, sorted by name."""
-    found = (Grant(**json.loads(value)) for key, value in records.items() if key.startswith(GRANT_PREFIX))
-    return tuple(sorted(found, key=lambda each: each.name))
-
-
-def parse_ca(records: Mapping[bytes, bytes], *, for_browsers: bool = False) -> CertificateAuthority | None:
-    """The cluster's CA, or the one for browsers, if the database's records have it."""
-    stored = records.get(_BROWSER_CA_KEY if for_browsers else _CA_KEY)
-    return CertificateAuthority(**json.loads(stored)) if stored else None
-
-
-def parse_shared_certificate(records: Mapping[bytes, bytes]) -> SharedCertificate | None:
-    if not (stored := records.get(_SHARED_CERTIFICATE_KEY)):
-        return None
-    fields = json.loads(stored)
-    return SharedCertificate(
-        fields["certificate"], fields["key"], fields["issuer"], tuple(fields["hosts"]), fields["ends_at"]
-    )
-
-
 def get_or_create_ca(cluster: Cluster) -> CertificateAuthority:
     """Return the cluster's CA, creating it on first use. Raises ClientError."""
     with transaction_of(cluster) as transaction:
-        stored = transaction.fetch(_CA_KEY)
+        stored = transaction.fetch(CA_KEY)
         if stored:
             return CertificateAuthority(**json.loads(stored))
         ca = _create_ca()
-        transaction.store(_CA_KEY, json.dumps(asdict(ca)).encode())
+        transaction.store(CA_KEY, json.dumps(asdict(ca)).encode())
         return ca
 
 
@@ -254,7 +193,7 @@ def create_browser_ca(cluster: Cluster, names: Sequence[str]) -> CertificateAuth
 
 
 def store_browser_ca(transaction: Transaction, ca: CertificateAuthority) -> None:
-    transaction.store(_BROWSER_CA_KEY, json.dumps(asdict(ca)).encode())
+    transaction.store(BROWSER_CA_KEY, json.dumps(asdict(ca)).encode())
 
 
 def store_shared_certificate(
@@ -270,7 +209,7 @@ def store_shared_certificate(
     ends = datetime.now(UTC) + timedelta(days=_SHARED_CERTIFICATE_DAYS)
     certificate, key = issue_certificate(ca, SERVER_NAME, ends, for_server=True, hosts=sorted(names))
     shared = SharedCertificate(certificate, key, ca.certificate, tuple(sorted(names)), ends.isoformat())
-    transaction.store(_SHARED_CERTIFICATE_KEY, json.dumps(asdict(shared)).encode())
+    transaction.store(SHARED_CERTIFICATE_KEY, json.dumps(asdict(shared)).encode())
 
 
 def constrained_ca(names: Sequence[str]) -> CertificateAuthority:

@@ -15,7 +15,6 @@ from typing import Final
 from ctdbpy.admin.commands import addresses
 from ctdbpy.admin.commands.definition import Role
 from ctdbpy.admin.logins import grants
-from ctdbpy.admin.logins.grants import CertificateAuthority, Grant
 from ctdbpy.admin.remote.channels import PORT
 from ctdbpy.client.nodes import Cluster, absent, active, connected
 from ctdbpy.client.targets import require_active
@@ -24,6 +23,7 @@ from ctdbpy.errors import ClientError
 from ctdbpy.runtime.node_actions import run_on_node, run_on_nodes
 from ctdbpy.servers.api import api_server
 from ctdbpy.servers.api.api_database import PORT_KEY, PortSetting, parse_port_setting, read_local_copy
+from ctdbpy.servers.api.records import CertificateAuthority, Grant, parse_ca
 from ctdbpy.system.host import names_and_addresses
 from ctdbpy.waiting import attempts
 
@@ -75,7 +75,7 @@ def plan_opening(cluster: Cluster) -> Opening:
     hosts = [each.address for each in addresses.list_(cluster).addresses]
     if not hosts:
         hosts = [each.lower() for each in run_on_node(connection, connection.pnn, names_and_addresses)]
-    old_ca = grants.parse_ca(read_local_copy(connection), for_browsers=True)
+    old_ca = parse_ca(read_local_copy(connection), for_browsers=True)
     if old_ca is not None and (covered := _covered(old_ca, hosts)):
         return Opening(covered, old_ca, replaces_ca=False)
 

@@ -21,6 +21,7 @@ from ctdbpy.cli.ctdbctl.framework.session import Session, print_note
 from ctdbpy.config.paths import Paths
 from ctdbpy.errors import ClientError
 from ctdbpy.servers.api.api_database import read_local_copy
+from ctdbpy.servers.api.records import parse_ca, parse_grants
 from ctdbpy.wire.text import printable
 
 api = group("Who may use the cluster's API over the network.")
@@ -92,7 +93,7 @@ def list_(session: Session) -> Answer:
             "ends_at": each.ends_at,
             "expired": each.is_over,
         }
-        for each in grants.parse_grants(replica.records)
+        for each in parse_grants(replica.records)
     ]
     if not rows and not session.as_json and sys.stdout.isatty():
         click.echo("nobody may use the API over the network", err=True)
@@ -124,7 +125,7 @@ def browser_ca(session: Session, names: tuple[str, ...], renew: bool) -> None:
     these DNS names, addresses or networks.
     """
     with session.cluster() as cluster:
-        ca = grants.parse_ca(read_local_copy(cluster.connection), for_browsers=True)
+        ca = parse_ca(read_local_copy(cluster.connection), for_browsers=True)
         if names or renew or ca is None:
             if ca is not None:
                 session.confirm("the CA for browsers will be replaced, and they have to import the new one")

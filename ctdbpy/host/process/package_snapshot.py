@@ -20,7 +20,10 @@ from ctdbpy.errors import HostError
 
 _PREFIX: Final = "build-"
 #: Separate programs, which neither the daemon nor its helpers import.
-_EXCLUDED: Final = frozenset({"admin", "agent", "api", "cache", "cli", "client", "lab", "services", "sim"})
+_EXCLUDED: Final = frozenset(
+    {"admin", "agent", "alerts", "api", "backup", "cache", "cli", "client", "diagnosis", "lab", "maintenance"}
+    | {"nas", "runtime", "servers", "services", "sim", "system"}
+)
 _SUFFIXES: Final = (".py", ".pyc", ".so")
 
 

@@ -12,10 +12,10 @@ from typing import Final
 import psutil
 from cryptography import x509
 
-from ctdbpy.admin.logins.grants import parse_ca, parse_grants
 from ctdbpy.conditions import codes
 from ctdbpy.conditions.condition import Condition
 from ctdbpy.servers.api.api_database import DATABASE
+from ctdbpy.servers.api.records import parse_ca, parse_grants
 
 _NOTICE: Final = timedelta(days=30)
 

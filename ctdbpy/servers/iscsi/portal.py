@@ -17,14 +17,18 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final
 
+import ctdbpy
 from ctdbpy.config.schema import mounts
 from ctdbpy.config.services.iscsi_model import Target
 from ctdbpy.errors import HostError, ServiceError
 from ctdbpy.host.process.children import Child, Children
 from ctdbpy.runtime import log
 from ctdbpy.runtime.event import ScriptEvent
-from ctdbpy.servers.iscsi import launch, stgt
+from ctdbpy.servers.iscsi import stgt
 from ctdbpy.servers.storage import expected_mounts
+
+#: By the name that it has in all releases, since this process outlasts an upgrade and a downgrade.
+_LAUNCH: Final = Path(ctdbpy.__path__[0], "services", "iscsi", "launch.py")
 
 _log = logging.getLogger(__name__)
 
@@ -303,7 +307,7 @@ class Portal:
             sys.executable,
             "-I",
             "-S",
-            launch.__file__,
+            str(_LAUNCH),
             json.dumps({**request, "report": write_fd, "skips": skips, "sizes": True}),
         )
         try:

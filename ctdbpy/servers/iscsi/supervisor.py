@@ -370,7 +370,3 @@ def main() -> int:
     asyncio.run(supervise())
     # Do not wait for threads that hang in the kernel.
     os._exit(0)
-
-
-if __name__ == "__main__":
-    sys.exit(main())

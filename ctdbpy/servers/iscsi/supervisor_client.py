@@ -79,7 +79,7 @@ def ensure_running(directory: Path) -> bool:
     read_fd, write_fd = os.pipe()
     with os.fdopen(read_fd, "rb", buffering=0) as ready:
         daemon = os.environ.get("CTDB_SOCKET", "")
-        module = "ctdbpy.servers.iscsi.supervisor"
+        module = "ctdbpy.services.iscsi.supervisor"
         argv = [sys.executable, "-P", "-m", module, str(directory), daemon, _STDERR]
         # As a fork of the agent it needs less memory. It does not depend on the agent afterwards.
         argv = through_agent(Paths.from_environment(os.environ).socket, argv)

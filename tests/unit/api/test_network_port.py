@@ -22,6 +22,7 @@ from ctdbpy.client.nodes import Cluster
 from ctdbpy.errors import ServiceError
 from ctdbpy.servers.api import api_server
 from ctdbpy.servers.api.api_database import PORT_KEY, PortSetting, parse_port_setting
+from ctdbpy.servers.api.records import CertificateAuthority, parse_ca, parse_shared_certificate
 from ctdbpy.wire.constants import NodeFlag
 from tests.cluster.api_server import CLUSTER_WORDS, login_link, open_page, see
 from tests.unit.api.test_guards import post
@@ -66,7 +67,7 @@ def test_a_later_release_may_add_fields_to_the_setting():
 def test_the_shared_certificate_serves_only_its_ca_its_hosts_and_its_time():
     ca, records = grants.constrained_ca(["nas.test", "192.0.2.0/24", "2001:db8::1"]), {}
     grants.store_shared_certificate(SimpleNamespace(store=records.__setitem__), ca, ["192.0.2.7"])
-    shared, now = grants.parse_shared_certificate(records), datetime.now(UTC)
+    shared, now = parse_shared_certificate(records), datetime.now(UTC)
     assert shared.is_usable(ca, grants.browser_hosts(ca, ["n0"], "192.0.2.7"), now + timedelta(days=366))
     assert not shared.is_usable(ca, grants.browser_hosts(ca, ["n0"], "192.0.2.8"), now)
     assert not shared.is_usable(ca, ["nas.test"], now + timedelta(days=400))
@@ -161,7 +162,7 @@ def page(monkeypatch, capfd):
 
 def browser_ca(api):
     with api.daemon.connect() as connection:
-        return grants.parse_ca(network_port.read_local_copy(connection), for_browsers=True).certificate
+        return parse_ca(network_port.read_local_copy(connection), for_browsers=True).certificate
 
 
 @pytest.mark.release
@@ -214,7 +215,7 @@ def test_a_ca_for_other_names_is_replaced_only_after_a_confirmation(tmp_path, pa
             assert page(api, f"--open --port {api.port} --yes", code=1)["token"]
             wait_until(lambda: "retrying" in (tmp_path / "stderr").read_text(), "the server has tried")
         wait_until(lambda: is_open(api), "the server listens")
-        new = grants.CertificateAuthority(browser_ca(api), "")
+        new = CertificateAuthority(browser_ca(api), "")
         assert set(map(str, grants.permitted_names(new))) == {"nas.test", "127.0.0.1/32"}
 
 

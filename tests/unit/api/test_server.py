@@ -44,6 +44,7 @@ from ctdbpy.api.client import ApiError, AsyncClient, Client, Credentials, Follow
 from ctdbpy.cli.ctdbctl.program import main
 from ctdbpy.client.nodes import Cluster
 from ctdbpy.errors import ClientError
+from ctdbpy.servers.api.records import CertificateAuthority
 from tests.unit.cli.test_json_fields import fields as paths_in
 from tests.unit.daemon.conftest import LIMIT_S, Daemon, own_network, wait_until
 
@@ -66,7 +67,7 @@ class Api:
         with self.daemon.connect() as connection:
             return grants.grant(Cluster(connection), name, role, days, with_token=with_token)[1]
 
-    def authority(self) -> grants.CertificateAuthority:
+    def authority(self) -> CertificateAuthority:
         with self.daemon.connect() as connection:
             return grants.get_or_create_ca(Cluster(connection))
 

@@ -26,6 +26,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
+import ctdbpy
 from ctdbpy.client.nfs_grace import GraceFile
 from ctdbpy.config.schema.script_variables import VARIABLES
 from ctdbpy.errors import CtdbpyError
@@ -55,7 +56,7 @@ _UNUSED_S: Final = 30.0
 #: After so many failures, the process is started again only by the next event.
 _FAILURES_MAX, _FAILURES_WINDOW_S = 3, 60.0
 #: All releases with a hand-over have this file.
-_PACKAGE_FILE: Final = Path(__file__).with_name("__init__.py")
+_PACKAGE_FILE: Final = Path(ctdbpy.__path__[0], "services", "nfs", "handover", "__init__.py")
 _RESTART: Final = "restart"
 _UNLOCK_TIMEOUT_S: Final = 5.0
 
